@@ -1,5 +1,5 @@
-//! Writes the first inputs of every target, made from the vectors, below the folder given:
-//! `cargo run --example seeds -- <folder>`. `./minimise` then keeps what adds coverage.
+//! Generates each target's seed corpus, mostly from the test vectors: `cargo run --example seeds --
+//! <folder>`. Then run `./minimise` to keep only the inputs that add coverage.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use minca_record::{base64url, hex};
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use serde_json::{Value, json};
 
-/// Larger inputs make a fuzzer slow and find no more.
-const LARGEST: usize = 2048;
+/// Larger inputs slow the fuzzer down without finding more bugs.
+const MAX_INPUT_BYTES: usize = 2048;
 
-/// How many sets of items and how many limits `negentropy` chooses from.
+/// Number of item sets and frame limits in the `negentropy` target.
 const SETS: u8 = 6;
 const LIMITS: u8 = 5;
 
@@ -28,7 +28,7 @@ impl Seeds {
         std::fs::create_dir_all(&folder).expect("a folder");
         let inputs: BTreeSet<Vec<u8>> = inputs.into_iter().collect();
         let mut count = 0;
-        for input in inputs.iter().filter(|input| input.len() <= LARGEST) {
+        for input in inputs.iter().filter(|input| input.len() <= MAX_INPUT_BYTES) {
             let name = hex::encode(&minca_record::hash::sha256(input)[..10]);
             std::fs::write(folder.join(name), input).expect("a file");
             count += 1;
@@ -56,7 +56,7 @@ fn main() {
     seeds.write("json_read", json.clone());
     seeds.write("json_differential", json);
 
-    let points = all(&identity, &|value| value.get("compressed").is_some());
+    let points = find_all(&identity, &|value| value.get("compressed").is_some());
     let points = points
         .iter()
         .filter_map(|value| hex::decode(value["compressed"].as_str()?));
@@ -69,41 +69,41 @@ fn main() {
         .flat_map(|section| strings(&records[section]));
     seeds.write("text", text.chain(strings(&identity["base64url"])));
 
-    let versions = all(&records, &|value| value.get("seq").is_some());
+    let versions = find_all(&records, &|value| value.get("seq").is_some());
     let signed_first = versions
         .iter()
         .map(|version| format!("\n{version}").into_bytes());
     seeds.write("version", versions.iter().map(bytes).chain(signed_first));
 
-    let is_read = |value: &Value| {
+    let is_parsable = |value: &Value| {
         ["minca", "sig", "schema"]
             .iter()
             .any(|name| value.get(name).is_some())
     };
-    let read = [&identity, &records, &access]
+    let values = [&identity, &records, &access]
         .into_iter()
-        .flat_map(|file| all(file, &is_read));
+        .flat_map(|file| find_all(file, &is_parsable));
     let pairs = list(&records["forks"]).map(|fork| json!([fork["a"], fork["b"]]));
-    let judged = list(&records["definitions"]).flat_map(|definition| {
+    let with_definitions = list(&records["definitions"]).flat_map(|definition| {
         versions
             .iter()
             .take(3)
             .map(|v| json!([definition["body"], v]))
     });
     let loose = list(&records["loose"]).map(|loose| loose["version"].clone());
-    let read = read.chain(pairs).chain(judged).chain(loose);
-    seeds.write("readers", read.map(|value| bytes(&value)));
+    let values = values.chain(pairs).chain(with_definitions).chain(loose);
+    seeds.write("readers", values.map(|value| bytes(&value)));
 
     let data = &identity["selectors"]["data"];
     let selected =
         list(&identity["selectors"]["select"]).map(|case| json!([case["selector"], data]));
-    let judged =
+    let evaluated =
         list(&identity["policies"]["cases"]).map(|case| json!([case["policy"], case["args"]]));
     let formed = ["wellFormed", "illFormed"].into_iter();
     let formed = formed.flat_map(|section| list(&identity["policies"][section]));
     let formed = formed.map(|policy| json!([policy, data]));
     let policies = selected
-        .chain(judged)
+        .chain(evaluated)
         .chain(formed)
         .map(|value| bytes(&value));
     seeds.write(
@@ -126,10 +126,10 @@ fn main() {
 
     let messages = list(&sync["steps"])
         .chain(list(&sync["transcripts"]))
-        .flat_map(negentropy);
-    let messages = messages.enumerate().map(|(place, message)| {
-        let place = place as u8;
-        [vec![0x80 | (place % SETS), place % LIMITS], message].concat()
+        .flat_map(negentropy_messages);
+    let messages = messages.enumerate().map(|(index, message)| {
+        let index = index as u8;
+        [vec![0x80 | (index % SETS), index % LIMITS], message].concat()
     });
     let ranges = (0..64u8).map(|seed| {
         let bytes = [0, 1, 2, 3].map(|part| minca_record::hash::sha256(&[seed, part]));
@@ -141,10 +141,10 @@ fn main() {
     let envelopes = list(&sync["messages"]).map(|case| {
         bytes(&json!({"type": "sync", "from": "did:key:z", "payload": case["message"]}))
     });
-    let given = all(&network["envelopeCases"], &|value| {
+    let binary_cases = find_all(&network["envelopeCases"], &|value| {
         value.get("binary").is_some()
     });
-    let given = given.iter().filter_map(|value| {
+    let binary_cases = binary_cases.iter().filter_map(|value| {
         let text = value["binary"].as_str()?.trim_end_matches('=');
         base64url::decode(&text.replace('+', "-").replace('/', "_")).ok()
     });
@@ -152,16 +152,15 @@ fn main() {
         .map(|case| bytes(&json!({"type": "who", "payload": case["payload"]})));
     seeds.write(
         "sync_message",
-        payloads.chain(envelopes).chain(given).chain(who),
+        payloads.chain(envelopes).chain(binary_cases).chain(who),
     );
 
     let cases = [&network["helloCases"], &network["clientCases"]].into_iter();
-    let handshake = cases.flat_map(|cases| all(cases, &|value| value.get("text").is_some()));
+    let handshake = cases.flat_map(|cases| find_all(cases, &|value| value.get("text").is_some()));
     seeds.write(
         "handshake",
-        handshake.filter_map(|value| text_of(&value["text"])),
+        handshake.filter_map(|value| string_bytes(&value["text"])),
     );
-
 
     seeds.write("web_socket", frames());
 
@@ -202,18 +201,21 @@ fn main() {
     seeds.write("access_case", access_cases());
 }
 
-/// The first events and a record of each case of an access history.
+/// The first events and the first probe of each access history case.
 fn access_cases() -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/vectors/access");
     let files = std::fs::read_dir(folder).expect("the cases");
     let paths = files.map(|file| file.expect("a file").path());
-    let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "json"));
+    let paths = paths.filter(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "json")
+    });
     let cases = paths.filter_map(|path| {
         let mut case: Value = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
         let members = case.as_object_mut()?;
         members.retain(|name, _| ["events", "probes"].contains(&&**name));
         members.get_mut("probes")?.as_array_mut()?.truncate(1);
-        while bytes(&case).len() > LARGEST {
+        while bytes(&case).len() > MAX_INPUT_BYTES {
             case["events"].as_array_mut()?.pop()?;
         }
         Some(bytes(&case))
@@ -228,7 +230,7 @@ fn invitation_body(case: &Value) -> Option<Vec<u8>> {
     Some(bytes(&invitation["body"]))
 }
 
-/// The blobs of a short link: each as a body, as what is deflated and as it is.
+/// Inputs for a short link's blobs in all three forms: sealed, deflated and plain.
 fn sealed_invites(case: &Value) -> Vec<Vec<u8>> {
     let code = case["code"].as_str().expect("a code");
     let code: [u8; 32] = base64url::decode_exact(code).expect("32 bytes");
@@ -242,7 +244,7 @@ fn sealed_invites(case: &Value) -> Vec<Vec<u8>> {
             continue;
         };
         inputs.push([b"\x01", &*deflated].concat());
-        if let Ok(body) = decompress_to_vec_zlib_with_limit(&deflated, LARGEST) {
+        if let Ok(body) = decompress_to_vec_zlib_with_limit(&deflated, MAX_INPUT_BYTES) {
             inputs.push([b"\x00", &*body].concat());
         }
     }
@@ -263,16 +265,16 @@ fn bytes(value: &Value) -> Vec<u8> {
     value.to_string().into_bytes()
 }
 
-fn text_of(value: &Value) -> Option<Vec<u8>> {
+fn string_bytes(value: &Value) -> Option<Vec<u8>> {
     Some(value.as_str()?.as_bytes().to_vec())
 }
 
-/// The member of each case, where it is a text.
+/// The field `name` of each case in which it is a string.
 fn texts<'a>(cases: &'a Value, name: &'a str) -> impl Iterator<Item = Vec<u8>> + 'a {
-    list(cases).filter_map(move |case| text_of(&case[name]))
+    list(cases).filter_map(move |case| string_bytes(&case[name]))
 }
 
-/// All strings within, at any depth.
+/// All strings in `value`, at any depth.
 fn strings(value: &Value) -> impl Iterator<Item = Vec<u8>> + use<> {
     let found: Vec<Vec<u8>> = match value {
         Value::String(text) => vec![text.as_bytes().to_vec()],
@@ -283,25 +285,28 @@ fn strings(value: &Value) -> impl Iterator<Item = Vec<u8>> + use<> {
     found.into_iter()
 }
 
-/// All values within that are so, at any depth.
-fn all(value: &Value, is_so: &dyn Fn(&Value) -> bool) -> Vec<Value> {
+/// All values in `value` that match `predicate`, at any depth.
+fn find_all(value: &Value, predicate: &dyn Fn(&Value) -> bool) -> Vec<Value> {
     let mut found: Vec<Value> = match value {
-        Value::Array(list) => list.iter().flat_map(|value| all(value, is_so)).collect(),
+        Value::Array(list) => list
+            .iter()
+            .flat_map(|value| find_all(value, predicate))
+            .collect(),
         Value::Object(object) => object
             .values()
-            .flat_map(|value| all(value, is_so))
+            .flat_map(|value| find_all(value, predicate))
             .collect(),
         _ => Vec::new(),
     };
-    if is_so(value) {
+    if predicate(value) {
         found.push(value.clone());
     }
     found
 }
 
-/// The Negentropy messages of a step or a transcript that are given whole.
-fn negentropy(case: &Value) -> Vec<Vec<u8>> {
-    let holders = all(case, &|value| value["message"].is_string());
+/// The Negentropy messages that a step or transcript includes in full.
+fn negentropy_messages(case: &Value) -> Vec<Vec<u8>> {
+    let holders = find_all(case, &|value| value["message"].is_string());
     let messages = holders
         .iter()
         .filter_map(|holder| holder["message"].as_str());
@@ -310,8 +315,7 @@ fn negentropy(case: &Value) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Messages whole and in parts, control frames between them, and what breaks the rules; each in
-/// every state of a socket.
+/// Unfragmented, fragmented, control and invalid frames, each in every socket state.
 fn frames() -> Vec<Vec<u8>> {
     let frame = |head: u8, payload: &[u8]| {
         let mask = [1, 2, 3, 4];
@@ -331,14 +335,14 @@ fn frames() -> Vec<Vec<u8>> {
         out.extend(masked);
         out
     };
-    let cut = "é".as_bytes();
+    let multibyte = "é".as_bytes();
     let streams = [
         frame(0x82, b"binary"),
         frame(0x81, "té😀xt".as_bytes()),
         [
-            frame(0x01, &cut[..1]),
+            frame(0x01, &multibyte[..1]),
             frame(0x89, b"ping"),
-            frame(0x80, &cut[1..]),
+            frame(0x80, &multibyte[1..]),
         ]
         .concat(),
         [
@@ -363,4 +367,3 @@ fn frames() -> Vec<Vec<u8>> {
         .map(|(state, stream)| [vec![state | 5 << 2], stream.clone()].concat())
         .collect()
 }
-

@@ -1,9 +1,9 @@
-//! DIDs: what is read is written back the same, and no key has two spellings.
+//! Checks that DIDs round-trip and that each key has exactly one encoding.
 
 use minca_record::did::{DID_LENGTH, Did};
 use minca_record::signature::PublicKey;
 
-/// One run: the bytes as a text, and as what a DID's base58 stands for.
+/// Checks one input, both as text and as the bytes encoded in a DID's base58 part.
 pub fn run(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data) {
         check(text);
@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
     let Some((point, rest)) = data.split_first_chunk::<33>() else {
         return;
     };
-    // What follows the point changes the codec, so that others are met too.
+    // Bytes after the point override the multicodec prefix, to exercise other codecs.
     let codec: [u8; 2] = match rest {
         [first, second, ..] => [*first, *second],
         _ => [0x80, 0x24],
@@ -24,11 +24,11 @@ pub fn run(data: &[u8]) {
 }
 
 fn check(text: &str) -> Option<Did> {
-    let read = Did::parse(text);
-    assert_eq!(read, PublicKey::parse(text).map(|key| key.did()));
-    let did = read.ok()?;
+    let parsed = Did::parse(text);
+    assert_eq!(parsed, PublicKey::parse(text).map(|key| key.did()));
+    let did = parsed.ok()?;
     assert_eq!(text.len(), DID_LENGTH);
-    assert_eq!(did.to_string(), text, "one spelling");
+    assert_eq!(did.to_string(), text, "the encoding is not unique");
     assert_eq!(did.public_key().did(), did);
     Some(did)
 }
@@ -39,13 +39,13 @@ fn base58(bytes: &[u8]) -> String {
     let mut number = bytes.to_vec();
     let mut out = Vec::new();
     while number.iter().any(|&byte| byte != 0) {
-        let mut rest = 0;
+        let mut remainder = 0;
         for byte in &mut number {
-            let here = rest * 256 + usize::from(*byte);
-            *byte = (here / 58) as u8;
-            rest = here % 58;
+            let dividend = remainder * 256 + usize::from(*byte);
+            *byte = (dividend / 58) as u8;
+            remainder = dividend % 58;
         }
-        out.push(char::from(ALPHABET[rest]));
+        out.push(char::from(ALPHABET[remainder]));
     }
     out.extend(bytes.iter().take_while(|&&byte| byte == 0).map(|_| '1'));
     out.iter().rev().collect()

@@ -1,4 +1,5 @@
-//! The handshake's messages, by a host and by a client, in spaces of every kind.
+//! Feeds handshake messages to both the host and the client, for public, private and unhosted
+//! spaces.
 
 use std::sync::LazyLock;
 
@@ -6,11 +7,11 @@ use minca_record::did::Did;
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
 use minca_sync::handshake::{
-    Challenge, ClientView, Held, HostView, MAX_HANDSHAKE_BYTES, Nonce, check_welcome, proof,
-    read_challenge, read_hello, write_challenge,
+    Challenge, ClientView, HostView, MAX_HANDSHAKE_BYTES, Nonce, SpaceAccess, check_welcome,
+    parse_challenge, parse_hello, prepare_proof, write_challenge,
 };
 
-/// DIDs of the vectors: the founder's, the node's and the client's.
+/// The founder's, node's and client's DIDs from the vectors.
 static DIDS: LazyLock<[Did; 3]> = LazyLock::new(|| {
     [
         "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd",
@@ -22,14 +23,14 @@ static DIDS: LazyLock<[Did; 3]> = LazyLock::new(|| {
 
 const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
 
-/// The most signatures one hello may cost.
-const MOST_CHECKS: usize = 3;
+/// Maximum number of signature checks per hello.
+const MAX_CHECKS: usize = 3;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
     for message in [Frame::Text(data), Frame::Binary(data)] {
-        host(message, data.len());
-        client(message);
+        check_host(message, data.len());
+        check_client(message);
     }
     if let Ok(text) = std::str::from_utf8(data)
         && let Some(nonce) = Nonce::parse(text)
@@ -38,8 +39,8 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn host(message: Frame<'_>, length: usize) {
-    let hello = match read_hello(message) {
+fn check_host(message: Frame<'_>, length: usize) {
+    let hello = match parse_hello(message) {
         Ok(hello) => hello,
         Err(close) => {
             let too_big = length > MAX_HANDSHAKE_BYTES;
@@ -53,31 +54,31 @@ fn host(message: Frame<'_>, length: usize) {
         }
     };
     let [founder, node, _] = &*DIDS;
-    let held = [
-        Held::Nothing,
-        Held::Public,
-        Held::Private {
+    let variants = [
+        SpaceAccess::NotHosted,
+        SpaceAccess::Public,
+        SpaceAccess::Private {
             current_read_key: *founder,
         },
     ];
-    for held in held {
+    for access in variants {
         let host = HostView {
             node,
             nonce: &Nonce([0xA0; 16]),
             space: SPACE,
-            held,
+            access,
         };
-        let proof = proof(&hello, &host);
+        let proof = prepare_proof(&hello, &host);
         let count = proof.checks().len();
-        assert!(count <= MOST_CHECKS);
-        let nothing_held = proof.decide(&vec![false; count]);
-        assert_eq!(nothing_held, Err(Close::NotAReader));
+        assert!(count <= MAX_CHECKS);
+        let all_failed = proof.decide(&vec![false; count]);
+        assert_eq!(all_failed, Err(Close::NotAReader));
         assert_eq!(proof.decide(&[]), Err(Close::NotAReader));
         match proof.decide(&vec![true; count]) {
             Ok(admitted) => {
                 assert_eq!(admitted.client.to_string(), *hello.did);
-                assert_eq!(admitted.on.is_some(), held != Held::Public);
-                assert_ne!(held, Held::Nothing);
+                assert_eq!(admitted.read_key.is_some(), access != SpaceAccess::Public);
+                assert_ne!(access, SpaceAccess::NotHosted);
             }
             Err(close) => assert_eq!(close, Close::NotAReader),
         }
@@ -85,7 +86,7 @@ fn host(message: Frame<'_>, length: usize) {
     }
 }
 
-fn client(message: Frame<'_>) {
+fn check_client(message: Frame<'_>) {
     let [_, node, client] = &*DIDS;
     for pin in [None, Some(node)] {
         let view = ClientView {
@@ -94,11 +95,11 @@ fn client(message: Frame<'_>) {
             nonce: &Nonce([0xB0; 16]),
             pin,
         };
-        if let Ok(challenge) = read_challenge(message, &view) {
+        if let Ok(challenge) = parse_challenge(message, &view) {
             let read_key = challenge.read_key.as_ref();
             let written = write_challenge(&challenge.node, &challenge.nonce, read_key);
-            let again = read_challenge(Frame::Text(written.as_bytes()), &view);
-            assert_eq!(again, Ok(challenge));
+            let reparsed = parse_challenge(Frame::Text(written.as_bytes()), &view);
+            assert_eq!(reparsed, Ok(challenge));
         }
         let challenge = Challenge {
             node: *node,

@@ -1,37 +1,40 @@
-//! Invites: those that read come back, and who is let in has what the protocol allows.
+//! Checks that invites round-trip and that accepted invitations satisfy the protocol's limits.
 
 use minca_access::{
-    GivenInvite, Invite, MAX_RELAYS, MAX_ROLE_SHOWN, check_invitation, encode_invite, invite_in,
-    read_invite,
+    AnyInvite, Invite, MAX_INVITE_ROLE_LEN, MAX_RELAYS, check_invitation, encode_invite,
+    extract_invite, parse_any_invite,
 };
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::loose::{INVITATIONS, LooseDraft};
 use minca_record::signing::SigningKey;
 use minca_record::url::MAX_URLS;
 
-/// One run: the bytes as an invite's text, and as an invitation's body that is signed first.
+/// Checks one input, both as invite text and as an invitation body that is signed first.
 pub fn run(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data) {
-        as_text(text);
+        check_text(text);
     }
-    if let Ok(body) = read(data, MESSAGE_DEPTH) {
-        signed(body);
+    if let Ok(body) = from_slice(data, MAX_MESSAGE_DEPTH) {
+        check_signed(body);
     }
 }
 
-fn as_text(text: &str) {
-    let found = invite_in(text);
+fn check_text(text: &str) {
+    let found = extract_invite(text);
     assert!(text.ends_with(found) || !found.contains(['&', ' ', '\n']));
-    match read_invite(text) {
-        Ok(GivenInvite::Long(invite)) => check(invite),
-        Ok(GivenInvite::Short(link)) => {
-            assert_eq!(read_invite(&link.to_string()), Ok(GivenInvite::Short(link)));
+    match parse_any_invite(text) {
+        Ok(AnyInvite::Long(invite)) => check(invite),
+        Ok(AnyInvite::Short(link)) => {
+            assert_eq!(
+                parse_any_invite(&link.to_string()),
+                Ok(AnyInvite::Short(link))
+            );
         }
         Err(error) => assert_eq!(Invite::parse(found), Err(error)),
     }
 }
 
-fn signed(body: Value) {
+fn check_signed(body: Value) {
     let draft = LooseDraft {
         collection: INVITATIONS,
         key: "lsshlqgq7ahwsxlpivjrqatywa",
@@ -62,6 +65,6 @@ fn check(invite: Invite) {
     assert!(invitation.nodes.len() <= MAX_URLS && invitation.relays.len() <= MAX_RELAYS);
     assert!(invitation.nodes.iter().all(|node| node.pin().is_some()));
     let role = invitation.role.as_ref();
-    assert!(role.is_none_or(|role| role.utf16_len() <= MAX_ROLE_SHOWN));
-    assert!(invitation.is_to_a_role() || secret.is_none());
+    assert!(role.is_none_or(|role| role.utf16_len() <= MAX_INVITE_ROLE_LEN));
+    assert!(invitation.is_role_invite() || secret.is_none());
 }

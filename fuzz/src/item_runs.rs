@@ -1,5 +1,5 @@
-//! A set of items in runs, of which little is loaded, against a dumb sorted set: while a store
-//! beneath it is written, read late, and heard of later still.
+//! Model-based test of a lazily loaded `ItemRuns` against a `BTreeSet`. Commits to the backing
+//! store, reads from it and updates to the set are interleaved arbitrarily.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -15,38 +15,38 @@ use minca_sync::sum::Sum;
 
 #[derive(Debug, Arbitrary)]
 enum Step {
-    /// The store takes so many items in, from a number on and so far apart.
+    /// The store commits `count` items, numbered from `from` with `gap` unused numbers in between.
     Commit {
         from: u16,
         count: u8,
-        apart: u8,
+        gap: u8,
     },
-    /// The set hears of them.
-    Land,
-    /// Somebody needs a range.
-    Ask {
-        at: u16,
+    /// The committed items are inserted into the set.
+    Apply,
+    /// A range of items is requested.
+    Request {
+        start: u16,
         length: u16,
     },
-    /// What was asked for first is read.
+    /// The store executes the oldest requested read.
     Read,
-    /// What was read first arrives.
-    Arrive,
-    GiveBack {
+    /// The oldest read result is delivered to the set.
+    Deliver,
+    Evict {
         unused_for: u8,
     },
-    /// A peer that lacks some asks what there is.
-    Answer {
+    /// A peer that lacks some items starts a session.
+    Respond {
         lacks: u8,
     },
 }
 
-/// Over so many items a run of the fuzzer gets slow and finds no more.
-const MOST_ITEMS: usize = 2_000;
+/// More items slow the fuzzer down without finding more bugs.
+const MAX_ITEMS: usize = 2_000;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    let [first, run, rest @ ..] = data else {
+    let [first, run_len, rest @ ..] = data else {
         return;
     };
     let Ok(steps) = Vec::<Step>::arbitrary_take_rest(Unstructured::new(rest)) else {
@@ -54,111 +54,111 @@ pub fn run(data: &[u8]) {
     };
     let stored: BTreeSet<Item> = (0..u16::from(*first) * 4).map(|n| item(n * 16)).collect();
     let mut state = State {
-        set: ItemRuns::from_runs(runs(&stored, usize::from(*run) + 1)),
-        landed: stored.clone(),
+        set: ItemRuns::from_runs(runs(&stored, usize::from(*run_len) + 1)),
+        applied: stored.clone(),
         stored,
-        coming: Vec::new(),
-        asked: Vec::new(),
-        read: Vec::new(),
+        pending: Vec::new(),
+        requested: Vec::new(),
+        read_results: Vec::new(),
     };
     for (now, step) in (1..).zip(steps) {
         state.set.set_now(now);
-        state.take(step, now);
-        let sum: Sum = state.landed.iter().map(|item| &item.id).collect();
+        state.execute(step, now);
+        let sum: Sum = state.applied.iter().map(|item| &item.id).collect();
         assert_eq!(state.set.total(), sum);
     }
-    state.load(&[0..state.landed.len()]);
+    state.load(&[0..state.applied.len()]);
     let mut all = Vec::new();
     let visited = state
         .set
-        .for_each(0..state.landed.len(), &mut |item| all.push(*item));
-    assert!(visited.is_ok() && all.iter().eq(&state.landed));
+        .for_each(0..state.applied.len(), &mut |item| all.push(*item));
+    assert!(visited.is_ok() && all.iter().eq(&state.applied));
 }
 
 struct State {
     set: ItemRuns,
     stored: BTreeSet<Item>,
-    landed: BTreeSet<Item>,
-    coming: Vec<Item>,
-    asked: Vec<Span>,
-    read: Vec<(Span, Vec<Item>)>,
+    applied: BTreeSet<Item>,
+    pending: Vec<Item>,
+    requested: Vec<Span>,
+    read_results: Vec<(Span, Vec<Item>)>,
 }
 
 impl State {
-    fn take(&mut self, step: Step, now: u64) {
+    fn execute(&mut self, step: Step, now: u64) {
         match step {
-            Step::Commit { from, count, apart } => {
-                if self.coming.is_empty() && self.stored.len() < MOST_ITEMS {
-                    let numbers = (0..u16::from(count)).map(|n| n * (u16::from(apart) + 1));
+            Step::Commit { from, count, gap } => {
+                if self.pending.is_empty() && self.stored.len() < MAX_ITEMS {
+                    let numbers = (0..u16::from(count)).map(|n| n * (u16::from(gap) + 1));
                     let items = numbers.map(|n| item(from.wrapping_add(n)));
-                    self.coming = items.filter(|item| self.stored.insert(*item)).collect();
+                    self.pending = items.filter(|item| self.stored.insert(*item)).collect();
                 }
             }
-            Step::Land => {
-                for item in self.coming.drain(..) {
+            Step::Apply => {
+                for item in self.pending.drain(..) {
                     assert!(self.set.insert(item));
-                    self.landed.insert(item);
+                    self.applied.insert(item);
                 }
             }
-            Step::Ask { at, length } => {
-                let at = usize::from(at).min(self.landed.len());
-                let end = (at + usize::from(length)).min(self.landed.len());
-                self.asked.extend(self.set.ask(from_ref(&(at..end))));
+            Step::Request { start, length } => {
+                let start = usize::from(start).min(self.applied.len());
+                let end = (start + usize::from(length)).min(self.applied.len());
+                self.requested
+                    .extend(self.set.request(from_ref(&(start..end))));
             }
-            Step::Read if !self.asked.is_empty() => {
-                let span = self.asked.remove(0);
-                self.read.push((span, self.within(&span)));
+            Step::Read if !self.requested.is_empty() => {
+                let span = self.requested.remove(0);
+                self.read_results.push((span, self.read_span(&span)));
             }
-            Step::Arrive if !self.read.is_empty() => self.arrive(),
-            Step::Read | Step::Arrive => {}
-            Step::GiveBack { unused_for } => {
-                self.set
-                    .give_back(now.saturating_sub(u64::from(unused_for)));
+            Step::Deliver if !self.read_results.is_empty() => self.deliver(),
+            Step::Read | Step::Deliver => {}
+            Step::Evict { unused_for } => {
+                self.set.evict(now.saturating_sub(u64::from(unused_for)));
             }
-            Step::Answer { lacks } => self.answer(lacks),
+            Step::Respond { lacks } => self.check_reply(lacks),
         }
     }
 
-    fn arrive(&mut self) {
-        let (span, items) = self.read.remove(0);
-        let coming = &self.coming;
-        self.set.load(&span, items, |item| coming.contains(item));
+    fn deliver(&mut self) {
+        let (span, items) = self.read_results.remove(0);
+        let pending = &self.pending;
+        self.set.load(&span, items, |item| pending.contains(item));
     }
 
-    /// Has all read that is needed, and whatever was asked for before.
-    fn load(&mut self, needs: &[std::ops::Range<usize>]) {
-        self.asked.extend(self.set.ask(needs));
-        for span in std::mem::take(&mut self.asked) {
-            self.read.push((span, self.within(&span)));
+    /// Requests `ranges` and completes all outstanding reads.
+    fn load(&mut self, ranges: &[std::ops::Range<usize>]) {
+        self.requested.extend(self.set.request(ranges));
+        for span in std::mem::take(&mut self.requested) {
+            self.read_results.push((span, self.read_span(&span)));
         }
-        while !self.read.is_empty() {
-            self.arrive();
+        while !self.read_results.is_empty() {
+            self.deliver();
         }
     }
 
-    /// The answer is that of a sorted list, however little is loaded.
-    fn answer(&mut self, lacks: u8) {
+    /// Asserts that the reply matches that of a fully loaded `SortedItems`.
+    fn check_reply(&mut self, lacks: u8) {
         let has = |item: &&Item| item.id[31] % 64 != lacks % 64;
-        let peer: SortedItems = self.landed.iter().filter(has).copied().collect();
-        let message = initiate(&peer).expect("all is in memory");
-        let new = || Responder::new(message.clone(), FrameLimit::SYNC).expect("good");
-        let all: SortedItems = self.landed.iter().copied().collect();
+        let peer: SortedItems = self.applied.iter().filter(has).copied().collect();
+        let message = initiate(&peer).expect("all items are loaded");
+        let new = || Responder::new(message.clone(), FrameLimit::SYNC).expect("a valid message");
+        let all: SortedItems = self.applied.iter().copied().collect();
         let expected = new().step(&all);
         let mut responder = new();
         for _ in 0..100 {
             match responder.step(&self.set) {
-                ResponderStep::Needs(ranges) => self.load(&ranges),
+                ResponderStep::NeedsItems(ranges) => self.load(&ranges),
                 done => {
                     assert_eq!(done, expected);
-                    self.look_for_each_end(&all);
+                    self.check_lower_bounds(&all);
                     return;
                 }
             }
         }
-        panic!("never done");
+        panic!("the responder did not finish");
     }
 
-    fn look_for_each_end(&self, all: &SortedItems) {
+    fn check_lower_bounds(&self, all: &SortedItems) {
         for item in all.as_slice().iter().step_by(61) {
             let bound = Bound::before(item);
             if let Ok(index) = self.set.lower_bound(&bound) {
@@ -167,13 +167,13 @@ impl State {
         }
     }
 
-    fn within(&self, span: &Span) -> Vec<Item> {
+    fn read_span(&self, span: &Span) -> Vec<Item> {
         let items = self.stored.iter().filter(|item| span.contains(item));
         items.copied().collect()
     }
 }
 
-/// Sixteen numbers in a second.
+/// Sixteen consecutive numbers share a timestamp.
 fn item(number: u16) -> Item {
     Item {
         timestamp: u64::from(number / 16),
@@ -181,9 +181,9 @@ fn item(number: u16) -> Item {
     }
 }
 
-fn runs(stored: &BTreeSet<Item>, run: usize) -> Vec<Run> {
+fn runs(stored: &BTreeSet<Item>, run_len: usize) -> Vec<Run> {
     let items: Vec<Item> = stored.iter().copied().collect();
-    let runs = items.chunks(run).map(|items| Run {
+    let runs = items.chunks(run_len).map(|items| Run {
         first: items[0],
         sum: items.iter().map(|item| &item.id).collect(),
     });

@@ -1,13 +1,13 @@
-//! Canonical JSON against a second reader and a second writer: serde_json reads, `naive_json`
-//! writes.
+//! Differential test of canonical JSON against an independent pipeline: `serde_json` parses and
+//! `naive_json` serializes.
 
-use minca_record::json::{MESSAGE_DEPTH, ReadErrorKind, read};
+use minca_record::json::{JsonErrorKind, MAX_MESSAGE_DEPTH, from_slice};
 
 use crate::naive_json::canonical;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    let ours = read(data, MESSAGE_DEPTH);
+    let ours = from_slice(data, MAX_MESSAGE_DEPTH);
     let theirs = serde_json::from_slice::<serde_json::Value>(data);
     match (ours, theirs) {
         (Ok(ours), Ok(theirs)) => {
@@ -15,16 +15,16 @@ pub fn run(data: &[u8]) {
             assert_eq!(ours, canonical(&theirs));
         }
         (Ok(_), Err(error)) => {
-            let why = error.to_string();
-            // It takes no lone surrogates, and one level of nesting less.
-            let known = why.contains("surrogate")
-                || why.contains("unexpected end of hex escape")
-                || why.contains("recursion limit");
-            assert!(known, "only we read it: {why}");
+            let message = error.to_string();
+            // `serde_json` rejects lone surrogates and allows one less level of nesting.
+            let known = message.contains("surrogate")
+                || message.contains("unexpected end of hex escape")
+                || message.contains("recursion limit");
+            assert!(known, "only our parser accepts the input: {message}");
         }
-        (Err(error), Ok(_)) => panic!("only we refuse it: {error}"),
+        (Err(error), Ok(_)) => panic!("only our parser rejects the input: {error}"),
         (Err(error), Err(_)) => {
-            assert!(!matches!(error.kind, ReadErrorKind::Trailing) || !data.is_empty());
+            assert!(!matches!(error.kind, JsonErrorKind::Trailing) || !data.is_empty());
         }
     }
 }

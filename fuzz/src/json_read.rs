@@ -1,50 +1,50 @@
-//! The JSON reader takes any bytes; what it reads, the canonical form holds whole, in one spelling,
-//! and never deeper than asked for.
+//! Checks that the JSON parser never panics and respects its depth limit, and that the canonical
+//! form is lossless and a fixed point.
 
-use minca_record::json::{GREATEST_DEPTH, MESSAGE_DEPTH, ReadErrorKind, read};
+use minca_record::json::{JsonErrorKind, MAX_MESSAGE_DEPTH, MAX_PARSE_DEPTH, from_slice};
 
-/// Depths to ask for, each more than the one before.
-const DEPTHS: [usize; 6] = [0, 1, 3, MESSAGE_DEPTH, GREATEST_DEPTH, usize::MAX];
+/// Depth limits to try, in increasing order.
+const DEPTHS: [usize; 6] = [0, 1, 3, MAX_MESSAGE_DEPTH, MAX_PARSE_DEPTH, usize::MAX];
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    let deepest = read(data, usize::MAX);
+    let unlimited = from_slice(data, usize::MAX);
     for max_depth in DEPTHS {
-        match read(data, max_depth) {
+        match from_slice(data, max_depth) {
             Ok(value) => {
-                assert!(value.depth() <= max_depth.min(GREATEST_DEPTH));
+                assert!(value.depth() <= max_depth.min(MAX_PARSE_DEPTH));
                 assert_eq!(
                     Ok(&value),
-                    deepest.as_ref(),
-                    "read at every greater depth too"
+                    unlimited.as_ref(),
+                    "a higher depth limit must give the same value"
                 );
             }
             Err(error) => {
-                assert!(error.at <= data.len());
+                assert!(error.offset <= data.len());
                 match error.kind {
-                    ReadErrorKind::TooDeep { allowed } => {
-                        assert_eq!(allowed, max_depth.min(GREATEST_DEPTH));
-                        // What it refuses as too deep is too deep, if it reads at all.
-                        if let Ok(value) = &deepest {
-                            assert!(value.depth() > max_depth || hides_depth(data));
+                    JsonErrorKind::TooDeep { allowed } => {
+                        assert_eq!(allowed, max_depth.min(MAX_PARSE_DEPTH));
+                        // If the input is otherwise valid, it must really exceed the limit.
+                        if let Ok(value) = &unlimited {
+                            assert!(value.depth() > max_depth || may_hide_depth(data));
                         }
                     }
-                    _ => assert_eq!(Err(error), deepest, "the same at every greater depth"),
+                    _ => assert_eq!(Err(error), unlimited, "the error must not depend on depth"),
                 }
             }
         }
     }
-    let Ok(value) = deepest else { return };
+    let Ok(value) = unlimited else { return };
     let canonical = value.canonical();
     assert!(std::str::from_utf8(&canonical).is_ok());
-    let again = read(&canonical, usize::MAX).expect("a canonical form reads");
-    assert_eq!(again, value);
-    assert_eq!(again.canonical(), canonical, "a fixed point");
-    assert_eq!(again.depth(), value.depth());
+    let reparsed = from_slice(&canonical, usize::MAX).expect("the canonical form must parse");
+    assert_eq!(reparsed, value);
+    assert_eq!(reparsed.canonical(), canonical, "a fixed point");
+    assert_eq!(reparsed.depth(), value.depth());
 }
 
-/// Of equal names the last value counts, so a deep one may be gone from the value: only a text with
-/// a name in it can be deeper than what it reads as.
-fn hides_depth(data: &[u8]) -> bool {
+/// With duplicate keys, the last value wins and a deeper one may be discarded. Only input that
+/// contains an object key can therefore be deeper than its parsed value.
+fn may_hide_depth(data: &[u8]) -> bool {
     data.contains(&b':')
 }

@@ -1,12 +1,12 @@
-//! What the fuzz targets do with their bytes: one module per target, each with a `run` that panics
-//! when something is wrong. They are a library so that ordinary tests can run the corpus as well.
+//! The logic of the fuzz targets. Each target has a module with a `run` function that panics on a
+//! bug. This is a library so that ordinary tests can run the corpus too.
 
 #![forbid(unsafe_code)]
 
 pub mod access_case;
 pub mod did;
-// Private to its crate, and of all code what strangers reach first.
-#[allow(dead_code, unused_imports, reason = "only its reading half is fuzzed")]
+// Included by path because it is private to `front`. It is the first code to see untrusted input.
+#[allow(dead_code, unused_imports, reason = "only the decoder is fuzzed")]
 #[path = "../../crates/front/src/websocket/frame/mod.rs"]
 mod frame;
 pub mod handshake;
@@ -15,7 +15,7 @@ pub mod invite;
 pub mod item_runs;
 pub mod json_differential;
 pub mod json_read;
-// The naive model of the replay, as the crate's own tests have it.
+// The naive replay model from the tests of `minca-access`.
 #[path = "../../crates/minca-access/tests/suite/support/model/mod.rs"]
 mod model;
 mod naive_json;

@@ -1,5 +1,5 @@
-//! A second canonical form of JSON (02 §1), written to be plainly right and never fast: over
-//! serde_json's values, with a number's digits from Rust's own formatting.
+//! A reference implementation of canonical JSON (02 §1) that favours clarity over speed. It uses
+//! `serde_json` values and Rust's float formatting.
 
 use serde_json::Value;
 
@@ -38,7 +38,7 @@ fn canonical_number(number: f64) -> String {
         return format!("-{}", canonical_number(-number));
     }
     let scientific = shortest(number);
-    let (digits, exponent) = scientific.split_once('e').expect("always has one");
+    let (digits, exponent) = scientific.split_once('e').expect("an exponent");
     let digits = digits.replace('.', "");
     let k = digits.len() as i32;
     // The number is 0.digits times ten to the n.
@@ -61,13 +61,13 @@ fn canonical_number(number: f64) -> String {
     }
 }
 
-/// As few digits as read back: `d.ddde±x`. Of several the closest, and of two as close the even one,
-/// where Rust's own shortest form takes the greater.
+/// The shortest digits that round-trip, as `d.ddde±x`. Picks the closest candidate and breaks ties
+/// to even, whereas Rust's shortest form rounds ties up.
 fn shortest(number: f64) -> String {
     let shortest = format!("{number:e}");
-    let (digits, _) = shortest.split_once('e').expect("always has one");
+    let (digits, _) = shortest.split_once('e').expect("an exponent");
     let places = digits.replace('.', "").len() - 1;
-    // With a precision it is the exact value that is rounded, half to even.
+    // Formatting with a precision rounds the exact value half to even.
     let rounded = format!("{number:.places$e}");
     match rounded.parse() == Ok(number) {
         true => rounded,

@@ -1,7 +1,7 @@
-//! Negentropy, byte for byte against the `negentropy` crate, in both roles.
+//! Differential test of both Negentropy roles against the `negentropy` crate, byte for byte.
 //!
-//! The first two bytes choose a set of items and a frame limit; the rest is a message as it is, or
-//! ranges to be put into one.
+//! The first two bytes select an item set and a frame limit. The rest is either a raw message or a
+//! list of ranges to encode as one.
 
 use std::sync::LazyLock;
 
@@ -9,23 +9,23 @@ use arbitrary::{Arbitrary, Unstructured};
 use minca_record::hash::sha256;
 use minca_sync::item::Item;
 use minca_sync::negentropy::{
-    Bound, Found, FrameLimit, Initiator, InitiatorStep, ItemSet, Malformed, Responder,
+    Bound, FrameLimit, IdDiff, Initiator, InitiatorStep, ItemSet, NegentropyError, Responder,
     ResponderStep, SortedItems, varint,
 };
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
 
-/// A set as both have it.
+/// The same items in both implementations.
 struct Set {
     ours: SortedItems,
     theirs: NegentropyStorageVector,
 }
 
-/// Sets of no item, one, a few, many in one second with much of their ids alike, and many.
+/// Sets that are empty, tiny, near the split threshold, dense with shared id prefixes, and large.
 static SETS: LazyLock<Vec<Set>> = LazyLock::new(|| {
-    let items = |count: u64, per_second: u64, alike: usize| -> Vec<Item> {
+    let items = |count: u64, per_second: u64, shared_prefix: usize| -> Vec<Item> {
         let item = |i: u64| {
             let mut id = sha256(&i.to_be_bytes());
-            id[..alike].fill(7);
+            id[..shared_prefix].fill(7);
             let timestamp = 1_000 + i / per_second * 5;
             Item { timestamp, id }
         };
@@ -46,106 +46,114 @@ static SETS: LazyLock<Vec<Set>> = LazyLock::new(|| {
 
 const LIMITS: [usize; 5] = [0, 4096, 4767, 8192, 32_000];
 
-/// This bit of the first byte says that the message follows as it is.
-const AS_IT_IS: u8 = 0x80;
+/// If this bit of the first byte is set, the rest of the input is a raw message.
+const RAW_MESSAGE: u8 = 0x80;
 
 #[derive(Debug, Arbitrary)]
 struct Range {
-    ends: Ends,
-    says: Says,
+    end: RangeEnd,
+    payload: RangePayload,
 }
 
-/// Where a range ends.
+/// The upper bound of a range.
 #[derive(Debug, Arbitrary)]
-enum Ends {
+enum RangeEnd {
     AtInfinity,
     /// Just before the item with this index.
     BeforeItem(u16),
-    /// At a bound that may be anything: seconds ahead, and a prefix.
+    /// An arbitrary bound: a timestamp delta in seconds and an id prefix.
     Anywhere(u32, Vec<u8>),
-    /// So far ahead that times come to their end.
+    /// A delta large enough to saturate the timestamp.
     FarAhead(u64),
 }
 
 #[derive(Debug, Arbitrary)]
-enum Says {
+enum RangePayload {
     Skip,
-    /// The fingerprint of just what the set holds there.
-    Same,
+    /// The correct fingerprint of the set's items in this range.
+    MatchingFingerprint,
     Fingerprint([u8; 16]),
-    /// Ids: of so many of the set's items from the range's beginning on, each so many apart, and
-    /// so many that nobody has.
+    /// An id list: the number of known ids from the start of the range, the gap between them, and
+    /// the number of unknown ids.
     Ids(u8, u8, u8),
-    /// A mode that may be none.
+    /// A raw mode byte, which may be invalid.
     Mode(u8),
 }
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
     let [first, limit, rest @ ..] = data else {
         return;
     };
-    let set = &SETS[usize::from(first & !AS_IT_IS) % SETS.len()];
+    let set = &SETS[usize::from(first & !RAW_MESSAGE) % SETS.len()];
     let limit = LIMITS[usize::from(*limit) % LIMITS.len()];
-    let message = if first & AS_IT_IS != 0 {
+    let message = if first & RAW_MESSAGE != 0 {
         rest.to_vec()
     } else {
         let Ok(ranges) = Vec::<Range>::arbitrary_take_rest(Unstructured::new(rest)) else {
             return;
         };
-        write(&ranges, &set.ours)
+        encode_message(&ranges, &set.ours)
     };
-    respond(&message, set, limit);
-    initiate(&message, set, limit);
+    check_responder(&message, set, limit);
+    check_initiator(&message, set, limit);
 }
 
-fn respond(message: &[u8], set: &Set, limit: usize) {
+fn check_responder(message: &[u8], set: &Set, limit: usize) {
     let theirs = set.negentropy(limit).reconcile(message);
     match Responder::new(message.to_vec(), frame_limit(limit)) {
         Ok(mut responder) => match responder.step(&set.ours) {
-            ResponderStep::Done(answer) => {
-                assert!(limit == 0 || answer.len() <= limit);
-                assert_eq!(answer, theirs.expect("the crate takes it too"));
+            ResponderStep::Done(reply) => {
+                assert!(limit == 0 || reply.len() <= limit);
+                assert_eq!(
+                    reply,
+                    theirs.expect("the reference crate must accept it too")
+                );
             }
-            ResponderStep::Needs(ranges) => panic!("all is in memory, not {ranges:?}"),
+            ResponderStep::NeedsItems(ranges) => panic!("{ranges:?} should be loaded"),
         },
-        // Where we are stricter, the crate may read it.
-        Err(Malformed::EndsEarly | Malformed::VarintTooLarge) => {}
-        Err(Malformed::OtherVersion(_)) => panic!("a responder answers"),
-        // It stops reading at its limit, too.
+        // Our parser is stricter in these two cases, so the reference crate may accept the message.
+        Err(NegentropyError::Truncated | NegentropyError::VarintTooLarge) => {}
+        Err(NegentropyError::UnsupportedVersion(_)) => {
+            panic!("a responder must reply to any version")
+        }
+        // The reference crate stops parsing at its frame limit and may miss a later error.
         Err(_) => assert!(theirs.is_err() || limit != 0),
     }
 }
 
-fn initiate(message: &[u8], set: &Set, limit: usize) {
-    let mut crates = set.negentropy(limit);
-    crates.initiate().expect("begins");
+fn check_initiator(message: &[u8], set: &Set, limit: usize) {
+    let mut reference = set.negentropy(limit);
+    reference.initiate().expect("an initial message");
     let (mut have, mut need) = (Vec::new(), Vec::new());
-    let theirs = crates.reconcile_with_ids(message, &mut have, &mut need);
+    let theirs = reference.reconcile_with_ids(message, &mut have, &mut need);
     let Ok(mut initiator) = Initiator::new(message.to_vec(), frame_limit(limit)) else {
         return;
     };
-    let mut all = Found::default();
+    let mut total = IdDiff::default();
     let next = loop {
-        let (found, next) = match initiator.step(&set.ours) {
-            InitiatorStep::Found(found) => (found, None),
-            InitiatorStep::Done { found, next } => (found, Some(next)),
-            InitiatorStep::Needs(ranges) => panic!("all is in memory, not {ranges:?}"),
+        let (diff, next) = match initiator.step(&set.ours) {
+            InitiatorStep::Found(diff) => (diff, None),
+            InitiatorStep::Done { diff, next } => (diff, Some(next)),
+            InitiatorStep::NeedsItems(ranges) => panic!("{ranges:?} should be loaded"),
         };
-        all.have.extend(found.have);
-        all.need.extend(found.need);
+        total.have.extend(diff.have);
+        total.need.extend(diff.need);
         if let Some(next) = next {
             break next;
         }
     };
     assert!(limit == 0 || next.as_ref().is_none_or(|next| next.len() <= limit));
-    assert_eq!(next, theirs.expect("the crate takes it too"));
     assert_eq!(
-        sorted(all.have),
+        next,
+        theirs.expect("the reference crate must accept it too")
+    );
+    assert_eq!(
+        sorted(total.have),
         sorted(have.iter().map(|id| id.to_bytes()).collect())
     );
     assert_eq!(
-        sorted(all.need),
+        sorted(total.need),
         sorted(need.iter().map(|id| id.to_bytes()).collect())
     );
 }
@@ -170,7 +178,7 @@ impl Set {
             let id = Id::from_byte_array(item.id);
             theirs.insert(item.timestamp, id).expect("not sealed yet");
         }
-        theirs.seal().expect("no item twice");
+        theirs.seal().expect("no duplicate items");
         Set {
             ours: items.iter().copied().collect(),
             theirs,
@@ -178,61 +186,69 @@ impl Set {
     }
 
     fn negentropy(&self, limit: usize) -> Negentropy<'_, NegentropyStorageVector> {
-        Negentropy::borrowed(&self.theirs, limit as u64).expect("a limit it takes")
+        Negentropy::borrowed(&self.theirs, limit as u64).expect("a valid frame limit")
     }
 }
 
-/// The message that says this of the ranges, to someone with this set.
-fn write(ranges: &[Range], set: &SortedItems) -> Vec<u8> {
+/// Encodes `ranges` as a message for a receiver that has `set`.
+fn encode_message(ranges: &[Range], set: &SortedItems) -> Vec<u8> {
     let items = set.as_slice();
     let mut out = vec![minca_sync::negentropy::VERSION];
     let mut timestamp: u64 = 0;
     let mut lower = 0;
     for range in ranges {
-        let (ahead, prefix): (Option<u64>, Vec<u8>) = match &range.ends {
-            Ends::AtInfinity => (None, Vec::new()),
-            Ends::BeforeItem(index) => match items.get(usize::from(*index) % items.len().max(1)) {
-                Some(item) => (item.timestamp.checked_sub(timestamp), item.id.to_vec()),
-                None => (None, Vec::new()),
-            },
-            Ends::Anywhere(ahead, prefix) => (Some(u64::from(*ahead)), prefix.clone()),
-            Ends::FarAhead(ahead) => (Some(ahead % varint::LARGEST), Vec::new()),
+        let (delta, prefix): (Option<u64>, Vec<u8>) = match &range.end {
+            RangeEnd::AtInfinity => (None, Vec::new()),
+            RangeEnd::BeforeItem(index) => {
+                match items.get(usize::from(*index) % items.len().max(1)) {
+                    Some(item) => (item.timestamp.checked_sub(timestamp), item.id.to_vec()),
+                    None => (None, Vec::new()),
+                }
+            }
+            RangeEnd::Anywhere(delta, prefix) => (Some(u64::from(*delta)), prefix.clone()),
+            RangeEnd::FarAhead(delta) => (Some(delta % varint::MAX), Vec::new()),
         };
-        timestamp = timestamp.saturating_add(ahead.unwrap_or(u64::MAX));
-        varint::write(&mut out, ahead.map_or(0, |ahead| ahead + 1));
+        timestamp = timestamp.saturating_add(delta.unwrap_or(u64::MAX));
+        varint::write(&mut out, delta.map_or(0, |delta| delta + 1));
         varint::write(&mut out, prefix.len() as u64);
         out.extend_from_slice(&prefix);
         let upper = Bound::new(timestamp, &prefix)
             .and_then(|bound| set.lower_bound(&bound).ok())
             .map_or(lower, |upper| upper.max(lower));
-        say(&mut out, &range.says, set, lower, upper);
+        encode_payload(&mut out, &range.payload, set, lower, upper);
         lower = upper;
     }
     out
 }
 
-fn say(out: &mut Vec<u8>, says: &Says, set: &SortedItems, lower: usize, upper: usize) {
-    match says {
-        Says::Skip => out.push(0),
-        Says::Same => {
+fn encode_payload(
+    out: &mut Vec<u8>,
+    payload: &RangePayload,
+    set: &SortedItems,
+    lower: usize,
+    upper: usize,
+) {
+    match payload {
+        RangePayload::Skip => out.push(0),
+        RangePayload::MatchingFingerprint => {
             out.push(1);
-            let sum = set.sum(lower..upper).expect("all is in memory");
+            let sum = set.sum(lower..upper).expect("all items are loaded");
             out.extend_from_slice(&sum.fingerprint());
         }
-        Says::Fingerprint(fingerprint) => {
+        RangePayload::Fingerprint(fingerprint) => {
             out.push(1);
             out.extend_from_slice(fingerprint);
         }
-        Says::Ids(held, apart, unheld) => {
+        RangePayload::Ids(known, gap, unknown) => {
             let own = set.as_slice()[lower..]
                 .iter()
-                .step_by(usize::from(*apart) + 1);
-            let own: Vec<&Item> = own.take(usize::from(*held)).collect();
+                .step_by(usize::from(*gap) + 1);
+            let own: Vec<&Item> = own.take(usize::from(*known)).collect();
             out.push(2);
-            varint::write(out, (own.len() + usize::from(*unheld)) as u64);
+            varint::write(out, (own.len() + usize::from(*unknown)) as u64);
             own.iter().for_each(|item| out.extend_from_slice(&item.id));
-            (0..*unheld).for_each(|byte| out.extend_from_slice(&[byte; 32]));
+            (0..*unknown).for_each(|byte| out.extend_from_slice(&[byte; 32]));
         }
-        Says::Mode(mode) => out.push(*mode),
+        RangePayload::Mode(mode) => out.push(*mode),
     }
 }

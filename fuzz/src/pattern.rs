@@ -1,4 +1,4 @@
-//! Patterns of `like` against a dumb matcher.
+//! Differential test of `like` patterns against a naive matcher.
 
 use arbitrary::{Arbitrary, Unstructured};
 use minca_record::json::Text;
@@ -10,7 +10,7 @@ struct Input {
     text: Vec<Unit>,
 }
 
-/// So few that patterns and texts meet, with both halves of a pair of surrogates.
+/// A tiny alphabet, so that patterns often match. It includes both halves of a surrogate pair.
 #[derive(Debug, Clone, Copy, Arbitrary)]
 enum Unit {
     Star,
@@ -22,17 +22,17 @@ enum Unit {
     Low,
 }
 
-/// The longest pattern and text tried: the dumb matcher is slow.
-const LONGEST: usize = 64;
+/// Maximum pattern and text length, because the naive matcher is slow.
+const MAX_LEN: usize = 64;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
     let Ok(mut input) = Input::arbitrary_take_rest(Unstructured::new(data)) else {
         return;
     };
-    input.pattern.truncate(LONGEST);
-    input.text.truncate(LONGEST);
-    let (pattern, text) = (text_of(&input.pattern), text_of(&input.text));
+    input.pattern.truncate(MAX_LEN);
+    input.text.truncate(MAX_LEN);
+    let (pattern, text) = (to_text(&input.pattern), to_text(&input.text));
     assert_eq!(
         Pattern::new(&pattern).matches(&text),
         matches(&symbols(&pattern), &characters(&text)),
@@ -40,7 +40,7 @@ pub fn run(data: &[u8]) {
     );
 }
 
-fn text_of(units: &[Unit]) -> Text {
+fn to_text(units: &[Unit]) -> Text {
     let units: Vec<u16> = units
         .iter()
         .map(|unit| match unit {
@@ -56,7 +56,7 @@ fn text_of(units: &[Unit]) -> Text {
     Text::from_utf16(&units)
 }
 
-/// Code points, a lone surrogate one of its own.
+/// Decodes code points. A lone surrogate counts as one.
 fn characters(text: &Text) -> Vec<u32> {
     let units: Vec<u16> = text.utf16_units().collect();
     char::decode_utf16(units)
@@ -67,34 +67,34 @@ fn characters(text: &Text) -> Vec<u32> {
         .collect()
 }
 
-/// A pattern's symbols: `None` for any characters, or one character.
+/// Tokenizes a pattern into literal characters and wildcards (`None`).
 fn symbols(pattern: &Text) -> Vec<Option<u32>> {
     let characters = characters(pattern);
     let mut symbols = Vec::new();
-    let mut at = 0;
-    while let Some(&character) = characters.get(at) {
+    let mut index = 0;
+    while let Some(&character) = characters.get(index) {
         let star = u32::from(b'*');
-        if character == u32::from(b'\\') && characters.get(at + 1) == Some(&star) {
+        if character == u32::from(b'\\') && characters.get(index + 1) == Some(&star) {
             symbols.push(Some(star));
-            at += 2;
+            index += 2;
             continue;
         }
         symbols.push((character != star).then_some(character));
-        at += 1;
+        index += 1;
     }
     symbols
 }
 
-/// Whether each beginning of the pattern matches each beginning of the text, one after another.
+/// Matches by dynamic programming over all prefixes of the pattern and the text.
 fn matches(pattern: &[Option<u32>], text: &[u32]) -> bool {
     let mut row = vec![false; text.len() + 1];
     row[0] = true;
     for symbol in pattern {
-        let before = row.clone();
+        let previous = row.clone();
         for end in 0..=text.len() {
             row[end] = match symbol {
-                None => before[..=end].contains(&true),
-                Some(symbol) => end > 0 && before[end - 1] && text[end - 1] == *symbol,
+                None => previous[..=end].contains(&true),
+                Some(symbol) => end > 0 && previous[end - 1] && text[end - 1] == *symbol,
             };
         }
     }

@@ -1,45 +1,45 @@
-//! Policies and selectors: `[policy, arguments]`, or `[selector, arguments]`, read and judged.
+//! Parses and evaluates `[policy, arguments]` or `[selector, arguments]`.
 
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
-use minca_record::policy::{Outcome, Policy, Selector, UNREADABLE};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
+use minca_record::policy::{BODY_ARGUMENT, Outcome, Policy, Selector};
 
-/// Judging takes weight times size: no more than this of it in one run.
-const MOST_WORK: usize = 1 << 22;
+/// Limit on the evaluation cost per input, which is the policy's weight times the input size.
+const MAX_COST: usize = 1 << 22;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    // A selector is a text within a text; without the outer one it is mutated more easily.
+    // Also try the input as a bare selector, which is easier to mutate than one in a JSON string.
     if let Ok(text) = std::str::from_utf8(data) {
-        let _ = Selector::read(text);
+        let _ = Selector::parse(text);
     }
-    let Ok(value) = read(data, MESSAGE_DEPTH) else {
+    let Ok(value) = from_slice(data, MAX_MESSAGE_DEPTH) else {
         return;
     };
-    let Some([about, Value::Object(arguments)]) = value.as_array() else {
+    let Some([expression, Value::Object(arguments)]) = value.as_array() else {
         return;
     };
-    if let Some(Ok(selector)) = about.as_str().map(Selector::read) {
+    if let Some(Ok(selector)) = expression.as_str().map(Selector::parse) {
         let found = selector.select(arguments);
         assert_eq!(found, selector.select(arguments));
         return;
     }
-    let Ok(policy) = Policy::read(about) else {
+    let Ok(policy) = Policy::from_json(expression) else {
         return;
     };
-    assert_eq!(Policy::read(about).as_ref(), Ok(&policy));
-    if policy.weight().saturating_mul(data.len()) > MOST_WORK {
+    assert_eq!(Policy::from_json(expression).as_ref(), Ok(&policy));
+    if policy.weight().saturating_mul(data.len()) > MAX_COST {
         return;
     }
     let outcomes = policy.outcomes(arguments);
     let all_true = outcomes.iter().all(|outcome| *outcome == Outcome::True);
     assert_eq!(policy.holds(arguments), all_true);
-    // One that can't read the body is never stricter than one that finds none there.
+    // Evaluation without access to the body must not depend on the body.
     let mut without = arguments.clone();
-    without.remove(UNREADABLE);
-    let unread = policy.holds_unread(arguments);
+    without.remove(BODY_ARGUMENT);
+    let unread = policy.holds_without_body(arguments);
     assert_eq!(
         unread,
-        policy.holds_unread(&without),
-        "what is unread changes nothing"
+        policy.holds_without_body(&without),
+        "the unreadable argument must not affect the result"
     );
 }

@@ -1,25 +1,25 @@
-//! Sealed invites: opening one panics for nobody, and what opens can be sealed again.
+//! Checks that opening a sealed invite never panics and that an opened invite can be resealed.
 
-use minca_access::{LinkRefusal, SealedInviteError, ShortLink, seal_invite};
+use minca_access::{OpenLinkError, ShortLink, UnsealInviteError, seal_invite};
 use minca_record::base64url;
 use minca_record::derive::invite_link_seal_key;
 use minca_record::envelope::seal_bare;
 use minca_record::hash::sha256;
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 
 const LINK: [u8; 16] = [3; 16];
 
-/// One run. The first byte says what the others are: a body to be deflated and sealed, a deflated
-/// one to be sealed, or a blob.
+/// Checks one input. The first byte selects how to treat the rest: as a body to deflate and seal,
+/// as deflated data to seal, or as a sealed blob.
 pub fn run(data: &[u8]) {
     let Some((kind, rest)) = data.split_first() else {
         return;
     };
     match kind % 3 {
-        0 => body(rest),
+        0 => check_body(rest),
         1 => {
-            let _ = open(&sealed(rest));
+            let _ = open(&seal(rest));
         }
         _ => {
             if let Ok(blob) = std::str::from_utf8(rest) {
@@ -29,47 +29,50 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn body(body: &[u8]) {
-    let opened = open(&sealed(&compress_to_vec_zlib(body, 1)));
-    let body = read(body, MESSAGE_DEPTH).ok();
+fn check_body(check_body: &[u8]) {
+    let opened = open(&seal(&compress_to_vec_zlib(check_body, 1)));
+    let body = from_slice(check_body, MAX_MESSAGE_DEPTH).ok();
     let body = body.as_ref().and_then(Value::as_object);
-    let of_this_kind = body.is_some_and(|body| {
-        let version = body.get("v").and_then(Value::whole_number);
-        version == Some(2) && body.get("invite").is_some_and(|it| it.as_object().is_some())
+    let is_invite_body = body.is_some_and(|body| {
+        let version = body.get("v").and_then(Value::as_u64);
+        version == Some(2)
+            && body
+                .get("invite")
+                .is_some_and(|invite| invite.as_object().is_some())
     });
     match opened {
-        Ok(()) => assert!(of_this_kind),
-        Err(LinkRefusal::Sealed(SealedInviteError::Invite(_))) => assert!(of_this_kind),
-        Err(LinkRefusal::Sealed(SealedInviteError::Body)) => {}
+        Ok(()) => assert!(is_invite_body),
+        Err(OpenLinkError::Unseal(UnsealInviteError::InvalidInvite(_))) => assert!(is_invite_body),
+        Err(OpenLinkError::Unseal(UnsealInviteError::InvalidBody)) => {}
         Err(error) => panic!("{error}"),
     }
 }
 
-fn sealed(deflated: &[u8]) -> String {
+fn seal(deflated: &[u8]) -> String {
     let sealed = seal_bare(&invite_link_seal_key(&LINK), deflated, [0; 12]);
     base64url::encode(&sealed.expect("short enough"))
 }
 
-/// Opens a blob by the link to it.
-fn open(blob: &str) -> Result<(), LinkRefusal> {
+/// Opens a blob with a link that pins it.
+fn open(blob: &str) -> Result<(), OpenLinkError> {
     let pin = sha256(blob.as_bytes());
-    let link = ShortLink::new(LINK, std::array::from_fn(|place| pin[place]), &[]);
-    assert_eq!(link.open(["another"]), Err(LinkRefusal::NotFound));
+    let link = ShortLink::new(LINK, std::array::from_fn(|index| pin[index]), &[]);
+    assert_eq!(link.open(["another"]), Err(OpenLinkError::NotFound));
     let invite = link.open([blob, blob])?;
     assert!(
         invite
             .secret()
             .is_none_or(|secret| *secret == link.invite_secret())
     );
-    // Sealed again it is another blob, and the same invite.
+    // Resealing gives a different blob that contains the same invite.
     let long = invite.encode();
     let (invitation, _) = long.split_once('.').unwrap_or((&long, ""));
-    let invitation = base64url::decode(invitation).expect("as it was written");
-    let invitation = read(&invitation, MESSAGE_DEPTH).expect("as it was written");
-    let invitation = invitation.into_object().expect("as it was written");
-    if let Ok(again) = seal_invite(&LINK, &invitation, None, [1; 12]) {
-        let link = ShortLink::new(LINK, again.pin, &[]);
-        assert_eq!(link.open([&*again.blob]), Ok(invite));
+    let invitation = base64url::decode(invitation).expect("valid base64url");
+    let invitation = from_slice(&invitation, MAX_MESSAGE_DEPTH).expect("valid JSON");
+    let invitation = invitation.into_object().expect("an object");
+    if let Ok(resealed) = seal_invite(&LINK, &invitation, None, [1; 12]) {
+        let link = ShortLink::new(LINK, resealed.pin, &[]);
+        assert_eq!(link.open([&*resealed.blob]), Ok(invite));
     }
     Ok(())
 }

@@ -1,26 +1,26 @@
-//! Segments and their names: any bytes are taken, and what was read is written and read again.
+//! Checks that parsing segments and segment names never panics, and that both round-trip.
 
-use minca_record::segment::{SegmentName, SegmentWriter, read_segment};
+use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data)
         && let Some(name) = SegmentName::parse(text)
     {
-        assert_eq!(name.to_string(), text, "one spelling");
+        assert_eq!(name.to_string(), text, "the encoding is not unique");
     }
-    let name = SegmentName::of(data.len() as u64, data);
+    let name = SegmentName::new(data.len() as u64, data);
     assert_eq!(SegmentName::parse(&name.to_string()), Some(name.clone()));
-    assert!(name.is_of(data));
+    assert!(name.matches(data));
 
-    let versions = read_segment(data);
+    let versions = segment_versions(data);
     let mut writer = SegmentWriter::new();
     for version in &versions {
         writer.push(&version.canonical());
     }
     assert_eq!(writer.count(), versions.len());
-    let announced = writer.len();
+    let expected_len = writer.len();
     let written = writer.finish();
-    assert_eq!(written.len(), announced);
-    assert_eq!(read_segment(&written), versions);
+    assert_eq!(written.len(), expected_len);
+    assert_eq!(segment_versions(&written), versions);
 }

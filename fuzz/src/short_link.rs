@@ -1,8 +1,8 @@
-//! Short links: what is read is written in a form that reads the same, in another link as well.
+//! Checks that short links round-trip, both alone and embedded in a URL.
 
-use minca_access::{MAX_LINK_PLACES, ShortLink, invite_in};
+use minca_access::{MAX_LINK_PLACES, ShortLink, extract_invite};
 
-/// One run: the bytes as a link's text, and as what stands behind a good code.
+/// Checks one input, both as a whole link and as the suffix after a valid code.
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
@@ -18,7 +18,7 @@ fn check(text: &str) {
     assert!(link.places().len() <= MAX_LINK_PLACES);
     let written = link.to_string();
     assert_eq!(written[..43], text[..43]);
-    let within = format!("https://app.example/#invite={written}&more");
-    assert_eq!(invite_in(&within), written);
+    let url = format!("https://app.example/#invite={written}&more");
+    assert_eq!(extract_invite(&url), written);
     assert_eq!(ShortLink::parse(&written), Ok(link));
 }

@@ -1,6 +1,6 @@
-//! The readers of single texts: what is read is written back the same.
+//! Checks that ids, encodings, timestamps and varints parse without panicking and round-trip.
 
-use minca_record::agreement::AgreementPublic;
+use minca_record::agreement::AgreementPublicKey;
 use minca_record::content_id::ContentId;
 use minca_record::definition::is_definable;
 use minca_record::file_name::{decode_file_name, encode_file_name};
@@ -12,12 +12,12 @@ use minca_record::{base64url, hash, hex, store_key};
 use minca_sync::handshake::Nonce;
 use minca_sync::negentropy::varint;
 
-/// Milliseconds from 1970 to the furthest time ECMAScript's `Date` holds.
-const FURTHEST_MS: u64 = 8_640_000_000_000_000;
+/// The largest distance from 1970 that ECMAScript's `Date` can represent.
+const MAX_DATE_MS: u64 = 8_640_000_000_000_000;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    a_varint(data);
+    check_varint(data);
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
@@ -37,7 +37,7 @@ pub fn run(data: &[u8]) {
     if let Some(nonce) = Nonce::parse(text) {
         assert_eq!(nonce.to_string(), text);
     }
-    if let Ok(public) = AgreementPublic::parse(text) {
+    if let Ok(public) = AgreementPublicKey::parse(text) {
         assert_eq!(public.to_string(), text);
     }
     if let Some(key) = decode_file_name(text) {
@@ -47,7 +47,7 @@ pub fn run(data: &[u8]) {
         decode_file_name(&encode_file_name(text)).as_deref(),
         Some(text)
     );
-    times(text);
+    check_timestamp(text);
     let _ = (Topic::parse(text), is_definable(text), is_record_key(text));
     assert!(owner_part(text).is_none_or(|owner| owner.len() == 26));
     assert_eq!(hash::hex40(text).len(), 40);
@@ -55,22 +55,22 @@ pub fn run(data: &[u8]) {
     let _ = (store_key::current(text), store_key::item(text, 1, id));
 }
 
-fn times(text: &str) {
-    let read = parse_date_time(text);
-    assert!(read.is_none_or(|ms| ms.unsigned_abs() <= FURTHEST_MS));
-    let seconds = read.map_or(0, |ms| ms.div_euclid(1000).max(0).unsigned_abs());
+fn check_timestamp(text: &str) {
+    let parsed = parse_date_time(text);
+    assert!(parsed.is_none_or(|ms| ms.unsigned_abs() <= MAX_DATE_MS));
+    let seconds = parsed.map_or(0, |ms| ms.div_euclid(1000).max(0).unsigned_abs());
     assert_eq!(item_timestamp(text), seconds);
-    assert!(!is_iso_string(text) || read.is_some());
+    assert!(!is_iso_string(text) || parsed.is_some());
 }
 
-fn a_varint(data: &[u8]) {
+fn check_varint(data: &[u8]) {
     let mut offset = 0;
     let Ok(value) = varint::read(data, &mut offset) else {
         return;
     };
-    assert!(offset <= data.len() && value <= varint::LARGEST);
+    assert!(offset <= data.len() && value <= varint::MAX);
     let mut written = Vec::new();
     varint::write(&mut written, value);
-    // Leading zero groups are read and never written.
+    // The decoder accepts leading zero groups, but the encoder never writes them.
     assert!(data[..offset].ends_with(&written));
 }

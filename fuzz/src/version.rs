@@ -1,33 +1,36 @@
-//! Versions: their shape, their checks, and their pieces put together again. Text that begins with a
-//! new line is made good and signed first, so that the checks behind the signature are met too.
+//! Checks version validation, and that splitting a version into parts and joining them is lossless.
+//!
+//! Input that starts with a newline is also repaired and signed, to reach the checks after
+//! signature verification.
 
 use std::sync::LazyLock;
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
-use minca_record::files::named_files;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::files::file_refs;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::line::Line;
 use minca_record::note::sign_note;
-use minca_record::placement::{Placed, place};
+use minca_record::placement::{PlacedVersion, place};
 use minca_record::signing::SigningKey;
 use minca_record::version::{
-    MAX_DEPTH, MAX_VERSION_BYTES, Parts, Refusal, Version, check, check_id, check_place, join,
+    MAX_DEPTH, MAX_VERSION_BYTES, Version, VersionError, VersionParts, check, check_id,
+    check_space_and_form, join,
 };
 
-/// The key that signs, whose DID the vectors call the founder's.
+/// The signing key, which belongs to the founder in the vectors.
 static AUTHOR: LazyLock<SigningKey> = LazyLock::new(|| {
     minca_record::derive::identity_key(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16])
 });
 
-/// The public space of the vectors, most of whose versions are of it.
+/// The public space that most versions in the vectors belong to.
 static SPACE: LazyLock<ContentId> = LazyLock::new(|| {
     ContentId::parse("blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq").expect("an id")
 });
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    let Ok(value) = read(data, MESSAGE_DEPTH) else {
+    let Ok(value) = from_slice(data, MAX_MESSAGE_DEPTH) else {
         return;
     };
     let verdict = check(value.clone(), *SPACE);
@@ -37,15 +40,15 @@ pub fn run(data: &[u8]) {
             &checked.author.to_string().as_str()
         );
     }
-    let version = match Version::shape(value.clone()) {
+    let version = match Version::from_json(value.clone()) {
         Err(error) => {
             assert!(!error.reason().is_empty());
-            assert_eq!(verdict, Err(Refusal::Shape(error)));
+            assert_eq!(verdict, Err(VersionError::Shape(error)));
             return;
         }
         Ok(version) => version,
     };
-    assert!(!matches!(verdict, Err(Refusal::Shape(_))));
+    assert!(!matches!(verdict, Err(VersionError::Shape(_))));
     check_shape(&version, &value);
     check_parts(&version);
     if data.first() == Some(&b'\n') {
@@ -65,30 +68,30 @@ fn check_shape(version: &Version, value: &Value) {
         version.tags().count(),
         version.links().count(),
     );
-    let _ = named_files(version);
+    let _ = file_refs(version);
     let mut line = Line::new();
     line.add_version(version);
     assert_eq!(line.unbroken_end().is_some(), version.log().n == 0);
-    let placement = place(None, &Placed::from(version), None);
+    let placement = place(None, &PlacedVersion::from(version), None);
     assert!(
-        !placement.is_nothing(),
-        "a record's first version is always kept"
+        !placement.is_noop(),
+        "a record's first version is always stored"
     );
 }
 
 fn check_parts(version: &Version) {
-    let parts = Parts::split(version);
-    let joined = read(&parts.join(), MESSAGE_DEPTH).expect("what is joined reads");
+    let parts = VersionParts::split(version);
+    let joined = from_slice(&parts.join(), MAX_MESSAGE_DEPTH).expect("joined parts must parse");
     assert_eq!(joined.as_object(), Some(version.object()));
     let stub = join(&parts.envelope, parts.proof.as_deref(), None);
-    let stub = read(&stub, MESSAGE_DEPTH).expect("a stub reads");
-    let stub = Version::shape(stub).expect("a stub is a version");
+    let stub = from_slice(&stub, MAX_MESSAGE_DEPTH).expect("a stub must parse");
+    let stub = Version::from_json(stub).expect("a stub is a version");
     assert_eq!(stub.signed_part(), version.signed_part());
     assert_eq!(stub.id(), version.id());
     assert_eq!(stub.is_stub(), !version.deleted());
 }
 
-/// Makes the version the key's own, under the note it has or none, and signs it.
+/// Rewrites the version and its note, if any, to belong to [`AUTHOR`], then signs and validates it.
 fn check_signed(version: Version) {
     let mut object = version.object().clone();
     let author = AUTHOR.did().to_string();
@@ -106,16 +109,19 @@ fn check_signed(version: Version) {
         Ok(checked) => {
             assert_eq!(checked.author, AUTHOR.did());
             assert_eq!(check_id(&checked.version), Ok(()));
-            assert_eq!(check_place(&checked.version, *SPACE), Ok(()));
+            assert_eq!(check_space_and_form(&checked.version, *SPACE), Ok(()));
         }
-        Err(Refusal::Note(_) | Refusal::NoteTime | Refusal::NoteScope) => assert!(has_note),
-        // What was put in may make it too large, or name another version it already named.
-        Err(Refusal::Shape(_) | Refusal::RetainedStub | Refusal::KeyOwner) => {}
+        Err(VersionError::Note(_) | VersionError::NoteTime | VersionError::NoteScope) => {
+            assert!(has_note)
+        }
+        // The rewritten fields can make the version too large or inconsistent with its other
+        // fields.
+        Err(VersionError::Shape(_) | VersionError::RetainedStub | VersionError::KeyOwner) => {}
         Err(other) => panic!("{other}"),
     }
 }
 
-/// The payload of a note, made out by the key to itself.
+/// The note's payload, rewritten so that `author` delegates to itself.
 fn note_payload(note: Option<&Value>, author: &str) -> Option<Object> {
     let mut payload = note?.as_object()?.get("payload")?.as_object()?.clone();
     for name in ["iss", "aud", "sub"] {

@@ -1,29 +1,29 @@
-//! The WebSocket's frames as the front-end reads them, before anyone has proved anything: what comes
-//! out is the same however the bytes are cut, and nothing is kept beyond the limit.
+//! Checks the front-end's WebSocket frame decoder, which handles unauthenticated input. Its output
+//! must not depend on how the stream is chunked, and it must never buffer more than the limit.
 //!
-//! The first byte says in which state of a socket they come and how they are cut.
+//! The first byte selects the socket state and the chunk size.
 
 use crate::frame::{Decoder, FrameError, Incoming};
 
-/// Small enough to be met.
+/// Small enough for the fuzzer to reach.
 const LIMIT: usize = 600;
 
-/// How a stream of bytes was taken.
+/// The result of decoding a byte stream.
 #[derive(Debug, PartialEq)]
-struct Taken {
+struct Decoded {
     incoming: Vec<Incoming>,
-    fault: Option<FrameError>,
+    error: Option<FrameError>,
     is_partial: bool,
 }
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
     let Some((first, stream)) = data.split_first() else {
         return;
     };
-    let [state, piece] = [first & 3, first >> 2];
-    let whole = take(state, stream, stream.len().max(1));
-    assert_eq!(take(state, stream, usize::from(piece) + 1), whole);
+    let [state, chunk_size] = [first & 3, first >> 2];
+    let whole = decode(state, stream, stream.len().max(1));
+    assert_eq!(decode(state, stream, usize::from(chunk_size) + 1), whole);
     for incoming in &whole.incoming {
         let (Incoming::Text(bytes) | Incoming::Binary(bytes) | Incoming::Ping(bytes)) = incoming
         else {
@@ -34,13 +34,13 @@ pub fn run(data: &[u8]) {
             assert!(std::str::from_utf8(text).is_ok());
             assert!(
                 state == 0 || text.is_empty(),
-                "text is kept before the proof only"
+                "text must be discarded after admission"
             );
         }
     }
 }
 
-fn take(state: u8, stream: &[u8], piece: usize) -> Taken {
+fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
     let mut decoder = Decoder::new(LIMIT);
     match state {
         0 => {}
@@ -48,25 +48,25 @@ fn take(state: u8, stream: &[u8], piece: usize) -> Taken {
         _ => decoder.discard(),
     }
     let mut incoming = Vec::new();
-    let mut fault = None;
-    for piece in stream.chunks(piece) {
-        let mut piece = piece.to_vec();
+    let mut error = None;
+    for chunk in stream.chunks(chunk_size) {
+        let mut chunk = chunk.to_vec();
         let mut used = 0;
-        while used < piece.len() && fault.is_none() {
+        while used < chunk.len() && error.is_none() {
             let before = used;
-            match decoder.feed(&mut piece, &mut used) {
-                Ok(Some(one)) => incoming.push(one),
-                Ok(None) => assert_eq!(used, piece.len(), "all is taken"),
-                Err(found) => fault = Some(found),
+            match decoder.feed(&mut chunk, &mut used) {
+                Ok(Some(message)) => incoming.push(message),
+                Ok(None) => assert_eq!(used, chunk.len(), "all input must be consumed"),
+                Err(failure) => error = Some(failure),
             }
-            assert!(used > before || fault.is_some());
+            assert!(used > before || error.is_some());
             assert!(decoder.buffered_bytes() <= LIMIT);
         }
     }
-    let is_partial = fault.is_none() && decoder.is_partial();
-    Taken {
+    let is_partial = error.is_none() && decoder.is_partial();
+    Decoded {
         incoming,
-        fault,
+        error,
         is_partial,
     }
 }

@@ -1,4 +1,4 @@
-//! The committed corpus through every target, as an ordinary test: no fuzzer is needed for it.
+//! Runs the committed corpus through every target as an ordinary test, without a fuzzer.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ const TARGETS: [(&str, Run); 21] = [
 ];
 
 #[test]
-fn every_input_of_the_corpus_passes_its_target() {
+fn corpus_passes_all_targets() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     for (name, run) in TARGETS {
         let inputs = std::fs::read_dir(corpus.join(name)).expect("a folder per target");
@@ -42,7 +42,7 @@ fn every_input_of_the_corpus_passes_its_target() {
 }
 
 #[test]
-fn every_target_is_in_the_list() {
+fn every_target_is_listed() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz_targets");
     let mut files: Vec<String> = std::fs::read_dir(folder)
         .expect("the targets")

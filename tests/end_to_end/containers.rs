@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use futures::future::join_all;
-use member::raw::{BINARY, RawFrame, RawHello, RawOpenError, RawSocket, Upgrade};
+use member::raw::{BINARY, RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
 use minca_record::constitution::Visibility;
 use minca_record::signing::SigningKey;
 use minca_sync::handshake::Nonce;
 use testkit::eventually;
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::kit::{WAIT, found, metrics_at};
-use crate::served::{LOG, Process, Served, holdfast, output_of};
+use crate::host_process::{LOG, Process, RunningHost, holdfast, run_command};
+use crate::kit::{WAIT, new_account_with_space, scrape_metrics};
 
 /// A shell script that runs in `folder`, with the binary as `$0`.
 fn shell(folder: &Path, script: &str) -> Command {
@@ -31,7 +31,7 @@ fn log(folder: &Path) -> String {
 }
 
 /// `holdfast load`, which succeeds only if every version is stored.
-fn load(host: &Served, flags: &str) -> Command {
+fn load(host: &RunningHost, flags: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     command.args(format!("load --duration 1s --grace 120s {flags}").split(' '));
     command.arg(format!(
@@ -64,7 +64,7 @@ fn pod(root: &Path, uid: u32, command: &str) -> Command {
 fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
-    let run = |script: &str| output_of(&mut shell(root, script), true);
+    let run = |script: &str| run_command(&mut shell(root, script), true);
     if !shell(root, "unshare -m setpriv --reuid 54321 true")
         .status()
         .unwrap()
@@ -76,12 +76,12 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     run(
         "chmod 755 .; touch holdfast; mkdir -m 777 data bucket; mkdir -m 700 data/lost+found bucket/lost+found",
     );
-    output_of(&mut pod(root, 54321, "try --records 2"), true);
-    let host = Process::spawn(pod(root, 54321, "serve"), root, &[]).serves();
-    output_of(&mut load(&host, "--bulk-rate 1000"), true);
+    run_command(&mut pod(root, 54321, "try --records 2"), true);
+    let host = Process::spawn(pod(root, 54321, "serve"), root, &[]).until_serving();
+    run_command(&mut load(&host, "--bulk-rate 1000"), true);
     host.kill();
 
-    let text = output_of(&mut pod(root, 54322, "serve"), false);
+    let text = run_command(&mut pod(root, 54322, "serve"), false);
     assert!(
         text.contains("uid 54322") && text.contains("fsGroup"),
         "{text}"
@@ -89,9 +89,9 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     // As the kubelet does for fsGroup.
     run("chgrp -R 2000 data bucket; chmod -R g+rwX data bucket; chmod 2775 data bucket");
     Process::spawn(pod(root, 54322, "serve"), root, &[])
-        .serves()
+        .until_serving()
         .kill();
-    output_of(&mut pod(root, 54322, "verify"), true);
+    run_command(&mut pod(root, 54322, "verify"), true);
 
     run(
         "mkdir -p secret/..2030; mv data/host.key secret/..2030; cd secret; chmod 755 . ..2030
@@ -99,7 +99,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     );
     for (mode, status) in [(400, "fail"), (440, "ok  "), (640, "ok  "), (644, "warn")] {
         run(&format!("chmod {mode} secret/host.key"));
-        let text = output_of(
+        let text = run_command(
             &mut pod(root, 54322, "doctor --host-key secret/host.key"),
             status != "fail",
         );
@@ -110,7 +110,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
         root,
         &[],
     )
-    .serves()
+    .until_serving()
     .kill();
     assert!(log(root).contains("defaultMode"));
 }
@@ -145,20 +145,20 @@ async fn clients_cannot_exhaust_descriptors() {
         "--limits-header-timeout=600s",
         "--limits-ping-interval=600s",
     ];
-    let host = Process::spawn(serve, data, &flags).serves();
+    let host = Process::spawn(serve, data, &flags).until_serving();
     assert!(log(data).contains("256 open file descriptors; `limits.sockets` is 103 "));
 
     let (mut sockets, mut idle) = (Vec::new(), Vec::new());
     for client in 0..256 {
         match RawSocket::open_on(
             connect(host.listening, client).await,
-            &Upgrade::for_space("x"),
+            &UpgradeRequest::for_space("x"),
             WAIT,
         )
         .await
         {
             Ok(socket) => sockets.push(socket),
-            Err(RawOpenError::Refused(answer)) => assert_eq!(answer.status, 503),
+            Err(RawOpenError::Rejected(answer)) => assert_eq!(answer.status, 503),
             Err(error) => panic!("{error}"),
         }
     }
@@ -174,7 +174,7 @@ async fn clients_cannot_exhaust_descriptors() {
 
     // If accepting fails anyway, that is logged once and the port recovers.
     let set_limit = |soft| {
-        output_of(
+        run_command(
             &mut shell(
                 data,
                 &format!("prlimit --pid {} --nofile={soft}:256", host.pid()),
@@ -193,10 +193,10 @@ async fn clients_cannot_exhaust_descriptors() {
 
 /// Makes the running host carry a new public space, and returns its id.
 fn carry(data: &Path) -> String {
-    let (_, space) = found(Visibility::Public);
+    let (_, space) = new_account_with_space(Visibility::Public);
     let file = data.join("space.json");
-    fs::write(&file, space.as_handed_around().canonical()).unwrap();
-    output_of(holdfast(data, "carry add").arg(file), true);
+    fs::write(&file, space.constitution_json().canonical()).unwrap();
+    run_command(holdfast(data, "carry add").arg(file), true);
     space.id().to_string()
 }
 
@@ -245,19 +245,19 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
         r#"echo $$ > '{}/cgroup.procs'; exec "$0" serve --data . "$@""#,
         cgroup.0.display()
     );
-    let mut host = Process::spawn(shell(data, &script), data, &[]).serves();
+    let mut host = Process::spawn(shell(data, &script), data, &[]).until_serving();
     let space = carry(data);
 
     // 32 peers each send 14 MiB of a message and never finish it.
-    let frame = RawFrame::new(BINARY, vec![b' '; 15 << 20]).bytes();
+    let frame = RawFrame::new(BINARY, vec![b' '; 15 << 20]).encode();
     let mut peers = Vec::new();
     for client in 1..=32 {
         let stream = connect(host.listening, client.into()).await;
-        let mut peer = RawSocket::open_on(stream, &Upgrade::for_space(&space), WAIT)
+        let mut peer = RawSocket::open_on(stream, &UpgradeRequest::for_space(&space), WAIT)
             .await
             .unwrap();
         let key = SigningKey::from_scalar(&[client; 32]).unwrap();
-        peer.enter(WAIT, |it| {
+        peer.handshake(WAIT, |it| {
             RawHello::new(&space, &it.node, &it.nonce, &key, &Nonce([7; 16]))
         })
         .await
@@ -271,15 +271,15 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
             .map(|peer| peer.send_bytes(&frame[..14 << 20])),
     )
     .await;
-    assert!(!host.has_ended(), "the host was killed");
+    assert!(!host.has_exited(), "the host was killed");
     assert!(
-        metrics_at(host.metrics_listening)
+        scrape_metrics(host.metrics_listening)
             .await
             .contains("\"message_memory\"")
     );
     drop(peers);
 
-    output_of(
+    run_command(
         &mut load(
             &host,
             "--bulk-rate 800 --batch 10 --body-size 50000 --connections 4",

@@ -5,14 +5,14 @@ use std::process::Command;
 
 use testkit::postgres_server::Server;
 
+use crate::host_process::{holdfast, run_command};
 use crate::kit::Kit;
-use crate::postgres::divide;
-use crate::served::{holdfast, output_of};
+use crate::postgres::migrate_with_shards;
 
 /// Asserts that every check printed one line and that exactly `failing` failed.
 #[track_caller]
 fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
-    let text = output_of(holdfast(data, "doctor").args(flags), failing.is_empty());
+    let text = run_command(holdfast(data, "doctor").args(flags), failing.is_empty());
     let failed = text
         .lines()
         .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
@@ -24,7 +24,7 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
 /// All paths below `folder`, with the checksums of files.
 fn snapshot(folder: &Path) -> String {
     let script = "find . -print -type f -exec cksum {} + | sort";
-    output_of(
+    run_command(
         Command::new("sh").args(["-c", script]).current_dir(folder),
         true,
     )
@@ -71,7 +71,7 @@ async fn it_reports_every_fault_and_does_not_migrate_postgres() {
     );
     doctor(data.path(), &["--store-url="], &["configuration"]);
     assert!(doctor(data.path(), &[&store], &["database"]).contains("holdfast migrate"));
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     doctor(data.path(), &[&store], &[]);
 }
 
@@ -82,7 +82,7 @@ fn a_check_that_blocks_times_out() {
     }
     let data = tempfile::tempdir().unwrap();
     let pipe = data.path().join("pipe");
-    output_of(Command::new("mkfifo").arg(&pipe), true);
+    run_command(Command::new("mkfifo").arg(&pipe), true);
     let flag = format!("--store-url-file={}", pipe.display());
     assert!(doctor(data.path(), &[&flag], &["database"]).contains("timed out"));
 }

@@ -1,4 +1,4 @@
-//! Files: from a device to the host, into its bucket, and out to other devices (05 §16.6).
+//! File upload to the host, storage in its bucket, and download by other devices (05 §16.6).
 
 use std::io::{Cursor, Read, Write};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast::restore;
 use member::client::Connection;
-use member::files::{FolderFiles, SealedFile};
+use member::files::{DiskFileStore, SealedFile};
 use member::identity::Account;
 use member::replica::Replica;
 use member::space::Space;
@@ -16,20 +16,20 @@ use minca_record::version::Version;
 use store::{SqliteReader, Store};
 use testkit::{eventually, eventually_eq};
 
-use crate::kit::{Kit, WAIT, body, found, now};
-use crate::restoring::lose_the_database;
-use crate::verifying::{flip, verify};
+use crate::database_restore::delete_database;
+use crate::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::verification::{flip_bit, verify};
 
-/// The metric of what the bucket was given of files.
-const KEPT: &str = "minca_host_file_bytes_total{direction=\"in\"}";
+/// Counts the file bytes written to the bucket.
+const STORED_FILE_BYTES: &str = "minca_host_file_bytes_total{direction=\"in\"}";
 
-/// What a file holds: any bytes, the same each time.
+/// Deterministic file content.
 pub fn content(length: usize) -> Vec<u8> {
     (0..length).map(|at| (at / 251 + at) as u8).collect()
 }
 
-/// A host, and a device there that adds files.
-pub struct Adding {
+/// A host with a connected device that uploads files.
+pub struct FileFixture {
     pub kit: Kit,
     pub account: Account,
     pub space: Space,
@@ -37,17 +37,17 @@ pub struct Adding {
     pub connection: Connection,
 }
 
-impl Adding {
-    pub async fn start(flags: &[&str]) -> Adding {
-        Adding::start_on(Kit::start_with(flags).await).await
+impl FileFixture {
+    pub async fn start(flags: &[&str]) -> FileFixture {
+        FileFixture::start_on(Kit::start_with(flags).await).await
     }
 
-    async fn start_on(mut kit: Kit) -> Adding {
-        let (account, space) = found(Visibility::Private);
+    async fn start_on(mut kit: Kit) -> FileFixture {
+        let (account, space) = new_account_with_space(Visibility::Private);
         kit.carry(&space).await;
         let mut device = kit.device(&account, &space, true);
         let connection = kit.connect(&mut device).await;
-        Adding {
+        FileFixture {
             kit,
             account,
             space,
@@ -57,7 +57,7 @@ impl Adding {
     }
 
     /// Writes a record with a file, and waits until the host has the file.
-    pub async fn add(&mut self, mut bytes: &[u8]) -> SealedFile {
+    pub async fn upload(&mut self, mut bytes: &[u8]) -> SealedFile {
         let written = self
             .device
             .write_file("app.file", "a file", &mut bytes, now());
@@ -66,45 +66,45 @@ impl Adding {
         file
     }
 
-    /// Pushes a version that names a file, and waits until the host has the file.
+    /// Pushes a version that references a file, and waits until the host has the file.
     async fn push(&mut self, version: &Version, file: &SealedFile) {
-        self.kit.secret(file.named.id.to_string());
+        self.kit.register_secret(file.reference.id.to_string());
         self.connection
             .push(&mut self.device, version)
             .await
             .unwrap();
-        self.until_kept(file).await;
+        self.until_stored(file).await;
     }
 
-    /// The device comes again, and stays until the host has a file.
-    async fn bring_again(&mut self, file: &SealedFile) {
+    /// Reconnects the device and waits until the host has the file.
+    async fn resume_upload(&mut self, file: &SealedFile) {
         self.connection = self.kit.connect(&mut self.device).await;
-        self.until_kept(file).await;
+        self.until_stored(file).await;
     }
 
-    async fn until_kept(&mut self, file: &SealedFile) {
+    async fn until_stored(&mut self, file: &SealedFile) {
         self.connection
-            .serve_until_kept(&mut self.device, file.named, WAIT, |_| {})
+            .serve_until_stored(&mut self.device, file.reference, WAIT, |_| {})
             .await
             .unwrap();
     }
 
-    /// What another device gets of a file.
-    pub async fn fetched(&mut self, file: &SealedFile) -> Vec<u8> {
+    /// Downloads and decrypts a file on a new device.
+    pub async fn download(&mut self, file: &SealedFile) -> Vec<u8> {
         let mut other = self.kit.device(&self.account, &self.space, false);
         let mut connection = self.kit.connect(&mut other).await;
         connection.sync_until_level(&mut other, WAIT).await.unwrap();
-        let fetched = connection.fetch_file(&mut other, file.named, None, WAIT, |_| {});
+        let fetched = connection.fetch_file(&mut other, file.reference, None, WAIT, |_| {});
         fetched.await.unwrap();
         let mut out = Vec::new();
-        let length = member::files::content_length(file.named.size);
+        let length = member::files::content_length(file.reference.size);
         other.read_file(file, &(0..length), &mut out).unwrap();
         connection.close(&mut other).await;
         out
     }
 
     /// The files in the bucket's folder, without their chunk lists.
-    fn in_bucket(&self) -> Vec<PathBuf> {
+    fn bucket_files(&self) -> Vec<PathBuf> {
         let mut folders = vec![self.kit.bucket().join("files")];
         let mut files = Vec::new();
         while let Some(folder) = folders.pop() {
@@ -122,235 +122,248 @@ impl Adding {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_of_every_size_travel_through_a_host() {
-    let mut adding = Adding::start(&[]).await;
+async fn files_of_every_size_round_trip() {
+    let mut fixture = FileFixture::start(&[]).await;
     for length in [0, 1, 262_126, 262_127, 262_128, 5 << 20, 12 << 20] {
         let bytes = content(length);
-        let file = adding.add(&bytes).await;
-        assert!(adding.fetched(&file).await == bytes, "{length}");
+        let file = fixture.upload(&bytes).await;
+        assert!(fixture.download(&file).await == bytes, "{length}");
     }
-    assert_eq!(adding.in_bucket().len(), 7);
-    adding.kit.finish().await;
+    assert_eq!(fixture.bucket_files().len(), 7);
+    fixture.kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_outlives_its_device_and_a_restart() {
-    let mut adding = Adding::start(&[]).await;
+async fn a_file_is_served_after_a_restart_without_its_uploader() {
+    let mut fixture = FileFixture::start(&[]).await;
     let bytes = content(6 << 20);
-    let file = adding.add(&bytes).await;
-    adding.kit.restart().await;
-    assert!(adding.fetched(&file).await == bytes);
-    adding.kit.finish().await;
+    let file = fixture.upload(&bytes).await;
+    fixture.kit.restart().await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_cut_off_goes_on_where_it_was() {
-    goes_on(Adding::start(&[]).await).await;
+async fn an_interrupted_upload_is_resumed() {
+    assert_upload_resumes(FileFixture::start(&[]).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_cut_off_goes_on_where_it_was_at_garage() {
-    let (kit, _secret) = Kit::start_at_garage().await;
-    goes_on(Adding::start_on(kit).await).await;
+async fn an_interrupted_upload_is_resumed_on_garage() {
+    let (kit, _secret) = Kit::start_on_garage().await;
+    assert_upload_resumes(FileFixture::start_on(kit).await).await;
 }
 
-/// How many whole chunks the bucket was given.
-fn chunks_kept(metrics: &str) -> usize {
-    let bytes = metrics.lines().find_map(|line| line.strip_prefix(KEPT));
+/// The number of complete chunks written to the bucket.
+fn stored_chunks(metrics: &str) -> usize {
+    let bytes = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(STORED_FILE_BYTES));
     let bytes: usize = bytes.map_or(0, |bytes| bytes.trim().parse().unwrap());
     bytes / 262_144
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_outlives_the_database_and_damage_is_found_and_mended() {
-    let mut adding = Adding::start(&[]).await;
+async fn a_file_survives_database_loss_and_corruption_is_repaired() {
+    let mut fixture = FileFixture::start(&[]).await;
     let bytes = content(6 << 20);
-    let file = adding.add(&bytes).await;
-    adding.kit.stop().await;
-    lose_the_database(&adding.kit);
-    restore::run(&adding.kit.config(), false).await.unwrap();
-    adding.kit.restart().await;
-    adding.kit.until_restored(1).await;
-    assert!(adding.fetched(&file).await == bytes);
-    adding.kit.stop().await;
+    let file = fixture.upload(&bytes).await;
+    fixture.kit.stop().await;
+    delete_database(&fixture.kit);
+    restore::run(&fixture.kit.config(), false).await.unwrap();
+    fixture.kit.restart().await;
+    fixture.kit.until_restored(1).await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.stop().await;
 
-    let config = adding.kit.config();
-    let whole = verify(&config, &[]).await;
-    assert!(whole.is_good() && whole.files == 1);
-    flip(&adding.in_bucket()[0]);
-    let found = verify(&config, &["--repair"]).await;
-    assert_eq!(found.inconsistent_spaces.len(), 1);
-    // Once what is damaged is gone it is fetched anew.
-    adding.kit.restart().await;
+    let config = fixture.kit.config();
+    let intact = verify(&config, &[]).await;
+    assert!(intact.is_consistent() && intact.files == 1);
+    flip_bit(&fixture.bucket_files()[0]);
+    let report = verify(&config, &["--repair"]).await;
+    assert_eq!(report.inconsistent_spaces.len(), 1);
+    // The host deletes the corrupt object and then fetches the file again.
+    fixture.kit.restart().await;
     let is_wanted = async || {
         let reader = SqliteReader::open(&config.data).await;
         let reader = reader.unwrap().into_store();
-        let space = adding.space.id();
+        let space = fixture.space.id();
         let files = reader.files_to_fetch(&space, None, 1);
         let files = files.await.unwrap();
         reader.close().await;
         !files.files.is_empty()
     };
     eventually!(is_wanted().await);
-    adding.bring_again(&file).await;
-    assert!(adding.fetched(&file).await == bytes);
-    adding.kit.stop().await;
+    fixture.resume_upload(&file).await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.stop().await;
     assert!(verify(&config, &[]).await.inconsistent_spaces.is_empty());
 }
 
-async fn goes_on(mut adding: Adding) {
+async fn assert_upload_resumes(mut fixture: FileFixture) {
     let bytes = content(16 << 20);
-    let written = adding
+    let written = fixture
         .device
         .write_file("app.file", "a film", &mut Cursor::new(&bytes), now());
     let (version, file) = written.unwrap();
-    adding
+    fixture
         .connection
-        .push(&mut adding.device, &version)
+        .push(&mut fixture.device, &version)
         .await
         .unwrap();
-    // Some of it is in the bucket when the host goes down.
-    let node = adding.kit.host().did();
-    while chunks_kept(&adding.kit.metrics().await) == 0 {
-        let moment = Duration::from_millis(20);
-        let driven = adding
+    // Part of the file is in the bucket when the host restarts.
+    let node = fixture.kit.host().did();
+    while stored_chunks(&fixture.kit.metrics().await) == 0 {
+        let timeout = Duration::from_millis(20);
+        let driven = fixture
             .connection
-            .drive(&mut adding.device, moment, |_| false);
-        driven
-            .await
-            .expect_err("it goes on for as long as it is let");
+            .drive(&mut fixture.device, timeout, |_| false);
+        driven.await.expect_err("the call only ends by timing out");
     }
-    let served = adding.device.sync().chunks_served(&node, &file.named.id);
-    adding.kit.restart().await;
-    adding.bring_again(&file).await;
-    let later = adding.device.sync().chunks_served(&node, &file.named.id);
-    let again = served + later - 65;
-    assert!(again <= 20, "{again} of 65 chunks were fetched again");
-    assert!(adding.fetched(&file).await == bytes);
-    adding.kit.finish().await;
+    let served = fixture
+        .device
+        .sync()
+        .chunks_served(&node, &file.reference.id);
+    fixture.kit.restart().await;
+    fixture.resume_upload(&file).await;
+    let later = fixture
+        .device
+        .sync()
+        .chunks_served(&node, &file.reference.id);
+    let refetched = served + later - 65;
+    assert!(
+        refetched <= 20,
+        "{refetched} of 65 chunks were fetched again"
+    );
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_space_gives_no_file_away() {
-    let mut adding = Adding::start(&[]).await;
-    let file = adding.add(&content(300_000)).await;
-    let (account, space) = found(Visibility::Public);
-    adding.kit.carry(&space).await;
-    let mut stranger = adding.kit.device(&account, &space, true);
-    let mut connection = adding.kit.connect(&mut stranger).await;
-    // It names the file as well, which it can't bring, and asks for it.
+async fn a_file_is_not_served_through_another_space() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(300_000)).await;
+    let (account, space) = new_account_with_space(Visibility::Public);
+    fixture.kit.carry(&space).await;
+    let mut stranger = fixture.kit.device(&account, &space, true);
+    let mut connection = fixture.kit.connect(&mut stranger).await;
+    // The stranger references the same file, which it cannot upload, and then requests it.
     let write = member::replica::Write {
         collection: "app.file".to_owned(),
         body: Some(body("mine")),
-        files: vec![file.entry()],
+        files: vec![file.to_files_entry()],
         ..Default::default()
     };
     let version = stranger.write(write, now()).unwrap();
     connection.push(&mut stranger, &version).await.unwrap();
-    let fetched = connection.fetch_file(&mut stranger, file.named, None, WAIT, |_| {});
+    let fetched = connection.fetch_file(&mut stranger, file.reference, None, WAIT, |_| {});
     assert!(fetched.await.is_err());
-    adding.kit.finish().await;
+    fixture.kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sync_round_goes_on_while_a_file_moves() {
-    let mut adding = Adding::start(&[]).await;
-    let file = adding.add(&content(40 << 20)).await;
-    let mut other = adding.kit.device(&adding.account, &adding.space, false);
-    let mut connection = adding.kit.connect(&mut other).await;
+async fn a_download_does_not_block_record_sync() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(40 << 20)).await;
+    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    let mut connection = fixture.kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
-    let node = adding.kit.host().did();
-    let moment = Duration::from_millis(1);
-    let begun = connection.fetch_file(&mut other, file.named, None, moment, |_| {});
-    begun.await.expect_err("it takes longer");
+    let node = fixture.kit.host().did();
+    let timeout = Duration::from_millis(1);
+    let download = connection.fetch_file(&mut other, file.reference, None, timeout, |_| {});
+    download
+        .await
+        .expect_err("the download outlasts the timeout");
     let note = other.create("app.note", body("meanwhile"), now()).unwrap();
     connection.push(&mut other, &note).await.unwrap();
-    let is_stored = |other: &Replica| other.holdings().is_stored_by(&note.id(), &node);
+    let is_stored = |other: &Replica| other.store().is_stored_by(&note.id(), &node);
     connection.drive(&mut other, WAIT, is_stored).await.unwrap();
     assert!(
-        other.sync().is_fetching(&node, &file.named.id),
-        "the file was first"
+        other.sync().is_fetching(&node, &file.reference.id),
+        "the download finished before the acknowledgement"
     );
-    adding.kit.finish().await;
+    fixture.kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_no_version_names_any_more_leaves_the_bucket() {
-    let mut adding = Adding::start(&[]).await;
-    let file = adding.add(&content(300_000)).await;
-    adding.add(&content(6 << 20)).await;
-    assert_eq!(adding.in_bucket().len(), 2);
-    let named = adding.device.records(None);
-    let record = named
+async fn an_unreferenced_file_is_deleted_from_the_bucket() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(300_000)).await;
+    fixture.upload(&content(6 << 20)).await;
+    assert_eq!(fixture.bucket_files().len(), 2);
+    let records = fixture.device.records(None);
+    let record = records
         .iter()
-        .find(|record| adding.device.files_of(&record.id).contains(&file));
+        .find(|record| fixture.device.attached_files(&record.id).contains(&file));
     let key = record.unwrap().key.clone();
-    let edit = adding
+    let edit = fixture
         .device
         .edit(&key, body("without a file"), now())
         .unwrap();
-    adding
+    fixture
         .connection
-        .push(&mut adding.device, &edit)
+        .push(&mut fixture.device, &edit)
         .await
         .unwrap();
-    let host = adding.kit.host().did();
-    let is_stored = |device: &Replica| device.holdings().is_stored_by(&edit.id(), &host);
-    let stored = adding.connection.drive(&mut adding.device, WAIT, is_stored);
+    let host = fixture.kit.host().did();
+    let is_stored = |device: &Replica| device.store().is_stored_by(&edit.id(), &host);
+    let stored = fixture
+        .connection
+        .drive(&mut fixture.device, WAIT, is_stored);
     stored.await.unwrap();
     let twelve_hours_later = "UPDATE files SET since = since - 43200;
         UPDATE spaces SET files_to_delete_since = files_to_delete_since - 43200";
-    crate::lapsing::change(&mut adding.kit, twelve_hours_later).await;
-    eventually_eq!(adding.in_bucket().len(), 1);
-    adding.kit.finish().await;
+    crate::subscription_expiry::restart_after_sql(&mut fixture.kit, twelve_hours_later).await;
+    eventually_eq!(fixture.bucket_files().len(), 1);
+    fixture.kit.finish().await;
 }
 
-/// The largest file there may be: 2 GiB as it is stored.
+/// The maximum file size is 2 GiB, as stored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_largest_file_travels_through_a_host() {
+async fn the_largest_file_round_trips() {
     if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
         return;
     }
-    // Read as fast as it comes.
+    // Effectively disables the read rate limits.
     let flags = [
         "--limits-read-bytes-per-second=4GB",
         "--limits-read-messages-per-second=1000000",
     ];
-    let mut adding = Adding::start(&flags).await;
+    let mut fixture = FileFixture::start(&flags).await;
     let folder = tempfile::tempdir().unwrap();
-    let keeps_in = |device: &mut Replica, name: &str| {
-        let files = FolderFiles::open(folder.path().join(name)).unwrap();
-        device.sync_mut().keep_files_in(Box::new(files));
+    let store_files_in = |device: &mut Replica, name: &str| {
+        let files = DiskFileStore::open(folder.path().join(name)).unwrap();
+        device.sync_mut().set_file_store(Box::new(files));
     };
-    keeps_in(&mut adding.device, "one");
+    store_files_in(&mut fixture.device, "one");
     let length = member::files::content_length(MAX_FILE_SIZE);
     let mut zeros = std::io::repeat(0).take(length);
-    let written = adding
+    let written = fixture
         .device
         .write_file("app.file", "a film", &mut zeros, now());
     let (version, file) = written.unwrap();
-    assert_eq!(file.named.size, MAX_FILE_SIZE);
-    // That took longer than a host waits for a device that says nothing.
-    adding.connection = adding.kit.connect(&mut adding.device).await;
-    adding.push(&version, &file).await;
+    assert_eq!(file.reference.size, MAX_FILE_SIZE);
+    // Encrypting the file took longer than the host's idle timeout.
+    fixture.connection = fixture.kit.connect(&mut fixture.device).await;
+    fixture.push(&version, &file).await;
 
-    let mut other = adding.kit.device(&adding.account, &adding.space, false);
-    keeps_in(&mut other, "other");
-    let mut connection = adding.kit.connect(&mut other).await;
+    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    store_files_in(&mut other, "other");
+    let mut connection = fixture.kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
-    let long = Duration::from_secs(1_200);
-    let fetched = connection.fetch_file(&mut other, file.named, None, long, |_| {});
+    let long_timeout = Duration::from_secs(1_200);
+    let fetched = connection.fetch_file(&mut other, file.reference, None, long_timeout, |_| {});
     fetched.await.unwrap();
-    let mut zeros = Zeros(0);
+    let mut zeros = ZeroCounter(0);
     other.read_file(&file, &(0..length), &mut zeros).unwrap();
     assert_eq!(zeros.0, length);
-    adding.kit.finish().await;
+    fixture.kit.finish().await;
 }
 
-/// Counts the zeros written to it, and takes nothing else.
-struct Zeros(u64);
+/// Counts the bytes written to it and asserts that they are all zero.
+struct ZeroCounter(u64);
 
-impl Write for Zeros {
+impl Write for ZeroCounter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         assert!(bytes.iter().all(|byte| *byte == 0));
         self.0 += bytes.len() as u64;

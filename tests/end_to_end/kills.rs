@@ -1,4 +1,4 @@
-//! A host that is killed: everything it acknowledged is there afterwards.
+//! Everything that a host acknowledged survives SIGKILL.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -12,30 +12,29 @@ use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::CHUNK;
+use minca_record::files::CHUNK_SIZE;
 use minca_record::url::NodeUrl;
 
 use crate::files::content;
-use crate::kit::{WAIT, body, found, now, replica};
-use crate::served::{Served, holdfast};
+use crate::host_process::{RunningHost, holdfast};
+use crate::kit::{WAIT, body, new_account_with_space, now, replica};
 
-/// How often: more with `HOLDFAST_SLOW_TESTS=1`.
-pub fn kills() -> usize {
+/// The number of kills per test. Higher with `HOLDFAST_SLOW_TESTS=1`.
+pub fn kill_count() -> usize {
     match std::env::var_os("HOLDFAST_SLOW_TESTS").is_some_and(|value| value == "1") {
         true => 200,
         false => 12,
     }
 }
 
-/// The binary, serving a folder.
-fn serve(folder: &Path) -> Served {
-    Served::start(folder, &["--bucket-flush-interval", "1s"])
+fn serve(folder: &Path) -> RunningHost {
+    RunningHost::start(folder, &["--bucket-flush-interval", "1s"])
 }
 
-/// Has the host of a folder, which does not run, hold a space.
+/// Adds a space to the stopped host in `folder`.
 fn carry(folder: &Path, space: &Space) {
     let file = folder.join("space.json");
-    std::fs::write(&file, space.as_handed_around().canonical()).unwrap();
+    std::fs::write(&file, space.constitution_json().canonical()).unwrap();
     let added = holdfast(folder, "carry add")
         .arg(&file)
         .stdout(Stdio::null())
@@ -44,12 +43,13 @@ fn carry(folder: &Path, space: &Space) {
     assert!(added.success());
 }
 
-/// Pushes records until the host dies, and gives what it acknowledged.
-async fn write_until_death(
+/// Pushes records, kills the host once `should_kill` returns true, and returns the acknowledged
+/// ids.
+async fn write_until_killed(
     url: &NodeUrl,
     device: &mut Replica,
-    after: impl Fn(&Replica, Did) -> bool,
-    host: Served,
+    should_kill: impl Fn(&Replica, Did) -> bool,
+    host: RunningHost,
 ) -> Vec<ContentId> {
     let mut connection = Connection::open(url, device, Options::default())
         .await
@@ -63,24 +63,24 @@ async fn write_until_death(
             .unwrap();
         written.push(version.id());
         let pushed = connection.push(device, &version).await;
-        let heard = connection
+        let driven = connection
             .drive(device, Duration::from_millis(1), |_| false)
             .await;
-        let is_time = after(device, node);
-        if is_time && let Some(host) = host.take() {
+        let is_due = should_kill(device, node);
+        if is_due && let Some(host) = host.take() {
             host.kill();
         }
-        let is_over = matches!(heard, Err(error) if !matches!(error, member::client::ConnectionError::TimedOut { .. }));
-        if is_over || pushed.is_err() {
+        let is_disconnected = matches!(driven, Err(error) if !matches!(error, member::client::ConnectionError::TimedOut { .. }));
+        if is_disconnected || pushed.is_err() {
             break;
         }
     }
-    written.retain(|id| device.holdings().is_stored_by(id, &node));
+    written.retain(|id| device.store().is_stored_by(id, &node));
     written
 }
 
-/// What a device that held nothing finds at the host.
-async fn held_at(url: &NodeUrl, account: &Account, space: &Space) -> Replica {
+/// Syncs a new, empty device from the host.
+async fn sync_new_device(url: &NodeUrl, account: &Account, space: &Space) -> Replica {
     let mut device = replica(space, account.new_device(&mut SystemRandomness).unwrap());
     let mut connection = Connection::open(url, &mut device, Options::default())
         .await
@@ -93,32 +93,32 @@ async fn held_at(url: &NodeUrl, account: &Account, space: &Space) -> Replica {
     device
 }
 
-async fn kill_again_and_again(due: impl Fn(usize, &Replica, Did) -> bool) {
+async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
     let folder = tempfile::tempdir().unwrap();
-    let (account, space) = found(Visibility::Private);
+    let (account, space) = new_account_with_space(Visibility::Private);
     carry(folder.path(), &space);
     let mut acknowledged: Vec<ContentId> = Vec::new();
-    for kill in 0..kills() {
+    for kill in 0..kill_count() {
         let host = serve(folder.path());
         let url = host.url.clone();
         let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
-        let began = std::time::Instant::now();
-        let stored = write_until_death(
+        let started = std::time::Instant::now();
+        let stored = write_until_killed(
             &url,
             &mut device,
-            |device, node| due(kill, device, node) || began.elapsed() > WAIT,
+            |device, node| should_kill(kill, device, node) || started.elapsed() > WAIT,
             host,
         )
         .await;
         acknowledged.extend(stored);
 
-        // Every few kills are enough to look at everything.
-        if kill % 4 == 3 || kill + 1 == kills() {
+        // Checking after every fourth kill is enough, because the check is cumulative.
+        if kill % 4 == 3 || kill + 1 == kill_count() {
             let host = serve(folder.path());
-            let found = held_at(&host.url, &account, &space).await;
+            let fresh = sync_new_device(&host.url, &account, &space).await;
             for id in &acknowledged {
                 assert!(
-                    found.holdings().holds(id),
+                    fresh.store().contains(id),
                     "acknowledged and lost after {} kills",
                     kill + 1
                 );
@@ -127,46 +127,43 @@ async fn kill_again_and_again(due: impl Fn(usize, &Replica, Did) -> bool) {
         }
     }
     assert!(
-        acknowledged.len() >= kills(),
+        acknowledged.len() >= kill_count(),
         "the kills came before anything was acknowledged"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_acknowledged_is_there_after_kills_at_random_points() {
-    let draws: Vec<u8> = (0..kills())
+async fn acknowledged_versions_survive_kills_at_random_points() {
+    let random: Vec<u8> = (0..kill_count())
         .map(|_| member::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0])
         .collect();
-    kill_again_and_again(|kill, device, _| {
-        device.holdings().len() > 2 + usize::from(draws[kill]) / 2
-    })
-    .await;
+    kill_repeatedly(|kill, device, _| device.store().len() > 2 + usize::from(random[kill]) / 2)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_acknowledged_is_there_after_kills_right_after_a_stored() {
-    kill_again_and_again(|kill, device, node| {
+async fn acknowledged_versions_survive_kills_right_after_the_acknowledgement() {
+    kill_repeatedly(|kill, device, node| {
         let own = device.device().did();
-        device.holdings().len() - device.holdings().unconfirmed(&own).len() > kill % 7
-            && node != own
+        device.store().len() - device.store().unconfirmed(&own).len() > kill % 7 && node != own
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kill_has_no_more_of_a_file_fetched_again_than_a_part() {
+async fn a_kill_during_an_upload_refetches_at_most_one_part() {
     const MEBIBYTE: usize = 1 << 20;
     let folder = tempfile::tempdir().unwrap();
-    let (account, space) = found(Visibility::Private);
+    let (account, space) = new_account_with_space(Visibility::Private);
     carry(folder.path(), &space);
     let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
     let film = content(40 * MEBIBYTE);
     let film = device.write_file("app.file", "a film", &mut &film[..], now());
     let (_, film) = film.unwrap();
-    let chunks = film.named.size.div_ceil(CHUNK) as usize;
-    let (mut served, mut is_kept, mut killed) = (0, false, 0);
-    while !is_kept {
-        let mut host = Some(Served::start(
+    let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
+    let (mut served, mut is_stored, mut killed) = (0, false, 0);
+    while !is_stored {
+        let mut host = Some(RunningHost::start(
             folder.path(),
             &["--limits-read-bytes-per-second", "1GB"],
         ));
@@ -174,34 +171,37 @@ async fn a_kill_has_no_more_of_a_file_fetched_again_than_a_part() {
         let options = Options::default();
         let mut connection = Connection::open(&url, &mut device, options).await.unwrap();
         let node = connection.node();
-        // Anywhere in a part.
-        let (after, mut served_here) = (21 + 7 * killed, 0);
+        // Varies the position of the kill within a part.
+        let (kill_after, mut served_here) = (21 + 7 * killed, 0);
         let watch = |device: &Replica| {
-            let so_far = device.sync().chunks_served(&node, &film.named.id);
-            served_here = so_far.max(served_here);
-            if so_far >= after
+            let chunks_served = device.sync().chunks_served(&node, &film.reference.id);
+            served_here = chunks_served.max(served_here);
+            if chunks_served >= kill_after
                 && let Some(host) = host.take()
             {
                 host.kill();
                 killed += 1;
             }
         };
-        let kept = connection.serve_until_kept(&mut device, film.named, WAIT, watch);
-        is_kept = kept.await.is_ok();
+        let kept = connection.serve_until_stored(&mut device, film.reference, WAIT, watch);
+        is_stored = kept.await.is_ok();
         served += served_here;
         if let Some(host) = host.take() {
             host.kill();
         }
     }
     assert!(killed > 2);
-    let again = served - chunks;
-    assert!(again <= 20 * killed, "{again} chunks after {killed} kills");
+    let refetched = served - chunks;
+    assert!(
+        refetched <= 20 * killed,
+        "{refetched} chunks after {killed} kills"
+    );
 }
 
 #[test]
-fn a_host_key_is_never_made_anew_beside_data() {
+fn a_missing_host_key_is_not_regenerated_when_data_exists() {
     let folder = tempfile::tempdir().unwrap();
-    let (_, space) = found(Visibility::Public);
+    let (_, space) = new_account_with_space(Visibility::Public);
     carry(folder.path(), &space);
     let served = serve(folder.path());
     served.kill();

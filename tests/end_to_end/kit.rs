@@ -1,21 +1,20 @@
-//! A host in this process, devices of one account, and an ear on everything logged.
+//! The test harness: an in-process host, helpers for devices, and log capture.
 //!
-//! [`Kit::finish`] fails a test in which a log line or a metric holds any id, DID or
-//! body that the test made, or in which anything was logged as a warning or an
-//! error: no peer can bring a host to that.
+//! [`Kit::finish`] fails the test if a log line or metric contains an id, DID or body that the test
+//! created. It also fails on any warning or error, because a peer must not be able to cause one.
 
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use clock::UnixTime;
 use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
 use holdfast::roles::{Host, LinkKind};
 use holdfast::space_file;
 use member::client::{Connection, Options};
-use member::clock::UnixTime;
-use member::holdings::Holdings;
 use member::identity::{Account, Device};
+use member::local_store::LocalStore;
 use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
@@ -29,13 +28,14 @@ use tracing_subscriber::fmt::MakeWriter;
 use testkit::eventually;
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 
-/// How long anything may take that takes a moment.
+/// Timeout for operations that should complete quickly.
 pub const WAIT: Duration = Duration::from_secs(20);
 
-/// What is listened to: everything a host says, at every level. The client's own
-/// WebSocket code and the bucket's server, which no host runs, say what they are sent.
-/// `h2` logs many lines per frame of the link, which slows file transfers.
-pub const HEARD: &str = "trace,h2=info,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
+/// Captures the host's logs at every level. Excludes the client's WebSocket library and the test S3
+/// server, which log payloads but are not part of a host. `h2` logs many lines per frame of the
+/// link, which slows file transfers.
+pub const LOG_FILTER: &str =
+    "trace,h2=info,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
 
 /// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC and
 /// a spawned process uses a channel, so that one run covers both.
@@ -43,7 +43,7 @@ pub fn link_override() -> Option<String> {
     std::env::var("TEST_LINK").ok()
 }
 
-/// A host, and what its test made.
+/// An in-process host, and the strings that must not appear in its logs or metrics.
 pub struct Kit {
     folder: TempDir,
     link: LinkKind,
@@ -53,19 +53,19 @@ pub struct Kit {
 }
 
 impl Kit {
-    /// Starts a host in a folder of its own.
+    /// Starts a host in a temporary folder.
     pub async fn start() -> Kit {
         Kit::start_with(&[]).await
     }
 
-    /// Starts a host with more flags.
+    /// Starts a host with additional flags.
     pub async fn start_with(flags: &[&str]) -> Kit {
         Kit::start_with_link(LinkKind::Grpc, flags).await
     }
 
     /// Starts a host with a specific link.
     pub async fn start_with_link(link: LinkKind, flags: &[&str]) -> Kit {
-        listen();
+        capture_logs();
         let mut kit = Kit {
             folder: tempfile::tempdir().unwrap(),
             link: link_override().map_or(link, |name| {
@@ -81,9 +81,9 @@ impl Kit {
         kit
     }
 
-    /// Starts a host that has its bucket at Garage; the file holds the secret it needs at each
-    /// start.
-    pub async fn start_at_garage() -> (Kit, NamedTempFile) {
+    /// Starts a host with its bucket on Garage. The returned file contains the bucket secret, and
+    /// must be kept for restarts.
+    pub async fn start_on_garage() -> (Kit, NamedTempFile) {
         let mut secret = NamedTempFile::new().unwrap();
         secret.write_all(OWNER.1.as_bytes()).unwrap();
         let flags = [
@@ -95,7 +95,7 @@ impl Kit {
             &format!("--bucket-secret-file={}", secret.path().display()),
         ];
         let mut kit = Kit::start_with(&flags).await;
-        kit.secret(OWNER.1);
+        kit.register_secret(OWNER.1);
         (kit, secret)
     }
 
@@ -103,51 +103,52 @@ impl Kit {
         let mut flags: Vec<&str> = vec!["--data", self.folder.path().to_str().unwrap()];
         flags.extend(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"]);
         flags.extend(self.flags.iter().map(String::as_str));
-        config_of(&flags)
+        config_from_flags(&flags)
     }
 
-    /// What a flag says that the host was started with.
+    /// The value of a flag that was passed as two arguments.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        let at = self.flags.iter().position(|flag| flag == name)?;
-        self.flags.get(at + 1).map(String::as_str)
+        let index = self.flags.iter().position(|flag| flag == name)?;
+        self.flags.get(index + 1).map(String::as_str)
     }
 
     pub fn host(&self) -> &Host {
         self.host.as_ref().unwrap()
     }
 
-    /// Stops the host, if it runs, and starts it on the same folder.
+    /// Stops the host if it is running, and starts it on the same folder.
     pub async fn restart(&mut self) {
         self.stop().await;
-        // Boxed, so that tests which start several stay small.
+        // Boxed, to keep the futures of tests that start several hosts small.
         let started = Box::pin(Host::start(&self.config(), self.link)).await;
         self.host = Some(started.unwrap());
     }
 
-    /// Stops the host in order.
+    /// Shuts the host down gracefully.
     pub async fn stop(&mut self) {
         if let Some(host) = self.host.take() {
-            assert!(host.stop().await, "the bucket did not get everything");
+            assert!(host.stop().await, "the final flush was incomplete");
         }
     }
 
-    /// The URL devices dial, pinned.
+    /// The host's WebSocket URL, with its DID pinned.
     pub fn url(&self) -> NodeUrl {
         let host = self.host();
         NodeUrl::parse(&format!("ws://{}/peer#{}", host.listening(), host.did())).unwrap()
     }
 
-    /// Has the host hold a space.
+    /// Hosts a space, as `holdfast carry add` does.
     pub async fn carry(&mut self, space: &Space) {
-        let json = space.as_handed_around().canonical();
-        let space = space_file::read(&json, None).unwrap();
-        self.host().control().carry(&space).await.unwrap();
+        let json = space.constitution_json().canonical();
+        let space = space_file::parse(&json, None).unwrap();
+        self.host().control().host_space(&space).await.unwrap();
         self.secrets.push(space.space.to_string());
         self.secrets
             .extend(space.read_key.map(|key| key.to_string()));
     }
 
-    /// A device of an account in a space, whose DID sorts before the host's or after it.
+    /// Creates a device of `account`. If `initiates`, its DID sorts before the host's, which makes
+    /// it the initiator of reconciliation.
     pub fn device(&mut self, account: &Account, space: &Space, initiates: bool) -> Replica {
         let host = self.host().did().to_string();
         let device = loop {
@@ -161,8 +162,8 @@ impl Kit {
         replica(space, device)
     }
 
-    /// Something no log line may hold.
-    pub fn secret(&mut self, text: impl Into<String>) {
+    /// Registers a string that must not appear in logs or metrics.
+    pub fn register_secret(&mut self, text: impl Into<String>) {
         self.secrets.push(text.into());
     }
 
@@ -175,7 +176,7 @@ impl Kit {
 
     /// The host's metrics, as text.
     pub async fn metrics(&self) -> String {
-        metrics_at(self.host().metrics_listening()).await
+        scrape_metrics(self.host().metrics_listening()).await
     }
 
     /// Waits until `count` spaces have been restored from the bucket.
@@ -189,35 +190,35 @@ impl Kit {
         self.config().bucket_folder()
     }
 
-    /// Stops the host and looks at everything that was said.
+    /// Stops the host and asserts that it leaked no secret and logged no warning or error.
     pub async fn finish(self) {
-        assert_eq!(self.look_back().await, Vec::<String>::new());
+        assert_eq!(self.finish_with_warnings().await, Vec::<String>::new());
     }
 
-    /// As [`Kit::finish`], for a host that had reason to warn; gives the lines in which it did.
-    pub async fn look_back(mut self) -> Vec<String> {
+    /// Like [`Kit::finish`], but returns the warnings and errors instead of failing on them.
+    pub async fn finish_with_warnings(mut self) -> Vec<String> {
         let metrics = self.metrics().await;
         self.stop().await;
-        let logged = logged();
-        assert!(logged.lines().count() > 1, "nothing was logged to look at");
-        hold_none(&self.secrets, &logged, &metrics);
-        let loud = logged.lines().filter(|line| is_loud(line));
-        loud.map(str::to_owned).collect()
+        let logged = captured_logs();
+        assert!(logged.lines().count() > 1, "no logs were captured");
+        assert_no_secrets(&self.secrets, &logged, &metrics);
+        let warnings = logged.lines().filter(|line| is_warning_or_error(line));
+        warnings.map(str::to_owned).collect()
     }
 }
 
-/// A host that holds a space, and a device there that is level with it.
-pub struct Connected {
+/// A host with one space, and a connected device that is in sync with it.
+pub struct ConnectedDevice {
     pub kit: Kit,
     pub space: Space,
     pub device: Replica,
     pub connection: Connection,
 }
 
-impl Connected {
-    pub async fn start(visibility: Visibility, initiates: bool) -> Connected {
+impl ConnectedDevice {
+    pub async fn start(visibility: Visibility, initiates: bool) -> ConnectedDevice {
         let mut kit = Kit::start().await;
-        let (account, space) = found(visibility);
+        let (account, space) = new_account_with_space(visibility);
         kit.carry(&space).await;
         let mut device = kit.device(&account, &space, initiates);
         let mut connection = kit.connect(&mut device).await;
@@ -225,7 +226,7 @@ impl Connected {
             .sync_until_level(&mut device, WAIT)
             .await
             .unwrap();
-        Connected {
+        ConnectedDevice {
             kit,
             space,
             device,
@@ -233,8 +234,8 @@ impl Connected {
         }
     }
 
-    /// Drives the device until the host ends the connection, and says how.
-    pub async fn how_it_ends(&mut self) -> String {
+    /// Drives the connection until the host closes it, and returns the error message.
+    pub async fn until_closed(&mut self) -> String {
         let driven = self
             .connection
             .drive(&mut self.device, WAIT, |_| false)
@@ -244,14 +245,14 @@ impl Connected {
 }
 
 /// A host's metrics, as text.
-pub async fn metrics_at(address: SocketAddr) -> String {
+pub async fn scrape_metrics(address: SocketAddr) -> String {
     let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-    let answer = member::raw::http(address, request, WAIT).await.unwrap();
-    String::from_utf8_lossy(&answer.body).into_owned()
+    let response = member::raw::http(address, request, WAIT).await.unwrap();
+    String::from_utf8_lossy(&response.body).into_owned()
 }
 
-/// A configuration by flags.
-pub fn config_of(flags: &[&str]) -> Config {
+/// Builds a configuration from command-line flags, ignoring the environment.
+pub fn config_from_flags(flags: &[&str]) -> Config {
     #[derive(clap::Parser)]
     struct Flags {
         #[command(flatten)]
@@ -264,15 +265,15 @@ pub fn config_of(flags: &[&str]) -> Config {
         .config
 }
 
-/// An account and a space it founded.
-pub fn found(visibility: Visibility) -> (Account, Space) {
+/// Creates an account and a space founded by it.
+pub fn new_account_with_space(visibility: Visibility) -> (Account, Space) {
     let account = Account::new(&mut SystemRandomness).unwrap();
-    let space = found_by(&account, visibility);
+    let space = new_space_for(&account, visibility);
     (account, space)
 }
 
-/// One more space of an account.
-pub fn found_by(account: &Account, visibility: Visibility) -> Space {
+/// Creates another space founded by `account`.
+pub fn new_space_for(account: &Account, visibility: Visibility) -> Space {
     let founder = account.did().to_string();
     let founded = Space::found(
         "Test",
@@ -284,28 +285,28 @@ pub fn found_by(account: &Account, visibility: Visibility) -> Space {
     founded.unwrap()
 }
 
-/// A device in a space, holding nothing yet and keeping it in memory.
+/// Creates an empty in-memory replica.
 pub fn replica(space: &Space, device: Device) -> Replica {
     Replica::new(
         space.clone(),
         device,
-        Holdings::in_memory(),
+        LocalStore::in_memory(),
         Box::new(SystemRandomness),
     )
 }
 
-/// A body of one text.
+/// A record body with a single `text` field.
 pub fn body(text: &str) -> Value {
     Object::from([("text", text)]).into()
 }
 
-/// The texts of a device's records, sorted; those of deleted ones left out.
+/// The sorted texts of a device's records, excluding deleted ones.
 pub fn texts(replica: &Replica) -> Vec<String> {
     let mut texts: Vec<String> = replica
         .records(None)
         .into_iter()
         .filter_map(|record| match record.body {
-            member::space::Opened::Body(body) => {
+            member::space::OpenedBody::Body(body) => {
                 Some(body.as_object()?.get("text")?.as_str()?.to_owned())
             }
             _ => None,
@@ -319,58 +320,57 @@ pub fn now() -> UnixTime {
     UnixTime::now()
 }
 
-/// Fails where a log or metrics hold any of these.
-pub fn hold_none(secrets: &[String], logged: &str, metrics: &str) {
+/// Asserts that neither the log nor the metrics contain any of `secrets`.
+pub fn assert_no_secrets(secrets: &[String], logged: &str, metrics: &str) {
     for secret in secrets {
         assert!(secret.len() > 3);
         let line = logged.lines().find(|line| line.contains(secret.as_str()));
-        assert_eq!(line, None, "a log line holds what it must not");
+        assert_eq!(line, None, "a log line contains a secret");
         assert!(
             !metrics.contains(secret.as_str()),
-            "a metric holds what it must not"
+            "a metric contains a secret"
         );
     }
 }
 
-/// Whether a line of a log is a warning or an error.
-pub fn is_loud(line: &str) -> bool {
+pub fn is_warning_or_error(line: &str) -> bool {
     line.contains(" WARN ") || line.contains(" ERROR ")
 }
 
-/// All that was logged.
-pub fn logged() -> String {
-    String::from_utf8_lossy(&lines().lock().unwrap()).into_owned()
+/// Everything logged in this process so far.
+pub fn captured_logs() -> String {
+    String::from_utf8_lossy(&log_buffer().lock().unwrap()).into_owned()
 }
 
-fn lines() -> &'static Arc<Mutex<Vec<u8>>> {
-    static LINES: OnceLock<Arc<Mutex<Vec<u8>>>> = OnceLock::new();
-    LINES.get_or_init(Arc::default)
+fn log_buffer() -> &'static Arc<Mutex<Vec<u8>>> {
+    static BUFFER: OnceLock<Arc<Mutex<Vec<u8>>>> = OnceLock::new();
+    BUFFER.get_or_init(Arc::default)
 }
 
-/// Hears all that is logged in this process. Each test runs in one of its own.
-fn listen() {
-    let heard = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(HEARD))
+/// Captures all logs of this process. nextest runs each test in its own process.
+fn capture_logs() {
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::new(LOG_FILTER))
         .with_ansi(false)
-        .with_writer(Ear)
+        .with_writer(CaptureWriter)
         .finish();
-    // A second host of the same test is heard already.
-    let _ = tracing::subscriber::set_global_default(heard);
+    // Fails harmlessly if the test has already started another host.
+    let _ = tracing::subscriber::set_global_default(subscriber);
 }
 
-struct Ear;
+struct CaptureWriter;
 
-impl<'a> MakeWriter<'a> for Ear {
-    type Writer = Ear;
+impl<'a> MakeWriter<'a> for CaptureWriter {
+    type Writer = CaptureWriter;
 
-    fn make_writer(&'a self) -> Ear {
-        Ear
+    fn make_writer(&'a self) -> CaptureWriter {
+        CaptureWriter
     }
 }
 
-impl Write for Ear {
+impl Write for CaptureWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        lines().lock().unwrap().extend_from_slice(bytes);
+        log_buffer().lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

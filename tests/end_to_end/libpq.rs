@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use testkit::postgres_server::Server;
 
-use crate::served::holdfast;
+use crate::host_process::holdfast;
 
 #[derive(Clone, Copy)]
 enum Outcome {

@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use hosting::device::DescribedHost;
-use member::raw::{HttpAnswer, http};
+use hosting::device::ParsedDescription;
+use member::raw::{HttpResponse, http};
 use minca_record::derive::identity_key;
 
-use crate::kit::{Kit, WAIT, config_of};
-use crate::served::holdfast;
+use crate::host_process::holdfast;
+use crate::kit::{Kit, WAIT, config_from_flags};
 
 const DESCRIBE: &str = "GET /.well-known/minca-host";
 
@@ -28,10 +28,10 @@ const REMOTE: [&str; 12] = [
     "HTTP/1.1\r\nAccept: */*",
 ];
 
-async fn send(kit: &Kit, call: &str, rest: &str) -> HttpAnswer {
+async fn send(kit: &Kit, call: &str, rest: &str) -> HttpResponse {
     let request = format!("{call} {rest}\r\nConnection: close\r\n\r\n");
-    let answer = http(kit.host().listening(), request.as_bytes(), WAIT).await;
-    answer.unwrap()
+    let response = http(kit.host().listening(), request.as_bytes(), WAIT).await;
+    response.unwrap()
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn hosting_defaults_to_free_only_on_an_unconfigured_local_host() {
         ("--hosting-free=false", Some(false)),
     ] {
         let flags: Vec<&str> = flags.split(' ').collect();
-        let policy = config_of(&flags).hosting().unwrap();
+        let policy = config_from_flags(&flags).hosting().unwrap();
         assert_eq!(policy.map(|policy| policy.is_free), is_free, "{flags:?}");
     }
 }
@@ -81,10 +81,10 @@ async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
             &format!("PUT {path}/carry"),
             "PUT /host/spaces/any/pass",
         ] {
-            let answer = send(&kit, call, rest).await;
-            assert_eq!(answer.status, 403, "{call} {rest}");
-            assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
-            let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+            let response = send(&kit, call, rest).await;
+            assert_eq!(response.status, 403, "{call} {rest}");
+            assert_eq!(response.header("access-control-allow-origin"), Some("*"));
+            let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
             assert!(body["error"].as_str().unwrap().contains("hosting.accounts"));
         }
         assert_eq!(
@@ -95,10 +95,13 @@ async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
     }
     for host in ["127.0.0.1:4440", "LocalHost", "[::1]:4440"] {
         let rest = format!("HTTP/1.1\r\nHost: {host}\r\nOrigin: https://app.example");
-        let answer = send(&kit, DESCRIBE, &rest).await;
-        assert!(DescribedHost::read(&answer.body).unwrap().is_free, "{host}");
+        let response = send(&kit, DESCRIBE, &rest).await;
+        assert!(
+            ParsedDescription::parse(&response.body).unwrap().is_free,
+            "{host}"
+        );
     }
-    let warnings = kit.look_back().await;
+    let warnings = kit.finish_with_warnings().await;
     assert_eq!(warnings.len(), 1, "{warnings:?}");
 }
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 use minca_record::constitution::Visibility;
 use testkit::postgres_server::Server;
 
-use crate::kit::{Kit, body, found, now};
-use crate::postgres::divide;
+use crate::kit::{Kit, body, new_account_with_space, now};
+use crate::postgres::migrate_with_shards;
 
 const VERSIONS: usize = 2_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn round_trip(mut kit: Kit) {
     for client_initiates in [true, false] {
-        let (account, space) = found(Visibility::Private);
+        let (account, space) = new_account_with_space(Visibility::Private);
         kit.carry(&space).await;
         let mut writer = kit.device(&account, &space, client_initiates);
         let first = writer.create("app.note", body("first"), now()).unwrap();
@@ -28,7 +28,7 @@ async fn round_trip(mut kit: Kit) {
                 .await
                 .unwrap();
             connection.close(&mut device).await;
-            assert_eq!(device.holdings().len(), VERSIONS);
+            assert_eq!(device.store().len(), VERSIONS);
         }
     }
     kit.finish().await;
@@ -42,6 +42,6 @@ async fn a_record_with_2000_versions_syncs_on_sqlite() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_2000_versions_syncs_on_postgres() {
     let server = Server::start();
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     round_trip(Kit::start_with(&["--store-url", &server.url()]).await).await;
 }

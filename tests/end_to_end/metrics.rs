@@ -3,7 +3,7 @@
 use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::{eventually, eventually_eq};
 
-use crate::kit::metrics_at;
+use crate::kit::scrape_metrics;
 use crate::roles::Tenant;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
@@ -41,14 +41,14 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
         bucket_operation_duration_seconds_count{operation="get"}
         bucket_bytes_total{direction="read"}
         job_runs_total{name="suspended_addresses",result="ok"}"#;
-    let of_front = r#"
+    let front_series = r#"
         handshakes_total{fault="none",result="admitted"}
         handshake_duration_seconds_count
         link_requests_total{operation="admit",result="ok"}
         link_request_duration_seconds_count{operation="lookup"}
         sockets_limit
         message_memory_limit_bytes"#;
-    let of_worker = r#"
+    let worker_series = r#"
         write_ack_duration_seconds_count
         commits_total{result="ok"}
         commit_duration_seconds_count
@@ -65,11 +65,14 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
         shards
         leader"#;
     let reference = std::fs::read_to_string(REFERENCE).unwrap();
-    for (node, role, own) in [(front, "front", of_front), (worker, "worker", of_worker)] {
+    for (node, role, own) in [
+        (front, "front", front_series),
+        (worker, "worker", worker_series),
+    ] {
         until_positive(&cluster, node, common).await;
         until_positive(&cluster, node, own).await;
         assert!(cluster[node].metric("process_resident_memory_bytes").await > 0.0);
-        let text = metrics_at(cluster[node].metrics_address()).await;
+        let text = scrape_metrics(cluster[node].metrics_address()).await;
         assert!(text.contains(&format!("build_info{{role=\"{role}\"")));
         assert!(text.contains("database_operations_total{operation=\"audit\",result=\"error\"} 0"));
         let declared = text.lines().filter_map(|it| it.strip_prefix("# TYPE "));
@@ -109,7 +112,7 @@ async fn only_the_current_leader_of_a_cluster_exports_totals() {
     let second = cluster.add(Role::Worker).await;
     cluster.until_balanced().await;
     let exports_totals = async |node: NodeId| {
-        let text = metrics_at(cluster[node].metrics_address()).await;
+        let text = scrape_metrics(cluster[node].metrics_address()).await;
         ["subscriptions{", "stored_bytes{", "stored_spaces "]
             .map(|name| text.contains(&format!("minca_host_{name}")))
     };

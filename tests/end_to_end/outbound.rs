@@ -5,7 +5,7 @@ use std::path::Path;
 use testkit::s3_server::{OWNER, S3Server};
 use testkit::tls_proxy::tls_proxy;
 
-use crate::served::Served;
+use crate::host_process::RunningHost;
 
 /// Runs the binary in `folder` with only `variables` set. The error is its output.
 async fn run(folder: &Path, command: &str, variables: &[(&str, &str)]) -> Result<(), String> {
@@ -23,7 +23,7 @@ async fn run(folder: &Path, command: &str, variables: &[(&str, &str)]) -> Result
 async fn member_and_bucket_trust_the_cas_named_by_the_environment() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
-    let host = Served::start(&folder.join("data"), &[]);
+    let host = RunningHost::start(&folder.join("data"), &[]);
     let (port, certificate) = tls_proxy(host.listening).await;
     std::fs::create_dir(folder.join("cas")).unwrap();
     std::fs::write(folder.join("cas/host.pem"), certificate.pem()).unwrap();
@@ -61,7 +61,7 @@ async fn member_and_bucket_trust_the_cas_named_by_the_environment() {
 #[tokio::test]
 async fn local_calls_ignore_http_proxy_and_an_unusable_ca_file() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Served::start(&folder.path().join("data"), &[]);
+    let host = RunningHost::start(&folder.path().join("data"), &[]);
     let variables = [
         ("HTTP_PROXY", "http://127.0.0.1:1"),
         ("SSL_CERT_FILE", "missing"),

@@ -7,9 +7,9 @@ use minca_record::constitution::Visibility;
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
 
-use crate::kit::{Kit, config_of, found};
-use crate::postgres::divide;
-use crate::served::{holdfast, output_of};
+use crate::host_process::{holdfast, run_command};
+use crate::kit::{Kit, config_from_flags, new_account_with_space};
+use crate::postgres::migrate_with_shards;
 
 /// Starts and stops a host. Returns why it refused to start, or an empty string.
 async fn refusal(data: &Path, flags: &[&str]) -> String {
@@ -20,7 +20,7 @@ async fn refusal(data: &Path, flags: &[&str]) -> String {
         "--metrics-listen=127.0.0.1:0",
     ];
     match Box::pin(Host::start(
-        &config_of(&[&common, flags].concat()),
+        &config_from_flags(&[&common, flags].concat()),
         LinkKind::Channel,
     ))
     .await
@@ -36,7 +36,8 @@ async fn refusal(data: &Path, flags: &[&str]) -> String {
 /// A stopped host with one space, and the flags that name its key and its bucket.
 async fn used_host(flags: &[&str]) -> (Kit, String, String) {
     let mut kit = Kit::start_with(flags).await;
-    kit.carry(&found(Visibility::Public).1).await;
+    kit.carry(&new_account_with_space(Visibility::Public).1)
+        .await;
     kit.stop().await;
     let key = format!("--host-key={}", kit.config().host_key_file().display());
     let bucket = format!("--bucket-folder={}", kit.bucket().display());
@@ -46,7 +47,7 @@ async fn used_host(flags: &[&str]) -> (Kit, String, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_on_postgres_never_falls_back_to_sqlite() {
     let server = Server::start();
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     let store = format!("--store-url={}", server.url());
     let (kit, key, bucket) = used_host(&[&store]).await;
     let data = kit.config().data;
@@ -55,7 +56,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
 
     // With a new data folder, only the bucket can tell.
     let pod = tempfile::tempdir().unwrap();
-    let run = |command| output_of(holdfast(pod.path(), command).args([&key, &bucket]), false);
+    let run = |command| run_command(holdfast(pod.path(), command).args([&key, &bucket]), false);
     for text in [
         refusal(pod.path(), &[&key, &bucket]).await,
         run("restore"),
@@ -72,7 +73,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
     // A deliberate move, as documented. It retires the old database.
     let moved = tempfile::tempdir().unwrap();
     std::fs::remove_file(kit.bucket().join(bucket::OWNER_KEY)).unwrap();
-    output_of(
+    run_command(
         holdfast(moved.path(), "restore").args([&key, &bucket]),
         true,
     );
@@ -96,7 +97,7 @@ async fn a_wrong_bucket_or_key_is_refused() {
     );
 
     let new = tempfile::tempdir().unwrap();
-    let text = output_of(
+    let text = run_command(
         holdfast(new.path(), "restore").args([&other_key, &bucket]),
         false,
     );
@@ -108,14 +109,14 @@ async fn a_wrong_bucket_or_key_is_refused() {
             .await
             .contains("the bucket is empty")
     );
-    output_of(holdfast(&data, "verify --repair").arg(&empty), true);
+    run_command(holdfast(&data, "verify --repair").arg(&empty), true);
     assert_eq!(refusal(&data, &[&empty]).await, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_first_start_can_be_repeated_on_postgres() {
     let server = Server::start();
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     let store = format!("--store-url={}", server.url());
     let data = tempfile::tempdir().unwrap();
     let record = data.path().join("bucket").join(bucket::OWNER_KEY);

@@ -9,21 +9,22 @@ use minca_record::constitution::Visibility;
 use testkit::eventually;
 use testkit::postgres_server::{Server, free_port};
 
-use crate::kit::{Kit, WAIT, found, logged};
-use crate::postgres::divide;
-use crate::served::{Process, holdfast};
+use crate::host_process::{Process, holdfast};
+use crate::kit::{Kit, WAIT, captured_logs, new_account_with_space};
+use crate::postgres::migrate_with_shards;
 
-pub async fn answers(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
+/// Returns whether a GET of `path` responds with `status` and a body that contains `text`.
+pub async fn responds_with(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
     let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
-    let answer = member::raw::http(address, request.as_bytes(), WAIT).await;
-    answer.is_ok_and(|it| it.status == status && String::from_utf8_lossy(&it.body).contains(text))
+    let response = member::raw::http(address, request.as_bytes(), WAIT).await;
+    response.is_ok_and(|it| it.status == status && String::from_utf8_lossy(&it.body).contains(text))
 }
 
 #[tokio::test]
 async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only() {
     const DOWN: &str = "socket does not exist";
     let mut server = Server::start();
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     server.run_sql("ALTER SYSTEM SET default_transaction_read_only = on");
     server.stop();
     let (folder, url) = (tempfile::tempdir().unwrap(), server.url());
@@ -51,13 +52,13 @@ async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only()
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    eventually!(answers(metrics, "/ready", 503, DOWN).await);
-    assert!(answers(metrics, "/live", 200, "").await);
+    eventually!(responds_with(metrics, "/ready", 503, DOWN).await);
+    assert!(responds_with(metrics, "/live", 200, "").await);
     server.start_again();
-    eventually!(answers(metrics, "/ready", 503, "read-only").await);
+    eventually!(responds_with(metrics, "/ready", 503, "read-only").await);
     server.run_sql("ALTER SYSTEM RESET ALL");
     server.run_sql("SELECT pg_reload_conf()");
-    eventually!(answers(metrics, "/ready", 200, "").await);
+    eventually!(responds_with(metrics, "/ready", 200, "").await);
     assert!(migrate.wait().unwrap().success());
     serve.kill().await.unwrap();
 }
@@ -68,7 +69,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
         // Mounting needs privileges.
         return;
     };
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     server.run_sql(&format!(
         "CREATE TABLESPACE small LOCATION '{}'",
         disk.display()
@@ -80,27 +81,27 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     let mut kit = Kit::start_with(&flags).await;
     let metrics = kit.host().metrics_listening();
     server.fill_small_disk();
-    let (account, space) = found(Visibility::Private);
-    let row = space_file::read(&space.as_handed_around().canonical(), None).unwrap();
-    kit.host().control().carry(&row).await.unwrap_err();
+    let (account, space) = new_account_with_space(Visibility::Private);
+    let row = space_file::parse(&space.constitution_json().canonical(), None).unwrap();
+    kit.host().control().host_space(&row).await.unwrap_err();
     // The worker sees one brief failure, and from then on only its own probe writes.
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
     let (url, mut device) = (kit.url(), kit.device(&account, &space, true));
     tokio::select! {
         _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
-        () = async { eventually!(logged().contains("does not match a statement")) } => {}
+        () = async { eventually!(captured_logs().contains("does not match a statement")) } => {}
     }
     server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");
-    eventually!(answers(metrics, "/ready", 503, "disk is full; free space").await);
-    assert!(answers(metrics, "/live", 200, "").await);
+    eventually!(responds_with(metrics, "/ready", 503, "disk is full; free space").await);
+    assert!(responds_with(metrics, "/live", 200, "").await);
 
     server.run_sql("ALTER TABLE runs RENAME TO misplaced");
     eventually!(
-        logged().contains("new cause error=the database is unavailable: a table is missing")
+        captured_logs().contains("new cause error=the database is unavailable: a table is missing")
     );
     server.run_sql("ALTER TABLE misplaced RENAME TO runs");
-    server.make_room();
-    eventually!(answers(metrics, "/ready", 200, "").await);
+    server.free_small_disk();
+    eventually!(responds_with(metrics, "/ready", 200, "").await);
     kit.carry(&space).await;
-    kit.look_back().await;
+    kit.finish_with_warnings().await;
 }

@@ -1,5 +1,4 @@
-//! One host in several processes, over one database, one bucket and one key, and the accounts that
-//! subscribe there.
+//! Fixture for subscriptions on a host of several processes that share a database, bucket and key.
 
 mod processes;
 mod subscriber;
@@ -7,14 +6,14 @@ mod subscriber;
 use std::cell::Cell;
 use std::time::Duration;
 
-use holdfast::host_key::bucket_secret_in;
-use hosting::document::{document_name, read};
+use holdfast::host_key::read_bucket_secret;
+use hosting::document::{decode, document_name};
 use hosting::subscription::{Subscription, SubscriptionId};
 use member::client::{Connection, Options};
-use member::hosts::own_space;
+use member::hosts::account_spaces;
 use member::identity::Account;
 use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{HttpAnswer, http};
+use member::raw::{HttpResponse, http};
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
@@ -24,13 +23,15 @@ use minca_record::file_name::encode_file_name;
 use minca_record::version::Version;
 use store::postgres::PostgresOptions;
 use store::{
-    ClusterStore, PostgresStore, Shard, Store, SubscriptionChange, Subscriptions, Written,
+    ClusterStore, PostgresStore, Shard, Store, SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 use tempfile::TempDir;
 
-use crate::kit::{HEARD, WAIT, body, found_by, hold_none, metrics_at, now, replica};
-use crate::postgres::divide;
-use crate::served::{LOG, Process, Served};
+use crate::host_process::{LOG, Process, RunningHost};
+use crate::kit::{
+    LOG_FILTER, WAIT, assert_no_secrets, body, new_space_for, now, replica, scrape_metrics,
+};
+use crate::postgres::migrate_with_shards;
 use subscriber::Subscriber;
 use testkit::eventually;
 use testkit::postgres_server::Server;
@@ -40,24 +41,24 @@ const SHARDS: u32 = 2;
 
 const LEASE_SECONDS: u32 = 5;
 
-/// How long it may take until another process does what one did that was killed.
-const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(90);
+/// The time allowed for a process to take over from one that was killed.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What the processes of a host have in common.
-struct Site {
+/// The state shared by the host's processes.
+struct Deployment {
     store: PostgresStore,
     server: Server,
     folder: TempDir,
     first_shard: Cell<u32>,
 }
 
-impl Site {
-    async fn prepare() -> Site {
+impl Deployment {
+    async fn prepare() -> Deployment {
         let server = Server::start();
-        divide(&server, SHARDS).await;
+        migrate_with_shards(&server, SHARDS).await;
         let lease = Duration::from_secs(LEASE_SECONDS.into());
         let options = PostgresOptions::new(&server.url(), 2, lease).unwrap();
-        Site {
+        Deployment {
             store: PostgresStore::open(&options).await.unwrap(),
             server,
             first_shard: Cell::new(0),
@@ -73,7 +74,7 @@ impl Site {
             format!("--bucket-folder={}", path("bucket")),
             format!("--host-key={}", path("host.key")),
             format!("--lease-ttl={lease_seconds}s"),
-            format!("--log-filter={HEARD}"),
+            format!("--log-filter={LOG_FILTER}"),
             "--hosting-enabled=true".to_owned(),
             // Tests poll by dialling.
             "--limits-new-sockets-per-second=1000".to_owned(),
@@ -83,11 +84,11 @@ impl Site {
     }
 
     /// Starts two processes with one shard each. The first is the leader.
-    async fn start_two(&self) -> [Served; 2] {
+    async fn start_two(&self) -> [RunningHost; 2] {
         let snapshot = async || self.store.cluster_snapshot().await.unwrap();
-        let first = self.start("first", LEASE_SECONDS).serves();
+        let first = self.start("first", LEASE_SECONDS).until_serving();
         let id = snapshot().await.workers[0].info.id;
-        let second = self.start("second", LEASE_SECONDS).serves();
+        let second = self.start("second", LEASE_SECONDS).until_serving();
         for served in [&first, &second] {
             eventually!(metric(served, "minca_host_shards_owned").await == 1);
         }
@@ -103,11 +104,11 @@ impl Site {
         Shard((self.first_shard.get() + process) % SHARDS)
     }
 
-    /// Looks at all that the processes logged, and at the metrics of those that serve: nothing there
-    /// names a subscription, an account or a space.
-    async fn look_back(&self, serving: &[&Served]) {
+    /// Asserts that no log, and no metric of a `serving` process, contains a subscription, account
+    /// or space id.
+    async fn assert_no_leaks(&self, serving: &[&RunningHost]) {
         let mut secrets = vec![self.server.url()];
-        for space in self.store.carried(None, 1_000).await.unwrap() {
+        for space in self.store.hosted_spaces(None, 1_000).await.unwrap() {
             secrets.push(space.space.to_string());
             secrets.extend(space.read_key.map(|key| key.to_string()));
         }
@@ -120,46 +121,46 @@ impl Site {
             let log = entry.unwrap().path().join(LOG);
             logged += &std::fs::read_to_string(log).unwrap_or_default();
         }
-        assert!(!logged.is_empty(), "nothing was logged to look at");
+        assert!(!logged.is_empty(), "no logs were captured");
         for served in serving {
-            secrets.push(host(served).to_string());
-            let metrics = metrics_at(served.metrics_listening).await;
-            hold_none(&secrets, &logged, &metrics);
+            secrets.push(host_did(served).to_string());
+            let metrics = scrape_metrics(served.metrics_listening).await;
+            assert_no_secrets(&secrets, &logged, &metrics);
         }
     }
 
-    /// A subscription as the bucket has it.
-    fn documented(&self, id: &SubscriptionId) -> Option<Subscription> {
+    /// Reads a subscription's backup from the bucket.
+    fn subscription_backup(&self, id: &SubscriptionId) -> Option<Subscription> {
         let name = document_name(id);
         let parts = name.split('/').map(encode_file_name);
         let bucket = self.folder.path().join("bucket");
         let document = std::fs::read(parts.fold(bucket, |at, part| at.join(part))).ok()?;
-        let secret = bucket_secret_in(&self.folder.path().join("host.key")).unwrap();
-        Some(read(&name, &document, &secret).unwrap())
+        let secret = read_bucket_secret(&self.folder.path().join("host.key")).unwrap();
+        Some(decode(&name, &document, &secret).unwrap())
     }
 
-    /// A subscription as database and bucket both have it.
-    async fn kept(&self, id: &SubscriptionId) -> Option<Subscription> {
-        let kept = self.store.subscription(id).await.unwrap();
-        assert_eq!(self.documented(id), kept);
-        kept
+    /// Returns a subscription, asserting that the database and the bucket agree on it.
+    async fn stored_subscription(&self, id: &SubscriptionId) -> Option<Subscription> {
+        let stored = self.store.subscription(id).await.unwrap();
+        assert_eq!(self.subscription_backup(id), stored);
+        stored
     }
 
-    /// Notes that a subscription is paid, as whatever takes payments does.
+    /// Records a payment, as a billing integration would.
     async fn pay(&self, id: SubscriptionId, until: u64) {
         let mut subscription = Subscription::new(id, now().seconds());
-        subscription.pay_until(until);
+        subscription.extend_paid_until(until);
         let change = SubscriptionChange::new(&subscription, None);
         let written = self.store.write_subscription(&change).await;
-        assert_eq!(written.unwrap(), Written::Now);
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
     }
 
-    /// An account with a subscription that is paid, and whose carry space is in a shard.
+    /// Creates an account with a paid subscription whose carry space is in `shard`.
     async fn subscriber(&self, host: Did, shard: Shard) -> Subscriber {
         let account = Account::new(&mut SystemRandomness).unwrap();
         let key = identity_key(&random_bytes::<32>(&mut SystemRandomness).unwrap());
-        let mut spaces =
-            (0..).map(|generation| own_space::carry_space(&account, &host, generation).unwrap());
+        let mut spaces = (0..)
+            .map(|generation| account_spaces::carry_space(&account, &host, generation).unwrap());
         let space = spaces
             .find(|it| self.store.shard_of(&it.id()) == shard)
             .unwrap();
@@ -173,10 +174,10 @@ impl Site {
         }
     }
 
-    /// One more space of an account, in a shard.
-    fn found_in(&self, shard: Shard, account: &Account) -> Space {
+    /// Creates a space for `account` whose id falls in `shard`.
+    fn new_space_in(&self, shard: Shard, account: &Account) -> Space {
         loop {
-            let space = found_by(account, Visibility::Private);
+            let space = new_space_for(account, Visibility::Private);
             if self.store.shard_of(&space.id()) == shard {
                 return space;
             }
@@ -184,8 +185,7 @@ impl Site {
     }
 }
 
-/// The host's DID.
-fn host(served: &Served) -> Did {
+fn host_did(served: &RunningHost) -> Did {
     served.url.pin().unwrap()
 }
 
@@ -194,17 +194,18 @@ fn device(account: &Account, space: &Space) -> Replica {
     replica(space, account.new_device(&mut SystemRandomness).unwrap())
 }
 
-async fn send(served: &Served, call: &[u8]) -> HttpAnswer {
+async fn send(served: &RunningHost, call: &[u8]) -> HttpResponse {
     http(served.listening, call, WAIT).await.unwrap()
 }
 
-/// Connects a device once it is let in: a pass may be yet to be read, or a lease to run out.
-async fn connect(served: &Served, device: &mut Replica) -> Connection {
+/// Retries until the device is admitted. A pass may still be unprocessed, or a lease not yet
+/// expired.
+async fn connect(served: &RunningHost, device: &mut Replica) -> Connection {
     let mut connection = None;
-    until("a device is let in", async || {
+    until("a device is admitted", async || {
         match Connection::open(&served.url, device, Options::default()).await {
             Ok(opened) => connection = Some(opened),
-            Err(error) if error.is_not_let_in() => {}
+            Err(error) if error.is_admission_denied() => {}
             Err(error) => assert!(error.to_string().contains("1013"), "{error}"),
         }
         connection.is_some()
@@ -213,17 +214,17 @@ async fn connect(served: &Served, device: &mut Replica) -> Connection {
     connection.unwrap()
 }
 
-/// Waits until something is so.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+/// Polls until `condition` is true.
+async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let wait = async {
-        eventually!(is_so().await);
+        eventually!(condition().await);
     };
-    let came = tokio::time::timeout(TAKEN_OVER_WITHIN, wait).await;
-    came.unwrap_or_else(|_| panic!("waited for long until {what}"));
+    let result = tokio::time::timeout(TAKEOVER_TIMEOUT, wait).await;
+    result.unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }
 
-/// What a new device of an account finds at a process.
-async fn found_at(served: &Served, account: &Account, space: &Space) -> Replica {
+/// Syncs a new device of `account` from one process.
+async fn sync_new_device(served: &RunningHost, account: &Account, space: &Space) -> Replica {
     let mut device = device(account, space);
     let mut connection = connect(served, &mut device).await;
     let level = connection.sync_until_level(&mut device, WAIT).await;
@@ -232,25 +233,25 @@ async fn found_at(served: &Served, account: &Account, space: &Space) -> Replica 
     device
 }
 
-/// Has a version stored that a device wrote, and returns as soon as that is said.
-async fn store(connection: &mut Connection, device: &mut Replica, version: &Version) {
+/// Pushes a version and returns as soon as it is acknowledged.
+async fn push_until_stored(connection: &mut Connection, device: &mut Replica, version: &Version) {
     connection.push(device, version).await.unwrap();
     let (id, node) = (version.id(), connection.node());
-    let is_stored = |device: &Replica| device.holdings().is_stored_by(&id, &node);
+    let is_stored = |device: &Replica| device.store().is_stored_by(&id, &node);
     connection.drive(device, WAIT, is_stored).await.unwrap();
 }
 
-/// Writes a note, and has it stored.
+/// Writes a note and waits for its acknowledgement.
 async fn write(connection: &mut Connection, device: &mut Replica, text: &str) -> Version {
     let version = device.create("app.note", body(text), now()).unwrap();
-    store(connection, device, &version).await;
+    push_until_stored(connection, device, &version).await;
     version
 }
 
-/// What a process counted under a name; 0 where it counted nothing.
-async fn metric(served: &Served, name: &str) -> u64 {
-    let metrics = metrics_at(served.metrics_listening).await;
-    let mut counted = metrics.lines().filter_map(|line| line.strip_prefix(name));
-    let counted = counted.find_map(|rest| rest.strip_prefix(' '));
-    counted.map_or(0, |count| count.parse().unwrap())
+/// The value of a metric, or 0 if it is absent.
+async fn metric(served: &RunningHost, name: &str) -> u64 {
+    let metrics = scrape_metrics(served.metrics_listening).await;
+    let mut values = metrics.lines().filter_map(|line| line.strip_prefix(name));
+    let values = values.find_map(|rest| rest.strip_prefix(' '));
+    values.map_or(0, |count| count.parse().unwrap())
 }

@@ -16,9 +16,9 @@ use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
 
-use crate::kit::{WAIT, body, config_of, found, now, replica, texts};
-use crate::postgres::divide;
-use crate::served::{Process, holdfast, output_of};
+use crate::host_process::{Process, holdfast, run_command};
+use crate::kit::{WAIT, body, config_from_flags, new_account_with_space, now, replica, texts};
+use crate::postgres::migrate_with_shards;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
 
@@ -30,10 +30,10 @@ pub struct Tenant {
 impl Tenant {
     /// Hosts a new space with a `carry add` command.
     pub fn add(mut carry_add: Command) -> Tenant {
-        let (account, space) = found(Visibility::Private);
+        let (account, space) = new_account_with_space(Visibility::Private);
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, space.as_handed_around().canonical()).unwrap();
-        output_of(carry_add.arg(file.path()), true);
+        std::fs::write(&file, space.constitution_json().canonical()).unwrap();
+        run_command(carry_add.arg(file.path()), true);
         Tenant { account, space }
     }
 
@@ -85,7 +85,7 @@ fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
             "set all of",
         ),
     ] {
-        let text = output_of(&mut holdfast(&data, &format!("serve {flags}")), false);
+        let text = run_command(&mut holdfast(&data, &format!("serve {flags}")), false);
         assert!(text.contains(expected), "{text}");
     }
     assert!(!data.exists());
@@ -94,13 +94,13 @@ fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_first_starts_agree_on_one_key_and_one_bucket_on_postgres() {
     let server = Server::start();
-    divide(&server, 4).await;
+    migrate_with_shards(&server, 4).await;
     let root = tempfile::tempdir().unwrap();
     let path =
         |name: &str, index: usize| format!("--{name}={}/{name}{index}", root.path().display());
     // Two processes for each combination of two keys and two buckets.
     let configs = Vec::from_iter((0..8).map(|index| {
-        config_of(&[
+        config_from_flags(&[
             &format!("--store-url={}", server.url()),
             &path("data", index),
             &path("host-key", index % 2),
@@ -165,10 +165,10 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     let start = |logs: &Path| {
         let processes =
             nodes.map(|node| Process::spawn(stateless(&cluster, node, "serve"), logs, &[]));
-        processes.map(Process::serves)
+        processes.map(Process::until_serving)
     };
     let run = |node, arguments: &str, succeeds| {
-        output_of(&mut stateless(&cluster, node, arguments), succeeds)
+        run_command(&mut stateless(&cluster, node, arguments), succeeds)
     };
     let key = logs.path().join("missing.key");
     let text = run(
@@ -224,23 +224,23 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfiguration() {
-    use crate::readiness::answers;
+    use crate::readiness::responds_with;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Front);
     for flag in ["--bucket-url=s3://missing", "--bucket-key-id=unknown"] {
-        let text = output_of(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
+        let text = run_command(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
         assert!(text.contains("bucket check failed"), "{text}");
     }
     let metrics = cluster[node].metrics_address();
     cluster[node].proxy(Route::Bucket).reset();
     tokio::select! {
         () = cluster.start(node) => panic!("ready without a bucket"),
-        () = async { eventually!(answers(metrics, "/ready", 503, "bucket check failed").await) } => {}
+        () = async { eventually!(responds_with(metrics, "/ready", 503, "bucket check failed").await) } => {}
     }
-    assert!(answers(metrics, "/live", 200, "").await);
+    assert!(responds_with(metrics, "/live", 200, "").await);
     cluster[node].proxy(Route::Bucket).heal();
     eventually!(cluster[node].is_ready().await);
-    assert!(answers(metrics, "/metrics", 200, "minca_host_handshakes_waiting").await);
+    assert!(responds_with(metrics, "/metrics", 200, "minca_host_handshakes_waiting").await);
 
     cluster[node].proxy(Route::Postgres).blackhole();
     eventually!(cluster[node].log().contains("the query timed out"));
@@ -248,14 +248,14 @@ async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfigurat
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_worker_takes_no_shards_until_its_advertised_address_works() {
-    use crate::readiness::answers;
+    use crate::readiness::responds_with;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Worker);
     let metrics = cluster[node].metrics_address();
     cluster[node].proxy(Route::Link).reset();
     tokio::select! {
         () = cluster.start(node) => panic!("ready although unreachable"),
-        () = async { eventually!(answers(metrics, "/ready", 503, "link.advertise").await) } => {}
+        () = async { eventually!(responds_with(metrics, "/ready", 503, "link.advertise").await) } => {}
     }
     cluster
         .postgres()
@@ -279,7 +279,7 @@ async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     assert!(std::net::TcpStream::connect(cluster[worker].address()).is_err());
 
     cluster[worker].proxy(Route::Link).reset();
-    let text = output_of(cluster.command(front, "doctor").as_std_mut(), false);
+    let text = run_command(cluster.command(front, "doctor").as_std_mut(), false);
     assert!(text.contains("This is a loopback address"), "{text}");
     cluster[worker].proxy(Route::Link).heal();
 
@@ -295,12 +295,12 @@ async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     cluster[front].proxy(Route::Postgres).heal();
     eventually!(cluster[front].is_ready().await);
 
-    output_of(
+    run_command(
         Command::new("kill").arg(cluster[worker].pid().to_string()),
         true,
     );
     let metrics = cluster[worker].metrics_address();
-    eventually!(crate::readiness::answers(metrics, "/ready", 503, "shutting down").await);
+    eventually!(crate::readiness::responds_with(metrics, "/ready", 503, "shutting down").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

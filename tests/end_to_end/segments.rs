@@ -1,4 +1,4 @@
-//! What a host brings to its bucket.
+//! Flushing segments and metadata to the bucket.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
-use minca_record::segment::{SegmentName, read_segment};
+use minca_record::segment::{SegmentName, segment_versions};
 use minca_record::version::check;
 
-use crate::kit::{Kit, WAIT, body, found, now};
+use crate::kit::{Kit, WAIT, body, new_account_with_space, now};
 use testkit::s3_server::{OWNER, S3Server};
 
-/// Every segment below a folder, its name checked against its bytes.
+/// Reads every segment below `folder`, checking each name against the content.
 fn segments(folder: &Path) -> Vec<Vec<Value>> {
     let mut found = Vec::new();
     let mut folders: Vec<PathBuf> = vec![folder.to_owned()];
@@ -29,10 +29,10 @@ fn segments(folder: &Path) -> Vec<Vec<Value>> {
             {
                 let bytes = std::fs::read(&path).unwrap();
                 assert!(
-                    SegmentName::parse(name).unwrap().is_of(&bytes),
+                    SegmentName::parse(name).unwrap().matches(&bytes),
                     "a segment is named by its bytes"
                 );
-                found.push(read_segment(&bytes));
+                found.push(segment_versions(&bytes));
             }
         }
     }
@@ -43,25 +43,25 @@ fn segments(folder: &Path) -> Vec<Vec<Value>> {
 async fn everything_acknowledged_is_in_the_bucket_after_a_stop() {
     let kit = Kit::start().await;
     let bucket = kit.bucket();
-    everything_gets_to(&bucket, kit).await;
+    assert_stop_flushes_everything(&bucket, kit).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_may_be_on_an_s3_server() {
+async fn segments_are_flushed_to_an_s3_server() {
     let server = S3Server::start().await;
     let secret = secret_file();
     let kit = with_bucket_on(&server, &secret).await;
-    everything_gets_to(&server.bucket_folder().join("hosts/one"), kit).await;
+    assert_stop_flushes_everything(&server.bucket_folder().join("hosts/one"), kit).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_that_fails_is_not_asked_for_each_space_and_gets_everything_later() {
+async fn a_flush_stops_early_when_the_bucket_fails_and_succeeds_later() {
     const SPACES: usize = 12;
     let server = S3Server::start().await;
     let secret = secret_file();
     let mut kit = with_bucket_on(&server, &secret).await;
     for _ in 0..SPACES {
-        let (account, space) = found(Visibility::Public);
+        let (account, space) = new_account_with_space(Visibility::Public);
         kit.carry(&space).await;
         let mut device = kit.device(&account, &space, true);
         let mut connection = kit.connect(&mut device).await;
@@ -74,17 +74,17 @@ async fn a_bucket_that_fails_is_not_asked_for_each_space_and_gets_everything_lat
     }
     server.throttle(usize::MAX);
     assert!(kit.host().control().flush().await.is_err());
-    let asked = usize::MAX - server.left_to_throttle();
-    // Each request is made six times, and there are two for each space.
-    assert!(asked < SPACES * 6, "{asked} requests");
+    let requests = usize::MAX - server.throttled_remaining();
+    // Each request is attempted six times, and each space needs two requests.
+    assert!(requests < SPACES * 6, "{requests} requests");
 
     server.throttle(0);
     kit.host().control().flush().await.unwrap();
     assert_eq!(segments(&server.bucket_folder()).len(), SPACES);
-    let warned = kit.look_back().await;
+    let warnings = kit.finish_with_warnings().await;
     assert!(
-        warned.iter().all(|line| line.contains("SlowDown")),
-        "{warned:?}"
+        warnings.iter().all(|line| line.contains("SlowDown")),
+        "{warnings:?}"
     );
 }
 
@@ -94,7 +94,7 @@ fn secret_file() -> tempfile::NamedTempFile {
     file
 }
 
-/// Starts a host that has its bucket on a server.
+/// Starts a host with its bucket on `server`.
 async fn with_bucket_on(server: &S3Server, secret: &tempfile::NamedTempFile) -> Kit {
     let flags = [
         "--bucket-url=s3://backup/hosts/one",
@@ -104,14 +104,13 @@ async fn with_bucket_on(server: &S3Server, secret: &tempfile::NamedTempFile) -> 
         &format!("--bucket-secret-file={}", secret.path().display()),
     ];
     let mut kit = Kit::start_with(&flags).await;
-    kit.secret(OWNER.1);
+    kit.register_secret(OWNER.1);
     kit
 }
 
-/// Has a host take in versions and stop, looks for all of them in its bucket, and starts it
-/// again.
-async fn everything_gets_to(bucket: &Path, mut kit: Kit) {
-    let (account, space) = found(Visibility::Private);
+/// Writes versions, stops the host, asserts that they are all in the bucket, and restarts it.
+async fn assert_stop_flushes_everything(bucket: &Path, mut kit: Kit) {
+    let (account, space) = new_account_with_space(Visibility::Private);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, true);
     let mut connection = kit.connect(&mut device).await;
@@ -130,24 +129,24 @@ async fn everything_gets_to(bucket: &Path, mut kit: Kit) {
         .unwrap();
     connection.close(&mut device).await;
     let folder = bucket.join(space.id().to_string());
-    assert!(!folder.exists(), "nothing is written before its time");
+    assert!(!folder.exists(), "a segment was flushed early");
     kit.stop().await;
 
-    let mut held: BTreeMap<ContentId, bool> = BTreeMap::new();
+    let mut is_stub: BTreeMap<ContentId, bool> = BTreeMap::new();
     for version in segments(&folder).into_iter().flatten() {
-        let checked = check(version, space.id()).expect("a version that passes");
-        held.insert(checked.version.id(), checked.version.is_stub());
+        let checked = check(version, space.id()).expect("a valid version");
+        is_stub.insert(checked.version.id(), checked.version.is_stub());
     }
-    assert_eq!(held.len(), device.holdings().len());
-    assert!(held[&first.id()], "a superseded body does not get there");
+    assert_eq!(is_stub.len(), device.store().len());
+    assert!(is_stub[&first.id()], "a superseded body was flushed");
     kit.restart().await;
     kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_written_gets_to_the_bucket_by_age() {
+async fn versions_are_flushed_after_the_flush_interval() {
     let mut kit = Kit::start_with(&["--bucket-flush-interval", "1s"]).await;
-    let (account, space) = found(Visibility::Public);
+    let (account, space) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, false);
     let mut connection = kit.connect(&mut device).await;
@@ -158,9 +157,9 @@ async fn what_was_written_gets_to_the_bucket_by_age() {
         .unwrap();
     connection.close(&mut device).await;
     let folder = kit.bucket().join(space.id().to_string());
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     while !folder.exists() || segments(&folder).is_empty() {
-        assert!(began.elapsed() < WAIT, "no segment came");
+        assert!(started.elapsed() < WAIT, "no segment was flushed");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     assert_eq!(segments(&folder).concat().len(), 1);
@@ -168,20 +167,16 @@ async fn what_was_written_gets_to_the_bucket_by_age() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_bucket_lists_the_spaces_that_are_held() {
+async fn the_bucket_has_metadata_for_exactly_the_hosted_spaces() {
     let mut kit = Kit::start().await;
-    let (_, space) = found(Visibility::Public);
+    let (_, space) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
     let document = kit
         .bucket()
         .join(format!("host/carried/{}.json", space.id()));
     kit.host().control().flush().await.unwrap();
     assert!(document.exists());
-    kit.host()
-        .control()
-        .stop_carrying(space.id())
-        .await
-        .unwrap();
+    kit.host().control().unhost_space(space.id()).await.unwrap();
     kit.host().control().flush().await.unwrap();
     assert!(!document.exists());
     kit.finish().await;

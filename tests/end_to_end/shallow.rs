@@ -1,7 +1,7 @@
 //! A running host serves shallow sets (05 §5.1).
 
 use member::randomness::SystemRandomness;
-use member::raw::{RawHello, RawSocket, Upgrade, What};
+use member::raw::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use minca_record::constitution::Visibility;
 use minca_record::{base64url, hex};
 use minca_sync::handshake::Nonce;
@@ -9,15 +9,15 @@ use minca_sync::item::Item;
 use minca_sync::negentropy::{SortedItems, initiate};
 use serde_json::{Value, json};
 
-use crate::kit::{Kit, WAIT, body, found, now};
+use crate::kit::{Kit, WAIT, body, new_account_with_space, now};
 
 /// Sends a sync message and returns the first message that `is_answer` accepts.
 async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -> bool) -> Value {
     let message = json!({"type": "sync", "from": "", "payload": payload}).to_string();
     socket.send_binary(message.as_bytes()).await.unwrap();
     loop {
-        match socket.hear(WAIT).await.unwrap().what {
-            What::Binary(bytes) => {
+        match socket.recv(WAIT).await.unwrap().event {
+            SocketEvent::Binary(bytes) => {
                 let payload = serde_json::from_slice::<Value>(&bytes).unwrap()["payload"].take();
                 if is_answer(&payload) {
                     return payload;
@@ -31,7 +31,7 @@ async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_restart() {
     let mut kit = Kit::start().await;
-    let (account, space) = found(Visibility::Public);
+    let (account, space) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
     let mut writer = kit.device(&account, &space, true);
     let first = writer.create("app.note", body("first"), now()).unwrap();
@@ -55,11 +55,11 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
         account.new_device(&mut SystemRandomness).unwrap(),
     );
     for _ in 0..2 {
-        let upgrade = Upgrade::for_space(&id);
+        let upgrade = UpgradeRequest::for_space(&id);
         let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
             .await
             .unwrap();
-        let entering = socket.enter(WAIT, |it| {
+        let entering = socket.handshake(WAIT, |it| {
             RawHello::new(&id, &it.node, &it.nonce, agent.key(), &Nonce([7; 16]))
         });
         entering.await.unwrap();

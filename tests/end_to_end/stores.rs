@@ -1,43 +1,42 @@
-//! A host and a device whose stores differ by little.
+//! Sets up a host and a device that differ by a few versions. Also used by a benchmark.
 
 use std::time::Duration;
 
+use clock::UnixTime;
 use member::client::{Connection, Options};
-use member::clock::UnixTime;
 use member::replica::Replica;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 
-/// How long anything may take.
 const WAIT: Duration = Duration::from_secs(120);
 
-/// Has a host and `away` hold `each` versions in every one of so many collections, and after
-/// that one more in each: the host has it where `at_host` says so, elsewhere `away` does.
-/// `writer` is a device of the same account.
+/// Gives the host and `remote` the same `per_collection` versions in each collection. Then adds one
+/// more version per collection: to the host if `host_has_extra` returns true for its index, and
+/// otherwise to `remote`. `writer` is another device of the same account.
 pub(crate) async fn differ_by_one(
     host: &NodeUrl,
-    (writer, away): (&mut Replica, &mut Replica),
+    (writer, remote): (&mut Replica, &mut Replica),
     collections: usize,
-    each: usize,
-    at_host: impl Fn(usize) -> bool,
+    per_collection: usize,
+    host_has_extra: impl Fn(usize) -> bool,
 ) {
-    for number in 0..collections * each {
+    for number in 0..collections * per_collection {
         write(writer, number % collections);
     }
     let mut connection = Connection::open(host, writer, Options::default())
         .await
         .unwrap();
     connection.sync_until_level(writer, WAIT).await.unwrap();
-    let mut other = Connection::open(host, away, Options::default())
+    let mut other = Connection::open(host, remote, Options::default())
         .await
         .unwrap();
-    other.sync_until_level(away, WAIT).await.unwrap();
-    other.close(away).await;
-    assert_eq!(away.holdings().len(), collections * each);
+    other.sync_until_level(remote, WAIT).await.unwrap();
+    other.close(remote).await;
+    assert_eq!(remote.store().len(), collections * per_collection);
     for collection in 0..collections {
-        if !at_host(collection) {
-            write(away, collection);
+        if !host_has_extra(collection) {
+            write(remote, collection);
             continue;
         }
         let version = write(writer, collection);

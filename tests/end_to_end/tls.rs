@@ -9,7 +9,7 @@ use testkit::tls_proxy::{SelfSigned, self_signed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::served::{LOG, Served, holdfast, output_of};
+use crate::host_process::{LOG, RunningHost, holdfast, run_command};
 
 /// A mounted Kubernetes Secret: `current` is a symbolic link that each update swaps.
 struct Secret(TempDir);
@@ -40,9 +40,9 @@ impl Secret {
         })
     }
 
-    fn serve(&self, flag: &str) -> Served {
+    fn serve(&self, flag: &str) -> RunningHost {
         let [certificate, key] = self.flags();
-        Served::start(&self.path("data"), &[&certificate, &key, flag])
+        RunningHost::start(&self.path("data"), &[&certificate, &key, flag])
     }
 
     fn log(&self) -> String {
@@ -55,7 +55,7 @@ fn client(trusted: &SelfSigned) -> reqwest::Client {
     builder.unwrap().no_proxy().build().unwrap()
 }
 
-async fn is_healthy(client: &reqwest::Client, host: &Served) -> bool {
+async fn is_healthy(client: &reqwest::Client, host: &RunningHost) -> bool {
     let url = format!("https://localhost:{}/health", host.listening.port());
     let Ok(response) = client.get(url).send().await else {
         return false;
@@ -67,7 +67,7 @@ fn member(folder: &Path, arguments: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     command.arg("member").args(arguments.split(' '));
     command.current_dir(folder);
-    output_of(command.env("SSL_CERT_FILE", "current/tls.crt"), true)
+    run_command(command.env("SSL_CERT_FILE", "current/tls.crt"), true)
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
     member(&format!("--folder second file get {key} copy"));
     assert!(std::fs::read(secret.path("copy")).unwrap() == content);
     let mut command = holdfast(&secret.path("data"), "try");
-    assert!(output_of(command.args(secret.flags()), false).contains("--url wss://"));
+    assert!(run_command(command.args(secret.flags()), false).contains("--url wss://"));
     assert!(host.stop());
 }
 
@@ -156,7 +156,7 @@ fn serve_and_doctor_refuse_unusable_files_before_creating_a_host() {
         for command in ["serve", "doctor"] {
             let mut command = holdfast(&secret.path("data"), command);
             command.args(["--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0"]);
-            let output = output_of(command.args(flags), false);
+            let output = run_command(command.args(flags), false);
             assert!(output.contains(expected), "{output}");
             assert!(!output.contains("BEGIN"), "{output}");
         }

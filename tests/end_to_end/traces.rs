@@ -17,8 +17,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
+use crate::host_process::{LOG, Process, RunningHost, holdfast};
 use crate::roles::Tenant;
-use crate::served::{LOG, Process, Served, holdfast};
 
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<ExportTraceServiceRequest>>>);
@@ -70,7 +70,7 @@ impl Collector {
 }
 
 /// Starts a host that exports to `endpoint` and trusts `ca.pem` in its folder, and writes a record.
-async fn write_to_host(folder: &Path, endpoint: &str, ratio: &str) -> (Served, Tenant) {
+async fn write_to_host(folder: &Path, endpoint: &str, ratio: &str) -> (RunningHost, Tenant) {
     let mut serve = holdfast(folder, "serve");
     serve.env("SSL_CERT_FILE", folder.join("ca.pem"));
     serve.env("OTEL_BSP_SCHEDULE_DELAY", "600000");
@@ -79,7 +79,7 @@ async fn write_to_host(folder: &Path, endpoint: &str, ratio: &str) -> (Served, T
         &format!("--tracing-otlp-endpoint={endpoint}"),
         &format!("--tracing-sample-ratio={ratio}"),
     ];
-    let served = Process::spawn(serve, folder, &flags).serves();
+    let served = Process::spawn(serve, folder, &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder, "carry add"));
     tenant.write(&served.url, "a secret body").await;
     (served, tenant)
@@ -165,7 +165,7 @@ async fn a_hanging_collector_affects_neither_writes_nor_shutdown() {
         "--tracing-otlp-endpoint",
         &endpoint,
     ];
-    let served = Process::spawn(serve, folder.path(), &flags).serves();
+    let served = Process::spawn(serve, folder.path(), &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder.path(), "carry add"));
     tenant.write(&served.url, "one").await;
     tenant.write(&served.url, "two").await;
@@ -183,7 +183,7 @@ async fn an_unreachable_collector_is_logged() {
         "--tracing-sample-ratio=1",
         "--tracing-otlp-endpoint=http://127.0.0.1:1",
     ];
-    let served = Process::spawn(serve, folder.path(), &flags).serves();
+    let served = Process::spawn(serve, folder.path(), &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder.path(), "carry add"));
     tenant.write(&served.url, "one").await;
     eventually!(log(folder.path()).contains("trace export failed"));

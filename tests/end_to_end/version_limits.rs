@@ -8,9 +8,9 @@ use minca_record::json::{Object, Value};
 use minca_record::version::{MAX_DEPTH, MAX_VERSION_BYTES, Version};
 use testkit::postgres_server::Server;
 
-use crate::kit::{Kit, WAIT, body, found, now};
-use crate::postgres::divide;
-use crate::restoring::lose_the_database;
+use crate::database_restore::delete_database;
+use crate::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::postgres::migrate_with_shards;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
@@ -19,7 +19,7 @@ async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
     assert_served(&mut kit, &writer, &versions, false).await;
     kit.stop().await;
 
-    lose_the_database(&kit);
+    delete_database(&kit);
     restore::run(&kit.config(), false).await.unwrap();
     kit.restart().await;
     kit.until_restored(1).await;
@@ -30,7 +30,7 @@ async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_postgres() {
     let server = Server::start();
-    divide(&server, 1).await;
+    migrate_with_shards(&server, 1).await;
     let mut kit = Kit::start_with(&["--store-url", &server.url()]).await;
     let (writer, versions) = upload(&mut kit).await;
     kit.stop().await;
@@ -40,7 +40,7 @@ async fn extreme_versions_round_trip_through_postgres() {
 }
 
 async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
-    let (account, space) = found(Visibility::Public);
+    let (account, space) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
     let mut writer = kit.device(&account, &space, false);
     let mut create = |name: &str, body| writer.create(name, body, now()).unwrap();
@@ -79,8 +79,8 @@ fn with_lenient_members(writer: &mut Replica) -> Version {
         .unwrap()
         .set("tags", 7u32)
         .set("log", log);
-    let version = Version::shape(draft.sign(writer.device().key()).into()).unwrap();
-    writer.adopt(version.clone()).unwrap();
+    let version = Version::from_json(draft.sign(writer.device().key()).into()).unwrap();
+    writer.insert_own(version.clone()).unwrap();
     version
 }
 
@@ -88,7 +88,7 @@ async fn assert_served(kit: &mut Kit, writer: &Replica, versions: &[Version], in
     let mut reader = kit.device(writer.device().account(), writer.space(), initiates);
     sync(kit, &mut reader).await;
     for version in versions {
-        let served = reader.holdings().current(version.key()).unwrap();
+        let served = reader.store().current(version.key()).unwrap();
         assert_eq!(**served, *version);
     }
 }

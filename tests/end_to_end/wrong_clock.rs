@@ -12,9 +12,9 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection};
 use testkit::{eventually, eventually_eq};
 
-use crate::carried::{member, try_member};
-use crate::kit::metrics_at;
-use crate::served::{LOG, Process, Served, holdfast};
+use crate::account_hosting::{member, try_member};
+use crate::host_process::{LOG, Process, RunningHost, holdfast};
+use crate::kit::scrape_metrics;
 
 const DAY: i64 = 86_400;
 
@@ -39,7 +39,7 @@ impl Machine {
         std::fs::rename(self.path("next"), self.path("clock")).unwrap();
     }
 
-    fn serve(&self, days: i64) -> Served {
+    fn serve(&self, days: i64) -> RunningHost {
         self.set_clock(days);
         let library = Command::new("faketime")
             .args(["-m", "now", "printenv", "LD_PRELOAD"])
@@ -51,7 +51,7 @@ impl Machine {
             .env("FAKETIME_TIMESTAMP_FILE", self.path("clock"))
             .env("FAKETIME_NO_CACHE", "1")
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-        Process::spawn(command, &self.path("data"), &["--hosting-enabled", "true"]).serves()
+        Process::spawn(command, &self.path("data"), &["--hosting-enabled", "true"]).until_serving()
     }
 
     async fn pay(&self, id: &str, days: i64) {
@@ -89,7 +89,7 @@ impl Machine {
     }
 
     /// Has the host store a device's three spaces. Returns the subscription.
-    async fn subscribe(&self, host: &Served) -> String {
+    async fn subscribe(&self, host: &RunningHost) -> String {
         let (device, url) = (self.path("device"), format!("http://{}", host.listening));
         member(&device, &["init"]).await;
         member(&device, &["found", "Notes"]).await;
@@ -124,9 +124,9 @@ impl Machine {
     }
 }
 
-async fn has_deleted(host: &Served, kind: &str, count: u32) -> bool {
+async fn has_deleted(host: &RunningHost, kind: &str, count: u32) -> bool {
     let line = format!("minca_host_deletions_total{{kind=\"{kind}\"}} {count}\n");
-    metrics_at(host.metrics_listening).await.contains(&line)
+    scrape_metrics(host.metrics_listening).await.contains(&line)
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ const MAX_BYTES: usize = 1 << 20;
 /// Why a space file was rejected. Messages do not identify the space.
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceFileError {
-    /// The file can't be read.
+    /// The file cannot be read.
     #[error("cannot read the space file: {0}")]
     Io(#[from] std::io::Error),
     /// The file exceeds the size limit.
@@ -25,36 +25,36 @@ pub enum SpaceFileError {
     #[error(
         "the space file is not valid JSON (expected the space's constitution with its id): {0}"
     )]
-    InvalidJson(#[from] json::ReadError),
+    InvalidJson(#[from] json::JsonError),
     /// The constitution is invalid or unsupported.
     #[error("the space's constitution is invalid or unsupported: {0}")]
     Constitution(#[from] ConstitutionError),
-    /// A read key for a public space.
+    /// A read key was given for a public space.
     #[error("a public space has no read key; omit it")]
-    ReadKeyOfPublic,
+    ReadKeyForPublicSpace,
     /// The read key is malformed.
     #[error("invalid read key: expected a P-256 did:key of 57 characters")]
-    ReadKey,
+    InvalidReadKey,
 }
 
 /// Reads a space file, up to the size limit. Also returns its text.
 ///
 /// # Errors
-/// [`SpaceFileError`].
+/// If the file is unreadable, or [`parse`] rejects its contents.
 pub fn read_file(
     path: &Path,
     read_key: Option<&str>,
 ) -> Result<(NewSpace, String), SpaceFileError> {
     let text = read_text(path)?;
-    Ok((read(text.as_bytes(), read_key)?, text))
+    Ok((parse(text.as_bytes(), read_key)?, text))
 }
 
-/// Reads the constitution of a space from a file, as [`read_file`] does.
+/// Reads a space file and returns its constitution.
 ///
 /// # Errors
-/// [`SpaceFileError`].
+/// If the file is unreadable, too large or not a valid constitution.
 pub fn read_constitution(path: &Path) -> Result<Constitution, SpaceFileError> {
-    constitution(read_text(path)?.as_bytes())
+    parse_constitution(read_text(path)?.as_bytes())
 }
 
 fn read_text(path: &Path) -> Result<String, SpaceFileError> {
@@ -64,25 +64,27 @@ fn read_text(path: &Path) -> Result<String, SpaceFileError> {
     Ok(text)
 }
 
-fn constitution(bytes: &[u8]) -> Result<Constitution, SpaceFileError> {
+fn parse_constitution(bytes: &[u8]) -> Result<Constitution, SpaceFileError> {
     if bytes.len() > MAX_BYTES {
         return Err(SpaceFileError::TooLong);
     }
-    let value: Value = json::read(bytes, json::MESSAGE_DEPTH)?;
+    let value: Value = json::from_slice(bytes, json::MAX_MESSAGE_DEPTH)?;
     Ok(Constitution::check(value)?)
 }
 
-/// Parses a space. `read_key` overrides the constitution's read key after a key rotation.
+/// Parses the contents of a space file. `read_key` overrides the constitution's read key after a
+/// key rotation.
 ///
 /// # Errors
-/// [`SpaceFileError`].
-pub fn read(bytes: &[u8], read_key: Option<&str>) -> Result<NewSpace, SpaceFileError> {
-    let constitution = constitution(bytes)?;
+/// If the input is too large or not a valid constitution, or if `read_key` is malformed or given
+/// for a public space.
+pub fn parse(bytes: &[u8], read_key: Option<&str>) -> Result<NewSpace, SpaceFileError> {
+    let constitution = parse_constitution(bytes)?;
     let explicit_key = read_key
-        .map(|did| Did::parse(did).map_err(|_| SpaceFileError::ReadKey))
+        .map(|did| Did::parse(did).map_err(|_| SpaceFileError::InvalidReadKey))
         .transpose()?;
     if explicit_key.is_some() && !constitution.is_private() {
-        return Err(SpaceFileError::ReadKeyOfPublic);
+        return Err(SpaceFileError::ReadKeyForPublicSpace);
     }
     Ok(NewSpace {
         space: constitution.id(),

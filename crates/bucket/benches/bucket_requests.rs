@@ -1,5 +1,5 @@
-//! What a host asks of its bucket, against its bars: `cargo bench -p bucket --bench
-//! bucket_requests`. They are counts, so the machine doesn't matter.
+//! Prints bucket request counts and compares them with their budgets: `cargo bench -p bucket
+//! --bench bucket_requests`. The results do not depend on the machine.
 
 #![allow(
     clippy::print_stdout,
@@ -13,32 +13,35 @@ mod figures;
 #[path = "../tests/suite/support/mod.rs"]
 mod support;
 
-use figures::{MOST_BYTES, MOST_FOR_A_FILE, MOST_PUTS, MOST_TO_DELETE, OBJECTS, WRITES};
+use figures::{
+    MAX_DELETE_REQUESTS, MAX_FILE_REQUESTS, MAX_PUTS_PER_DAY, MAX_SPACE_AMPLIFICATION, OBJECTS,
+    WRITES,
+};
 
 #[tokio::main]
 async fn main() {
-    let day = figures::an_active_day().await;
+    let day = figures::active_day_requests().await;
     println!(
-        "a space written to {WRITES} times in 8 hours: {} puts, {} lists, {} deletes a day, bar {MOST_PUTS} puts: {}",
+        "a space written to {WRITES} times in 8 hours: {} puts, {} lists, {} deletes a day, bar {MAX_PUTS_PER_DAY} puts: {}",
         day.puts,
         day.lists,
         day.deletes,
-        verdict(day.puts <= MOST_PUTS)
+        verdict(day.puts <= MAX_PUTS_PER_DAY)
     );
-    let requests = figures::deleting_a_large_space().await;
+    let requests = figures::space_deletion_requests().await;
     println!(
-        "deleting a space of {OBJECTS} segments: {requests} requests, bar {MOST_TO_DELETE}: {}",
-        verdict(requests <= MOST_TO_DELETE)
+        "deleting a space of {OBJECTS} segments: {requests} requests, bar {MAX_DELETE_REQUESTS}: {}",
+        verdict(requests <= MAX_DELETE_REQUESTS)
     );
-    let (to_write, to_read) = figures::a_large_file().await;
+    let (to_write, to_read) = figures::large_file_requests().await;
     println!(
-        "a file of 1 GiB: {to_write} requests to put, {to_read} to read, bars {MOST_FOR_A_FILE:?}: {}",
-        verdict(to_write <= MOST_FOR_A_FILE.0 && to_read <= MOST_FOR_A_FILE.1)
+        "a file of 1 GiB: {to_write} requests to put, {to_read} to read, bars {MAX_FILE_REQUESTS:?}: {}",
+        verdict(to_write <= MAX_FILE_REQUESTS.0 && to_read <= MAX_FILE_REQUESTS.1)
     );
-    let (before, after) = figures::bytes_kept().await;
+    let (before, after) = figures::space_amplification().await;
     println!(
-        "bytes in the bucket for each byte held: {after:.2} once compacted ({before:.2} before), bar {MOST_BYTES}: {}",
-        verdict(after <= MOST_BYTES)
+        "bytes in the bucket for each byte held: {after:.2} once compacted ({before:.2} before), bar {MAX_SPACE_AMPLIFICATION}: {}",
+        verdict(after <= MAX_SPACE_AMPLIFICATION)
     );
 }
 

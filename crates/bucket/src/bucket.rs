@@ -1,4 +1,4 @@
-//! A bucket as the host sees it: segments, and the host's own documents.
+//! The [`Bucket`] handle: segments, writer and purge markers, and basic object operations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,28 +14,28 @@ use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use store::{RecoveryStore, SegmentKey};
 
-use crate::came::parse_segment;
+use crate::backend::ObjectBackend;
 use crate::checkpoint::Checkpointer;
 use crate::deletion_log::{DeletionKind, DeletionLog};
 use crate::error::BucketError;
 use crate::folder::FolderStore;
 use crate::keys::{self, WriterId};
-use crate::metrics::{BucketMetrics, InstrumentedObjects};
-use crate::objects::Objects;
+use crate::metrics::{BucketMetrics, InstrumentedBackend};
+use crate::segment_entry::parse_segment;
 
-/// No segment of ours is larger; a larger object is not read into memory.
+/// Larger objects are never valid segments and are not read into memory.
 pub const MAX_SEGMENT_BYTES: u64 = 256 * 1024 * 1024;
 
-/// What came damaged is read so often in all before it counts as damaged where it lies.
-pub(crate) const READS: usize = 3;
+/// Total reads of an object before corruption is attributed to storage instead of transit.
+pub(crate) const READ_ATTEMPTS: usize = 3;
 
-/// The documents' own format, theirs all (08 §14.1, §14.4).
+/// Format version shared by all of the host's documents (08 §14.1, §14.4).
 pub(crate) const DOCUMENT_FORMAT: u64 = 1;
 
-/// A blob store of part 05 §16, below an optional prefix.
+/// A blob store as specified in 05 §16, under an optional key prefix.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    store: Arc<dyn Objects>,
+    store: Arc<dyn ObjectBackend>,
     prefix: Path,
     checkpointer: Option<Arc<Checkpointer>>,
     deletions: DeletionLog,
@@ -45,15 +45,14 @@ pub struct Bucket {
 /// A segment found in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedSegment {
-    /// The store writer it is of.
+    /// The store writer that wrote it.
     pub writer: [u8; 16],
-    /// Its name, which holds its counter.
+    /// The object name, which includes the counter.
     pub name: SegmentName,
-    /// How long it is.
+    /// Size in bytes.
     pub bytes: u64,
-    /// When it was written, in seconds since 1970, as far as the bucket tells: good for an
-    /// order to read in and no more.
-    pub written: i64,
+    /// Modification time in Unix seconds, as reported by the bucket. Use only to order reads.
+    pub modified_at: i64,
 }
 
 impl From<&ListedSegment> for SegmentKey {
@@ -67,10 +66,9 @@ impl From<&ListedSegment> for SegmentKey {
 }
 
 impl Bucket {
-    /// The bucket in `store` whose keys all begin with `prefix` and a `/`; an
-    /// empty prefix is none.
-    pub fn new(store: Arc<dyn Objects>, prefix: &str) -> Result<Self, BucketError> {
-        let prefix = Path::parse(prefix).map_err(|_| BucketError::Prefix)?;
+    /// Creates a bucket whose keys start with `prefix` and a `/`. An empty prefix uses the root.
+    pub fn new(store: Arc<dyn ObjectBackend>, prefix: &str) -> Result<Self, BucketError> {
+        let prefix = Path::parse(prefix).map_err(|_| BucketError::InvalidPrefix)?;
         Ok(Self {
             store,
             prefix,
@@ -97,9 +95,9 @@ impl Bucket {
         }
     }
 
-    /// A bucket that takes up a whole folder.
+    /// Creates a bucket that occupies a whole folder.
     pub fn in_folder(folder: Arc<FolderStore>) -> Result<Self, BucketError> {
-        let mut bucket = Self::new(Arc::clone(&folder) as Arc<dyn Objects>, "")?;
+        let mut bucket = Self::new(Arc::clone(&folder) as Arc<dyn ObjectBackend>, "")?;
         bucket.folder = Some(folder);
         Ok(bucket)
     }
@@ -108,7 +106,7 @@ impl Bucket {
     #[must_use]
     pub fn with_metrics(self, metrics: BucketMetrics) -> Self {
         let inner = self.store;
-        let store = Arc::new(InstrumentedObjects { inner, metrics });
+        let store = Arc::new(InstrumentedBackend { inner, metrics });
         Self { store, ..self }
     }
 
@@ -123,19 +121,19 @@ impl Bucket {
         &self.deletions
     }
 
-    /// Removes a folder bucket's uploads that have been idle for a week at `now` (seconds since 1970).
-    /// Cloud providers do this by a lifecycle rule.
+    /// Removes a folder bucket's uploads that have been idle for a week at `now` (Unix seconds).
+    /// Cloud providers do this with a lifecycle rule.
     pub async fn expire_uploads(&self, now: u64) -> Result<(), BucketError> {
         if let Some(folder) = &self.folder {
             let expired = folder.expire_uploads(now).await;
-            let count = expired.map_err(|error| BucketError::of(error, &self.prefix))?;
+            let count = expired.map_err(|error| BucketError::from_request(error, &self.prefix))?;
             self.deletions.record(DeletionKind::Upload, count);
         }
         Ok(())
     }
 
-    /// Puts a segment under its store writer's prefix, and gives its name: the same
-    /// for the same counter and bytes, so putting it again changes nothing (05 §16.3).
+    /// Writes a segment under its store writer's prefix and returns its name. The name depends only
+    /// on the counter and the content, so the write is idempotent (05 §16.3).
     pub async fn put_segment(
         &self,
         space: &ContentId,
@@ -144,15 +142,15 @@ impl Bucket {
         bytes: impl Into<Bytes>,
     ) -> Result<SegmentName, BucketError> {
         let bytes = bytes.into();
-        let name = SegmentName::of(counter, &bytes);
+        let name = SegmentName::new(counter, &bytes);
         self.checkpoint().await?;
         self.put(&keys::segment(space, writer, &name.to_string()), bytes)
             .await?;
         Ok(name)
     }
 
-    /// A segment's bytes. [`BucketError::BadSegment`] where they are not what its
-    /// name was made of, read again too: a reader takes no others (05 §16.4).
+    /// Reads a segment. Fails with [`BucketError::CorruptSegment`] if the content does not match
+    /// the hash in the name, even after retries (05 §16.4).
     pub async fn get_segment(
         &self,
         space: &ContentId,
@@ -160,30 +158,31 @@ impl Bucket {
         name: &SegmentName,
     ) -> Result<Bytes, BucketError> {
         let key = keys::segment(space, writer, &name.to_string());
-        for _ in 0..READS {
+        for _ in 0..READ_ATTEMPTS {
             let bytes = self.get(&key, MAX_SEGMENT_BYTES).await?;
-            if let Some(bytes) = bytes.filter(|bytes| name.is_of(bytes)) {
+            if let Some(bytes) = bytes.filter(|bytes| name.matches(bytes)) {
                 return Ok(bytes);
             }
         }
-        Err(BucketError::BadSegment)
+        Err(BucketError::CorruptSegment)
     }
 
-    /// All segments under a space's prefix, by writer and name. What isn't a
-    /// segment of a store writer is left out.
+    /// Lists a space's segments, sorted by writer and name. Ignores other objects.
     pub async fn list_segments(
         &self,
         space: &ContentId,
     ) -> Result<Vec<ListedSegment>, BucketError> {
         let prefix = self.path(&keys::space(space));
         let found: Vec<ObjectMeta> = self.list(&keys::space(space)).try_collect().await?;
-        let segments = found.iter().filter_map(|object| read_key(&prefix, object));
+        let segments = found
+            .iter()
+            .filter_map(|object| parse_segment_key(&prefix, object));
         let mut segments: Vec<ListedSegment> = segments.collect();
         segments.sort_by_key(|segment| (segment.writer, segment.name.to_string()));
         Ok(segments)
     }
 
-    /// Deletes segments. One that isn't there is no error.
+    /// Deletes segments, ignoring missing ones.
     pub async fn delete_segments(
         &self,
         space: &ContentId,
@@ -192,7 +191,7 @@ impl Bucket {
         let count = segments.len();
         let segments = segments
             .iter()
-            .map(|it| keys::segment(space, &it.writer, &it.name));
+            .map(|segment| keys::segment(space, &segment.writer, &segment.name));
         self.delete_all(segments, &keys::space(space)).await?;
         self.deletions.record(DeletionKind::Segment, count);
         Ok(())
@@ -201,70 +200,71 @@ impl Bucket {
     /// Reads every segment of a space.
     ///
     /// # Errors
-    /// [`BucketError::BadSegment`] if one is damaged or has an unknown format, or the bucket's failure.
+    /// [`BucketError::CorruptSegment`] if one is corrupt or has an unknown format, or any bucket
+    /// error.
     pub async fn check_segments(&self, space: &ContentId) -> Result<(), BucketError> {
         for segment in self.list_segments(space).await? {
             let bytes = self
                 .get_segment(space, &segment.writer, &segment.name)
                 .await?;
-            parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
+            parse_segment(&bytes).ok_or(BucketError::CorruptSegment)?;
         }
         Ok(())
     }
 
-    /// The store writers of a space marked as the host's own, and when each was; in
-    /// seconds since 1970, as far as the bucket tells.
+    /// The space's store writers that have a writer marker, which identifies them as the host's
+    /// own. Values are the markers' modification times in Unix seconds.
     pub async fn marked_writers(
         &self,
         space: &ContentId,
     ) -> Result<BTreeMap<WriterId, u64>, BucketError> {
-        let marks = self.list_parsed(&keys::writer_records(space), |key, mark| {
-            let at = u64::try_from(mark.last_modified.timestamp()).unwrap_or_default();
-            Some((keys::writer_of_record(key)?, at))
+        let markers = self.list_parsed(&keys::writer_markers(space), |key, marker| {
+            let timestamp = u64::try_from(marker.last_modified.timestamp()).unwrap_or_default();
+            Some((keys::parse_writer_marker(key)?, timestamp))
         });
-        marks.try_collect().await
+        markers.try_collect().await
     }
 
-    /// Takes the marks of store writers away that have nothing left in the bucket.
-    pub async fn delete_writer_records(
+    /// Deletes the markers of store writers that have no objects left.
+    pub async fn delete_writer_markers(
         &self,
         space: &ContentId,
         writers: impl IntoIterator<Item = &[u8; 16]>,
     ) -> Result<(), BucketError> {
-        let marks = writers
+        let markers = writers
             .into_iter()
-            .map(|writer| keys::writer_record(space, writer));
-        let marks: Vec<String> = marks.collect();
-        let count = marks.len();
-        self.delete_all(marks.into_iter(), &keys::writer_records(space))
+            .map(|writer| keys::writer_marker(space, writer));
+        let markers: Vec<String> = markers.collect();
+        let count = markers.len();
+        self.delete_all(markers.into_iter(), &keys::writer_markers(space))
             .await?;
         self.deletions.record(DeletionKind::WriterMarker, count);
         Ok(())
     }
 
-    /// Notes that everything of a space is being deleted that these store writers wrote (08 §16
-    /// step 3). `at` in seconds since 1970.
-    pub async fn put_purge_record(
+    /// Writes a purge marker, which records that all of the space's data from `writers` is being
+    /// deleted (08 §16 step 3). `timestamp` is in Unix seconds.
+    pub async fn put_purge_marker(
         &self,
         space: &ContentId,
         writers: impl Iterator<Item = &[u8; 16]>,
-        at: u64,
+        timestamp: u64,
     ) -> Result<(), BucketError> {
-        let writers: Vec<Value> = writers.map(|it| hex::encode(it).into()).collect();
+        let writers: Vec<Value> = writers.map(|writer| hex::encode(writer).into()).collect();
         let mut record = Object::new();
-        record.insert("v", whole(DOCUMENT_FORMAT));
-        record.insert("at", whole(at));
+        record.insert("v", json_number(DOCUMENT_FORMAT));
+        record.insert("at", json_number(timestamp));
         record.insert("why", "removed");
         record.insert("writers", writers);
         self.checkpoint().await?;
-        self.put(&keys::purge_record(space), record.canonical())
+        self.put(&keys::purge_marker(space), record.canonical())
             .await
     }
 
     /// Whether a space has a purge marker that parses and lists all of its store writers.
     pub async fn may_resume_purge(&self, space: &ContentId) -> Result<bool, BucketError> {
         let marker = match self
-            .get(&keys::purge_record(space), MAX_SEGMENT_BYTES)
+            .get(&keys::purge_marker(space), MAX_SEGMENT_BYTES)
             .await
         {
             Err(BucketError::NotFound) => return Ok(false),
@@ -272,71 +272,73 @@ impl Bucket {
         };
         let purged = marker.and_then(|bytes| purged_writers(&bytes));
         let writers = self.marked_writers(space).await?;
-        Ok(purged.is_some_and(|purged| writers.keys().all(|it| purged.contains(it))))
+        Ok(purged.is_some_and(|purged| writers.keys().all(|writer| purged.contains(writer))))
     }
 
-    /// The spaces of which there is such a note.
-    pub async fn purges(&self) -> Result<Vec<ContentId>, BucketError> {
-        self.documented_spaces(keys::PURGE).try_collect().await
+    /// The spaces that have a purge marker.
+    pub async fn pending_purges(&self) -> Result<Vec<ContentId>, BucketError> {
+        self.spaces_with_document(keys::PURGE).try_collect().await
     }
 
-    /// Takes that note away.
-    pub async fn delete_purge_record(&self, space: &ContentId) -> Result<(), BucketError> {
-        self.delete(&keys::purge_record(space)).await
+    /// Deletes a space's purge marker.
+    pub async fn delete_purge_marker(&self, space: &ContentId) -> Result<(), BucketError> {
+        self.delete(&keys::purge_marker(space)).await
     }
 
-    /// Notes, before its first segment, that a store writer is the host's own (08
-    /// §14.4). `at` in seconds since 1970.
-    pub async fn put_writer_record(
+    /// Marks a store writer as the host's own. Must precede its first segment (08 §14.4).
+    /// `timestamp` is in Unix seconds.
+    pub async fn put_writer_marker(
         &self,
         space: &ContentId,
         writer: &[u8; 16],
-        at: u64,
+        timestamp: u64,
     ) -> Result<(), BucketError> {
-        self.put(&keys::writer_record(space, writer), writer_document(at))
-            .await
+        self.put(
+            &keys::writer_marker(space, writer),
+            encode_writer_marker(timestamp),
+        )
+        .await
     }
 
-    /// When each space was last begun to be written to, by the marks of the host's own store
-    /// writers; in seconds since 1970, as far as the bucket tells.
-    pub async fn last_written(&self) -> Result<HashMap<ContentId, u64>, BucketError> {
+    /// The modification time of each space's newest writer marker, in Unix seconds.
+    pub async fn latest_marker_times(&self) -> Result<HashMap<ContentId, u64>, BucketError> {
         let mut last: HashMap<ContentId, u64> = HashMap::new();
-        let mut marks = self.writer_records();
-        while let Some((space, at)) = marks.try_next().await? {
+        let mut markers = self.writer_markers();
+        while let Some((space, timestamp)) = markers.try_next().await? {
             let last = last.entry(space).or_default();
-            *last = at.max(*last);
+            *last = timestamp.max(*last);
         }
         Ok(last)
     }
 
-    /// The space and modification time (Unix seconds) of every writer record.
-    fn writer_records(&self) -> BoxStream<'static, Result<(ContentId, u64), BucketError>> {
+    /// The space and modification time (Unix seconds) of every writer marker.
+    fn writer_markers(&self) -> BoxStream<'static, Result<(ContentId, u64), BucketError>> {
         self.list_parsed(keys::WRITERS, |key, object| {
             let (space, name) = key.split_once('/')?;
-            keys::writer_of_record(name)?;
-            let at = u64::try_from(object.last_modified.timestamp()).unwrap_or_default();
-            Some((ContentId::parse(space).ok()?, at))
+            keys::parse_writer_marker(name)?;
+            let timestamp = u64::try_from(object.last_modified.timestamp()).unwrap_or_default();
+            Some((ContentId::parse(space).ok()?, timestamp))
         })
     }
 
     /// Whether no host has stored data here. Foreign objects do not count. Segments and files need
-    /// no listing, because a host writes a writer record first.
+    /// no listing, because a host writes a writer marker first.
     ///
     /// # Errors
     /// The bucket cannot be listed.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
-        Ok(self.carried_spaces().try_next().await?.is_none()
-            && self.writer_records().try_next().await?.is_none()
+        Ok(self.hosted_space_ids().try_next().await?.is_none()
+            && self.writer_markers().try_next().await?.is_none()
             && !self.has_subscriptions().await?
-            && self.purges().await?.is_empty())
+            && self.pending_purges().await?.is_empty())
     }
 
-    pub(crate) fn store(&self) -> &dyn Objects {
+    pub(crate) fn store(&self) -> &dyn ObjectBackend {
         &*self.store
     }
 
-    /// A key of ours as a path of the store, percent signs as they are (08 §14.1). Only
-    /// what no path may hold is escaped, and no key of ours has any of it.
+    /// Converts a key to an object path, preserving percent signs (08 §14.1). Only characters that
+    /// are illegal in paths are escaped, and the host's keys contain none.
     pub(crate) fn path(&self, key: &str) -> Path {
         key.split('/')
             .map(|part| PathPart::parse(part).unwrap_or_else(|_| PathPart::from(part)))
@@ -352,14 +354,14 @@ impl Bucket {
             object_store::Error::NotFound { .. } => {
                 BucketError::Unavailable(crate::error::describe(&error, &path))
             }
-            error => BucketError::of(error, &path),
+            error => BucketError::from_request(error, &path),
         })
     }
 
     /// Saves a copy of an unreadable document that is about to be replaced.
     pub(crate) async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
         let bytes = self.get(key, MAX_SEGMENT_BYTES).await?;
-        let bytes = bytes.ok_or(BucketError::BadDocument("larger than 256 MiB"))?;
+        let bytes = bytes.ok_or(BucketError::InvalidDocument("larger than 256 MiB"))?;
         let copy = format!("{}/{}", keys::QUARANTINE, ContentId::of(&bytes));
         self.put(&copy, bytes).await?;
         tracing::warn!(
@@ -368,39 +370,43 @@ impl Bucket {
         Ok(())
     }
 
-    /// An object's bytes; `None` if there are more than `at_most`.
-    pub(crate) async fn get(&self, key: &str, at_most: u64) -> Result<Option<Bytes>, BucketError> {
+    /// Reads an object. Returns `None` if it exceeds `max_bytes`.
+    pub(crate) async fn get(
+        &self,
+        key: &str,
+        max_bytes: u64,
+    ) -> Result<Option<Bytes>, BucketError> {
         let path = self.path(key);
         let found = self
             .store
             .get(&path)
             .await
-            .map_err(|error| BucketError::of(error, &path))?;
-        if found.meta.size > at_most {
+            .map_err(|error| BucketError::from_request(error, &path))?;
+        if found.meta.size > max_bytes {
             return Ok(None);
         }
         let bytes = found
             .bytes()
             .await
-            .map_err(|error| BucketError::of(error, &path))?;
+            .map_err(|error| BucketError::from_request(error, &path))?;
         Ok(Some(bytes))
     }
 
-    /// Deletes an object; one that isn't there is no error.
+    /// Deletes an object. Succeeds if it does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<(), BucketError> {
         let path = self.path(key);
         if !key.starts_with(keys::PROBE) {
             self.checkpoint().await?;
         }
         let deleted = self.store.delete(&path).await;
-        match deleted.map_err(|error| BucketError::of(error, &path)) {
+        match deleted.map_err(|error| BucketError::from_request(error, &path)) {
             Err(BucketError::NotFound) => Ok(()),
             deleted => deleted,
         }
     }
 
-    /// Deletes objects below `folder`, many in one request where the vendor can; one that
-    /// isn't there is no error.
+    /// Deletes objects below `folder`, in bulk if the provider supports it. Ignores missing
+    /// objects.
     pub(crate) async fn delete_all(
         &self,
         keys: impl Iterator<Item = String>,
@@ -411,8 +417,8 @@ impl Bucket {
             self.checkpoint().await?;
         }
         let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
-        while let Some(one) = deleted.next().await {
-            match one.map_err(|error| BucketError::of(error, &self.path(folder))) {
+        while let Some(result) = deleted.next().await {
+            match result.map_err(|error| BucketError::from_request(error, &self.path(folder))) {
                 Ok(_) | Err(BucketError::NotFound) => {}
                 Err(error) => return Err(error),
             }
@@ -436,50 +442,49 @@ impl Bucket {
     }
 
     /// The spaces that have a document directly in `folder`.
-    pub(crate) fn documented_spaces(
+    pub(crate) fn spaces_with_document(
         &self,
         folder: &str,
     ) -> BoxStream<'static, Result<ContentId, BucketError>> {
-        self.list_parsed(folder, |key, _| keys::space_of_document(key))
+        self.list_parsed(folder, |key, _| keys::parse_space_document(key))
     }
 
     pub(crate) fn list(&self, key: &str) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {
         let path = self.path(key);
         let listed = self.store.list(Some(&path));
         listed
-            .map_err(move |error| BucketError::of(error, &path))
+            .map_err(move |error| BucketError::from_request(error, &path))
             .boxed()
     }
 }
 
-/// The store writers that a purge marker lists; `None` if it is damaged or has an unknown format.
+/// The store writers that a purge marker lists; `None` if it is corrupt or has an unknown format.
 fn purged_writers(marker: &[u8]) -> Option<Vec<WriterId>> {
-    let marker = json::read(marker, json::GREATEST_DEPTH)
+    let marker = json::from_slice(marker, json::MAX_PARSE_DEPTH)
         .ok()?
         .into_object()?;
-    match (marker.get("v")?.whole_number()?, marker.get("writers")?) {
+    match (marker.get("v")?.as_u64()?, marker.get("writers")?) {
         (DOCUMENT_FORMAT, Value::Array(writers)) => writers
             .iter()
-            .map(|it| hex::decode_exact(it.as_str()?))
+            .map(|writer| hex::decode_exact(writer.as_str()?))
             .collect(),
         _ => None,
     }
 }
 
-/// The mark of a store writer of the host's own, made `at` so many seconds since 1970.
-pub(crate) fn writer_document(at: u64) -> Vec<u8> {
+/// Encodes a writer marker. `timestamp` is in Unix seconds.
+pub(crate) fn encode_writer_marker(timestamp: u64) -> Vec<u8> {
     let mut record = Object::new();
-    record.insert("v", whole(DOCUMENT_FORMAT));
-    record.insert("at", whole(at));
+    record.insert("v", json_number(DOCUMENT_FORMAT));
+    record.insert("at", json_number(timestamp));
     record.canonical()
 }
 
-/// A whole number as our documents hold it.
-pub(crate) fn whole(number: u64) -> Value {
+pub(crate) fn json_number(number: u64) -> Value {
     Value::from(number)
 }
 
-fn read_key(prefix: &Path, object: &ObjectMeta) -> Option<ListedSegment> {
+fn parse_segment_key(prefix: &Path, object: &ObjectMeta) -> Option<ListedSegment> {
     let mut parts = object.location.prefix_match(prefix)?;
     let (writer, name) = (parts.next()?, parts.next()?);
     if parts.next().is_some() {
@@ -490,6 +495,6 @@ fn read_key(prefix: &Path, object: &ObjectMeta) -> Option<ListedSegment> {
         writer: id,
         name: SegmentName::parse(name.as_ref())?,
         bytes: object.size,
-        written: object.last_modified.timestamp(),
+        modified_at: object.last_modified.timestamp(),
     })
 }

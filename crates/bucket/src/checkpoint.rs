@@ -1,4 +1,4 @@
-//! The write-ahead checkpoint that tells whether a database is older than its bucket.
+//! The write-ahead checkpoint that detects a database older than its bucket.
 //!
 //! Before the bucket changes, a counter is incremented in the database and copied to the bucket. A
 //! database that has the bucket's counter therefore has every row that those changes were based on.
@@ -13,7 +13,7 @@ use minca_record::hex;
 use store::{RecoveryStore, Watermark};
 use tokio::sync::Mutex;
 
-use crate::bucket::{Bucket, READS};
+use crate::bucket::{Bucket, READ_ATTEMPTS};
 use crate::error::BucketError;
 use crate::flush::FlushError;
 use crate::keys;
@@ -118,14 +118,16 @@ impl CheckpointStatus {
 
     /// Whether the database is, or may be, older than the bucket.
     pub fn needs_recovery(&self) -> bool {
-        let is_ahead = |slot: &Option<u64>| slot.is_none_or(|it| it > self.watermark.checkpoint);
+        let is_ahead = |slot: &Option<u64>| {
+            slot.is_none_or(|checkpoint| checkpoint > self.watermark.checkpoint)
+        };
         self.watermark.is_recovering || self.slots.iter().any(is_ahead)
     }
 
     /// Records that a recovery is needed, unless one is in progress. Every running host restarts.
     ///
     /// # Errors
-    /// The store's.
+    /// The store failed.
     pub async fn begin_recovery(&self, store: &dyn RecoveryStore) -> Result<(), FlushError> {
         if !self.watermark.is_recovering {
             let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
@@ -138,7 +140,7 @@ impl CheckpointStatus {
     /// during a recovery.
     ///
     /// # Errors
-    /// The bucket's.
+    /// The bucket failed.
     pub async fn repair_slots(&self, bucket: &Bucket) -> Result<(), BucketError> {
         for (slot, found) in (0..).zip(&self.slots) {
             if found.is_none() {
@@ -153,7 +155,7 @@ impl Bucket {
     /// Compares checkpoints, with a constant number of requests and no listing.
     ///
     /// # Errors
-    /// The store's or the bucket's.
+    /// The store or the bucket failed.
     pub async fn checkpoint_status(
         &self,
         store: &dyn RecoveryStore,
@@ -166,7 +168,7 @@ impl Bucket {
 
     /// 0 if the slot was never written, `None` if it is unreadable.
     async fn read_slot(&self, slot: u64) -> Result<Option<u64>, BucketError> {
-        for _ in 0..READS {
+        for _ in 0..READ_ATTEMPTS {
             let bytes = match self.get(&keys::checkpoint(slot), MAX_SLOT_BYTES).await {
                 Err(BucketError::NotFound) => return Ok(Some(0)),
                 result => result?,

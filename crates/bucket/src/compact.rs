@@ -1,73 +1,73 @@
-//! Rewriting a space's segments, so that the bucket holds what the store does and little
-//! more (05 §16.4 "Compaction", 08 §14.4).
+//! Compaction: rewrites a space's segments to remove dropped data and merge small segments (05
+//! §16.4 "Compaction", 08 §14.4).
 //!
-//! New segments are written first, noted in the store in the place of the old ones, and the
-//! old ones deleted after that: who reads meanwhile finds every version, and a crash at any
-//! point leaves nothing that the next compaction doesn't find.
+//! Each step writes the new segments, records them in the store in place of the old ones, and then
+//! deletes the old ones. A concurrent reader therefore finds every version, and the next compaction
+//! cleans up after a crash at any point.
 
 use std::collections::{HashSet, VecDeque};
 
-use engine::rows::Wanted;
+use engine::rows::RowQuery;
 use minca_record::content_id::ContentId;
-use store::{Lease, Replacement, SegmentKey, SegmentRow, Store, StoreError, StoreWriter};
+use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError, StoreWriter};
 
 use crate::bucket::{Bucket, ListedSegment};
-use crate::came::{Came, parse_segment};
 use crate::error::BucketError;
 use crate::files::writers_with_files;
-use crate::flush::{FlushError, Place, announced_writer, own_writers, put};
+use crate::flush::{FlushError, LeasedSpace, ensure_marked_writer, own_writers, upload_segment};
 use crate::keys::WriterId;
+use crate::segment_entry::{SegmentEntry, parse_segment};
 use crate::segmenter::Segmenter;
 
-/// Small segments that are worth putting together.
-const SMALL_ONES: usize = 8;
+/// Small segments are merged once there are this many.
+const MERGE_THRESHOLD: usize = 8;
 
-/// Full segments rewritten in one step, at least one.
-const AT_ONCE: u64 = 32;
+/// The size of one step, in full segments. A step rewrites at least one segment.
+const SEGMENTS_PER_STEP: u64 = 32;
 
-/// Versions asked of the store at once.
-const READ_AT_ONCE: usize = 1_000;
+/// Versions per store query.
+const READ_BATCH_SIZE: usize = 1_000;
 
-/// A mark of a store writer is left for so long after its last segment is gone: a process
-/// that was paused may still write one. In seconds.
-const MARKS_STAY: u64 = 86_400;
+/// Minimum age of a writer marker before it may be deleted. A paused process could still write a
+/// segment under it.
+const MARKER_RETENTION_SECS: u64 = 86_400;
 
-/// What one step of a compaction did.
+/// The result of one compaction step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Compacted {
+pub struct CompactionStats {
     /// Segments written.
     pub written: u64,
     /// Segments deleted.
     pub deleted: u64,
-    /// Whether there is more to do.
-    pub more: bool,
+    /// Whether more steps remain.
+    pub has_more: bool,
 }
 
-/// The compaction of one space: what is to be rewritten is decided once, so that it has an end,
-/// and is done in steps, so that others have their turn in between.
+/// The compaction of one space. It is planned once, so that it terminates, and runs in steps, so
+/// that other spaces are not starved.
 #[derive(Debug)]
 pub struct Compaction {
     space: ContentId,
     lease: Lease,
     steps: VecDeque<Vec<SegmentRow>>,
-    /// Versions of which no segment has once all steps are done what was dropped of them.
+    /// Versions whose dropped data is gone from every segment once all steps are done.
     dropped: Vec<ContentId>,
-    /// Store writers with nothing left, that may lose their marks.
-    idle: Vec<[u8; 16]>,
-    /// The host's own store writers: nobody else's segment is ever deleted.
-    own: HashSet<[u8; 16]>,
-    /// Segments of the host's own that the store doesn't know, left where they are since they
-    /// hold what it lacks.
-    pub unknown: u64,
+    /// Store writers without objects, whose markers may be deleted.
+    idle_writers: Vec<[u8; 16]>,
+    /// The host's own store writers. Other writers' segments are never deleted.
+    own_writers: HashSet<[u8; 16]>,
+    /// The number of the host's unrecorded segments that were kept because they are unreadable or
+    /// contain data that the store lacks.
+    pub skipped_segments: u64,
     segment_bytes: usize,
 }
 
 impl Compaction {
-    /// Decides which of a space's segments are worth rewriting: those with a body or a version that
-    /// the store dropped, those that are gone, and small ones. What earlier terms wrote and could
-    /// not note any more is among them, but for what holds anything that the store lacks: a
-    /// database may have been brought back that is older than the bucket. Only what the host's
-    /// own store writers wrote is touched. `now` is in seconds since 1970.
+    /// Selects the segments to rewrite: small ones, missing ones, and those that contain a dropped
+    /// body or version. Only the host's own segments are considered. `now` is in Unix seconds.
+    ///
+    /// Segments that an earlier lease term wrote but failed to record are included, unless they
+    /// contain data that the store lacks, because the database may have been rolled back.
     pub async fn plan(
         store: &dyn Store,
         bucket: &Bucket,
@@ -87,33 +87,33 @@ impl Compaction {
         segments.retain(|segment| own.contains_key(&segment.writer));
 
         let known: HashSet<SegmentKey> = segments.iter().map(SegmentKey::from).collect();
-        let there: HashSet<SegmentKey> = listed.iter().map(SegmentKey::from).collect();
+        let present: HashSet<SegmentKey> = listed.iter().map(SegmentKey::from).collect();
         let with_dropped: HashSet<ContentId> = dropped.iter().copied().collect();
-        let is_faulty = |segment: &SegmentRow| {
-            !there.contains(&SegmentKey::from(segment))
+        let must_rewrite = |segment: &SegmentRow| {
+            !present.contains(&SegmentKey::from(segment))
                 || segment.versions.iter().any(|id| with_dropped.contains(id))
         };
-        let mut worth_it = worth_rewriting(segments, is_faulty, segment_bytes as u64);
-        let mut unknown = 0;
-        // Those on the store's list are deleted as they are.
+        let mut selected = select_for_rewrite(segments, must_rewrite, segment_bytes as u64);
+        let mut skipped = 0;
+        // Already queued for deletion, so they need no rewrite.
         let replaced = store.replaced_segments(space).await?;
         for segment in &listed {
             let key = SegmentKey::from(segment);
             if known.contains(&key) || replaced.contains(&key) {
                 continue;
             }
-            match left_over(store, bucket, space, segment, &removed).await? {
-                LeftOver::Known(row) => worth_it.push(row),
-                LeftOver::Unknown | LeftOver::Unreadable => unknown += 1,
-                LeftOver::Gone => {}
+            match classify_unrecorded(store, bucket, space, segment, &removed).await? {
+                UnrecordedSegment::Redundant(row) => selected.push(row),
+                UnrecordedSegment::Newer | UnrecordedSegment::Unreadable => skipped += 1,
+                UnrecordedSegment::Deleted => {}
             }
         }
         let own_writers = own.keys().copied().collect();
-        let is_over = |at: u64| at.saturating_add(MARKS_STAY) < now;
-        let has_none = |writer| listed.iter().all(|segment| segment.writer != writer);
+        let is_expired = |marked_at: u64| marked_at.saturating_add(MARKER_RETENTION_SECS) < now;
+        let has_no_segments = |writer| listed.iter().all(|segment| segment.writer != writer);
         let idle = own
             .into_iter()
-            .filter(|(writer, at)| is_over(*at) && has_none(*writer));
+            .filter(|(writer, marked_at)| is_expired(*marked_at) && has_no_segments(*writer));
         let mut idle: Vec<WriterId> = idle.map(|(writer, _)| writer).collect();
         if !idle.is_empty() {
             let with_files = writers_with_files(store, bucket, space).await?;
@@ -122,39 +122,38 @@ impl Compaction {
         Ok(Compaction {
             space: *space,
             lease: *lease,
-            idle,
-            steps: in_steps(worth_it, AT_ONCE * segment_bytes as u64).into(),
+            idle_writers: idle,
+            steps: split_into_steps(selected, SEGMENTS_PER_STEP * segment_bytes as u64).into(),
             dropped,
-            own: own_writers,
-            unknown,
+            own_writers,
+            skipped_segments: skipped,
             segment_bytes,
         })
     }
 
-    /// Does the next step, under the lease it was planned under. Where one fails, the space is
-    /// planned anew.
+    /// Runs the next step under the lease it was planned with. After an error, plan again.
     ///
-    /// `fresh` is the store writer's id if the term has none yet: 16 random bytes. `now` is in
-    /// seconds since 1970.
+    /// `new_writer_id` is 16 random bytes, used if the lease term has no store writer yet. `now` is
+    /// in Unix seconds.
     pub async fn step(
         &mut self,
         store: &dyn Store,
         bucket: &Bucket,
-        fresh: [u8; 16],
+        new_writer_id: [u8; 16],
         now: u64,
-    ) -> Result<Compacted, FlushError> {
+    ) -> Result<CompactionStats, FlushError> {
         let (lease, space) = (&self.lease, &self.space);
-        let mut done = Compacted::default();
-        let mut replacement = Replacement::default();
+        let mut stats = CompactionStats::default();
+        let mut replacement = SegmentReplacement::default();
         if let Some(old) = self.steps.pop_front() {
-            let place = Place { lease, space };
-            let writer = announced_writer(store, bucket, place, fresh, now).await?;
-            self.idle.retain(|idle| *idle != writer.id);
-            let new = rewrite(store, bucket, place, &old, &writer, self.segment_bytes).await?;
-            done.written = new.len() as u64;
-            // What a compaction cut short had written may be written again just so.
+            let target = LeasedSpace { lease, space };
+            let writer = ensure_marked_writer(store, bucket, target, new_writer_id, now).await?;
+            self.idle_writers.retain(|idle| *idle != writer.id);
+            let new = rewrite(store, bucket, target, &old, &writer, self.segment_bytes).await?;
+            stats.written = new.len() as u64;
+            // An interrupted compaction may already have written an identical segment.
             let is_new = |old: &SegmentKey| new.iter().any(|new| SegmentKey::from(new) == *old);
-            replacement = Replacement {
+            replacement = SegmentReplacement {
                 old: old
                     .iter()
                     .map(SegmentKey::from)
@@ -163,91 +162,93 @@ impl Compaction {
                 new,
                 dropped: Vec::new(),
             };
-            done.more = !self.steps.is_empty();
+            stats.has_more = !self.steps.is_empty();
         }
-        // Nothing is deleted but what is on the store's list, and under a lease that was current
-        // just now: whoever was paused since it listed the bucket fails here.
+        // Delete only segments queued in the store, and only after this fenced write. A process
+        // that was paused after listing the bucket fails here.
         store.replace_segments(lease, space, &replacement).await?;
         let mut replaced = store.replaced_segments(space).await?;
-        replaced.retain(|segment| self.own.contains(&segment.writer));
+        replaced.retain(|segment| self.own_writers.contains(&segment.writer));
         bucket.delete_segments(space, &replaced).await?;
-        done.deleted = replaced.len() as u64;
-        if done.more {
-            return Ok(done);
+        stats.deleted = replaced.len() as u64;
+        if stats.has_more {
+            return Ok(stats);
         }
-        if done.written > 0 {
-            bucket.delete_writer_records(space, &self.idle).await?;
+        if stats.written > 0 {
+            bucket
+                .delete_writer_markers(space, &self.idle_writers)
+                .await?;
         }
         if !self.dropped.is_empty() {
-            let replacement = Replacement {
+            let replacement = SegmentReplacement {
                 dropped: std::mem::take(&mut self.dropped),
-                ..Replacement::default()
+                ..SegmentReplacement::default()
             };
             store.replace_segments(lease, space, &replacement).await?;
         }
         store.mark_compacted(lease, space).await?;
-        Ok(done)
+        Ok(stats)
     }
 }
 
-/// A segment in the bucket that the store doesn't know of.
-pub(crate) enum LeftOver {
-    /// The store has all that it holds.
-    Known(SegmentRow),
-    /// The store lacks some of it.
-    Unknown,
+/// The classification of a segment that is in the bucket but not recorded in the store.
+pub(crate) enum UnrecordedSegment {
+    /// The store has all of its versions.
+    Redundant(SegmentRow),
+    /// It contains data that the store lacks.
+    Newer,
     /// It cannot be parsed.
     Unreadable,
-    /// It was deleted, and an old listing has it.
-    Gone,
+    /// It was deleted, and the listing is stale.
+    Deleted,
 }
 
-pub(crate) async fn left_over(
+pub(crate) async fn classify_unrecorded(
     store: &dyn Store,
     bucket: &Bucket,
     space: &ContentId,
     segment: &ListedSegment,
     removed: &HashSet<ContentId>,
-) -> Result<LeftOver, FlushError> {
+) -> Result<UnrecordedSegment, FlushError> {
     let read = bucket.get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
-        Err(BucketError::BadSegment) => return Ok(LeftOver::Unreadable),
-        Err(BucketError::NotFound) => return Ok(LeftOver::Gone),
+        Err(BucketError::CorruptSegment) => return Ok(UnrecordedSegment::Unreadable),
+        Err(BucketError::NotFound) => return Ok(UnrecordedSegment::Deleted),
         Err(error) => return Err(error.into()),
     };
     let mut versions = Vec::new();
-    let came: Option<Vec<Came>> =
-        parse_segment(&bytes).and_then(|entries| entries.iter().map(Came::read).collect());
-    let Some(came) = came else {
-        return Ok(LeftOver::Unreadable);
+    let entries: Option<Vec<SegmentEntry>> = parse_segment(&bytes)
+        .and_then(|entries| entries.iter().map(SegmentEntry::from_json).collect());
+    let Some(entries) = entries else {
+        return Ok(UnrecordedSegment::Unreadable);
     };
-    for some in came.chunks(READ_AT_ONCE) {
-        let mut wanted = Wanted {
-            versions: some.iter().map(|came| came.id).collect(),
-            records: some.iter().map(|came| came.key.clone()).collect(),
-            ..Wanted::default()
+    for batch in entries.chunks(READ_BATCH_SIZE) {
+        let mut wanted = RowQuery {
+            versions: batch.iter().map(|entry| entry.id).collect(),
+            records: batch.iter().map(|entry| entry.key.clone()).collect(),
+            ..RowQuery::default()
         };
         wanted.records.sort_unstable();
         wanted.records.dedup();
         let found = store.read(space, &wanted).await?;
-        for came in some {
-            let Some(held) = found.versions.get(&came.id) else {
-                if removed.contains(&came.id) {
-                    versions.push(came.id);
+        for entry in batch {
+            let Some(stored) = found.versions.get(&entry.id) else {
+                if removed.contains(&entry.id) {
+                    versions.push(entry.id);
                     continue;
                 }
-                return Ok(LeftOver::Unknown);
+                return Ok(UnrecordedSegment::Newer);
             };
-            let current = found.records.get(&came.key).map(|record| record.current);
-            let is_kept_whole = held.retain || current == Some(came.id);
-            if came.is_whole && !held.whole && is_kept_whole {
-                return Ok(LeftOver::Unknown);
+            let current = found.records.get(&entry.key).map(|record| record.current);
+            let should_be_whole = stored.retain || current == Some(entry.id);
+            if entry.is_whole && !stored.whole && should_be_whole {
+                return Ok(UnrecordedSegment::Newer);
             }
-            versions.push(came.id);
+            versions.push(entry.id);
         }
     }
-    Ok(LeftOver::Known(SegmentRow {
+    Ok(UnrecordedSegment::Redundant(SegmentRow {
         writer: segment.writer,
         counter: segment.name.counter,
         name: segment.name.to_string(),
@@ -256,33 +257,33 @@ pub(crate) async fn left_over(
     }))
 }
 
-/// Segments worth rewriting: those at fault, and the small ones where there are many.
-fn worth_rewriting(
+/// Selects the segments that must be rewritten, plus the small ones if there are enough to merge.
+fn select_for_rewrite(
     segments: Vec<SegmentRow>,
-    is_faulty: impl Fn(&SegmentRow) -> bool,
-    full: u64,
+    must_rewrite: impl Fn(&SegmentRow) -> bool,
+    full_bytes: u64,
 ) -> Vec<SegmentRow> {
-    let is_small = |segment: &SegmentRow| segment.bytes < full / 2;
+    let is_small = |segment: &SegmentRow| segment.bytes < full_bytes / 2;
     let small = segments.iter().filter(|segment| is_small(segment)).count();
-    let are_many = small >= SMALL_ONES;
+    let should_merge = small >= MERGE_THRESHOLD;
     segments
         .into_iter()
-        .filter(|segment| is_faulty(segment) || (are_many && is_small(segment)))
+        .filter(|segment| must_rewrite(segment) || (should_merge && is_small(segment)))
         .collect()
 }
 
-/// Segments in groups of at most so many bytes, or of one segment.
-fn in_steps(segments: Vec<SegmentRow>, at_once: u64) -> Vec<Vec<SegmentRow>> {
+/// Groups segments into steps of at most `max_step_bytes`. A larger segment gets its own step.
+fn split_into_steps(segments: Vec<SegmentRow>, max_step_bytes: u64) -> Vec<Vec<SegmentRow>> {
     let mut steps: Vec<Vec<SegmentRow>> = Vec::new();
-    let mut left = 0;
+    let mut remaining = 0;
     for segment in segments {
         match steps.last_mut() {
-            Some(step) if segment.bytes <= left => {
-                left -= segment.bytes;
+            Some(step) if segment.bytes <= remaining => {
+                remaining -= segment.bytes;
                 step.push(segment);
             }
             _ => {
-                left = at_once.saturating_sub(segment.bytes);
+                remaining = max_step_bytes.saturating_sub(segment.bytes);
                 steps.push(vec![segment]);
             }
         }
@@ -290,11 +291,11 @@ fn in_steps(segments: Vec<SegmentRow>, at_once: u64) -> Vec<Vec<SegmentRow>> {
     steps
 }
 
-/// Writes what the store keeps of the versions in some segments into new ones.
+/// Writes the stored form of the versions in `old` to new segments.
 async fn rewrite(
     store: &dyn Store,
     bucket: &Bucket,
-    place: Place<'_>,
+    target: LeasedSpace<'_>,
     old: &[SegmentRow],
     writer: &StoreWriter,
     segment_bytes: usize,
@@ -304,10 +305,10 @@ async fn rewrite(
     let ids: Vec<ContentId> = ids.filter(|id| missing.insert(*id)).collect();
     let mut packed = Vec::new();
     let mut segmenter = Segmenter::new(segment_bytes);
-    for some in ids.chunks(READ_AT_ONCE) {
-        let mut some = some;
-        while !some.is_empty() {
-            let versions = store.versions(place.space, some, segment_bytes).await?;
+    for batch in ids.chunks(READ_BATCH_SIZE) {
+        let mut batch = batch;
+        while !batch.is_empty() {
+            let versions = store.versions(target.space, batch, segment_bytes).await?;
             let Some(last) = versions.last().map(|version| version.id) else {
                 break;
             };
@@ -315,24 +316,26 @@ async fn rewrite(
                 missing.remove(&version.id);
                 packed.extend(segmenter.push(version));
             }
-            let after = some.iter().position(|id| *id == last);
-            some = after.and_then(|at| some.get(at + 1..)).unwrap_or_default();
+            let after = batch.iter().position(|id| *id == last);
+            batch = after
+                .and_then(|index| batch.get(index + 1..))
+                .unwrap_or_default();
         }
     }
     packed.extend(segmenter.finish());
     if !missing.is_empty() {
-        for removed in store.removed_versions(place.space).await? {
+        for removed in store.removed_versions(target.space).await? {
             missing.remove(&removed);
         }
     }
     if !missing.is_empty() {
-        // What is in the bucket may be all there is of them.
-        let why = "versions in a recorded segment are missing";
-        return Err(StoreError::Corrupt(why.to_owned()).into());
+        // The bucket may have the only copy.
+        let reason = "versions in a recorded segment are missing";
+        return Err(StoreError::Corrupt(reason.to_owned()).into());
     }
     let mut new = Vec::with_capacity(packed.len());
     for (segment, counter) in packed.into_iter().zip(writer.last_counter + 1..) {
-        new.push(put(store, bucket, place, writer, counter, segment).await?);
+        new.push(upload_segment(store, bucket, target, writer, counter, segment).await?);
     }
     Ok(new)
 }
@@ -347,7 +350,10 @@ mod tests {
             counter,
             name: String::new(),
             bytes,
-            versions: versions.iter().map(|it| ContentId::of(&[*it])).collect(),
+            versions: versions
+                .iter()
+                .map(|byte| ContentId::of(&[*byte]))
+                .collect(),
         }
     }
 
@@ -356,36 +362,36 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_a_dropped_body_is_rewritten_and_what_is_whole_and_large_is_left() {
+    fn only_the_segment_with_a_dropped_body_is_rewritten() {
         let all = vec![
             segment(1, 90, &[1, 2]),
             segment(2, 90, &[3]),
             segment(3, 10, &[4]),
         ];
         let has_dropped = |segment: &SegmentRow| segment.versions.contains(&ContentId::of(&[2]));
-        assert_eq!(counters(&worth_rewriting(all, has_dropped, 100)), [1]);
+        assert_eq!(counters(&select_for_rewrite(all, has_dropped, 100)), [1]);
     }
 
     #[test]
-    fn small_segments_are_put_together_once_there_are_many() {
-        let some = |count| {
+    fn small_segments_are_merged_at_the_threshold() {
+        let small_segments = |count| {
             (1..=count)
                 .map(|counter| segment(counter, 49, &[]))
                 .collect()
         };
         let none = |_: &SegmentRow| false;
-        let few: Vec<SegmentRow> = some(SMALL_ONES as u64 - 1);
-        assert_eq!(worth_rewriting(few, none, 100), []);
-        let mut many: Vec<SegmentRow> = some(SMALL_ONES as u64);
+        let few: Vec<SegmentRow> = small_segments(MERGE_THRESHOLD as u64 - 1);
+        assert_eq!(select_for_rewrite(few, none, 100), []);
+        let mut many: Vec<SegmentRow> = small_segments(MERGE_THRESHOLD as u64);
         many.push(segment(99, 50, &[]));
-        assert_eq!(worth_rewriting(many, none, 100).len(), SMALL_ONES);
+        assert_eq!(select_for_rewrite(many, none, 100).len(), MERGE_THRESHOLD);
     }
 
     #[test]
-    fn steps_take_as_much_as_fits_and_one_segment_at_least() {
+    fn steps_are_filled_to_the_limit_with_at_least_one_segment() {
         let all = [30, 30, 50, 1_000, 100].into_iter().zip(1..);
         let all = all.map(|(bytes, counter)| segment(counter, bytes, &[]));
-        let steps = in_steps(all.collect(), 100);
+        let steps = split_into_steps(all.collect(), 100);
         let steps: Vec<_> = steps.iter().map(|step| counters(step)).collect();
         assert_eq!(steps, [vec![1, 2], vec![3], vec![4], vec![5]]);
     }

@@ -1,9 +1,9 @@
-//! Deleting everything of a space that is held no more: from the bucket, then from the store
-//! (08 §16).
+//! Deletes a space that is no longer hosted, first from the bucket and then from the store (08
+//! §16).
 //!
-//! Only what the host's own store writers wrote is deleted. A marker stands in the bucket
-//! meanwhile, and the store says before each request whether the lease is still current, so
-//! that a host that was paused touches nothing of a space that came back.
+//! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket for
+//! the duration. The lease is checked before each request, so that a paused host cannot damage a
+//! space that is hosted again.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, Store, StoreError};
@@ -11,18 +11,19 @@ use store::{Lease, SegmentKey, Store, StoreError};
 use crate::bucket::Bucket;
 use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
-use crate::files::{FilePlace, delete_dropped_files};
+use crate::files::{FileLocation, delete_dropped_files};
 use crate::flush::{FlushError, own_writers};
 
-/// Objects deleted between two looks at the lease: as many as one request takes.
-const AT_ONCE: usize = 1_000;
+/// Objects deleted per lease check. Matches the size limit of a bulk delete request.
+const DELETE_BATCH_SIZE: usize = 1_000;
 
-/// The bucket is listed so often at most: an old listing goes on having what is gone.
-const LOOKS: usize = 3;
+/// Bounds the list-and-delete loops, because a stale listing keeps returning deleted objects.
+const MAX_LISTINGS: usize = 3;
 
-/// Deletes everything of a space for which [`Store::begin_deleting`] was called. Cut short
-/// anywhere, it is called again. False where there is nothing to delete any more: that was done
-/// since, or the space is held again. `now` is in seconds since 1970.
+/// Deletes all data of a space for which [`Store::begin_deleting`] was called. Safe to retry after
+/// an interruption at any point. `now` is in Unix seconds.
+///
+/// Returns false if the space was already deleted or is hosted again.
 pub async fn delete_space(
     store: &dyn Store,
     bucket: &Bucket,
@@ -32,52 +33,57 @@ pub async fn delete_space(
 ) -> Result<bool, FlushError> {
     match store.begin_deleting(lease, space).await {
         Ok(true) => {}
-        Ok(false) | Err(StoreError::NotHeld) => return Ok(false),
+        Ok(false) | Err(StoreError::NotHosted) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
     // After a database rollback, an unreadable document may say that the space is hosted again.
-    match bucket.get_carried(space).await {
+    match bucket.get_metadata(space).await {
         Ok(_) | Err(BucketError::NotFound) => {}
         Err(error) => return Err(error.into()),
     }
     let own = own_writers(store, bucket, space, now).await?;
-    bucket.put_purge_record(space, own.keys(), now).await?;
-    // The host takes it away when it stops holding the space, unless it ended before that.
+    bucket.put_purge_marker(space, own.keys(), now).await?;
+    // Normally deleted when hosting stops, unless the process exited first.
     store.begin_deleting(lease, space).await?;
-    bucket.delete_carried(space).await?;
-    // First what is known without a listing. What others wrote is known too, once it was read.
+    bucket.delete_metadata(space).await?;
+    // Start with the recorded segments, which need no listing. After a restore, they include other
+    // writers' segments.
     let mut to_delete = store.replaced_segments(space).await?;
     to_delete.extend(store.segments(space).await?.iter().map(SegmentKey::from));
     to_delete.retain(|segment| own.contains_key(&segment.writer));
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_LISTINGS {
         delete_segments(store, bucket, lease, space, &to_delete).await?;
         let listed = bucket.list_segments(space).await?;
-        let left = listed.iter().filter(|it| own.contains_key(&it.writer));
-        to_delete = left.map(SegmentKey::from).collect();
+        let remaining = listed
+            .iter()
+            .filter(|segment| own.contains_key(&segment.writer));
+        to_delete = remaining.map(SegmentKey::from).collect();
         if to_delete.is_empty() {
             break;
         }
     }
     delete_segments(store, bucket, lease, space, &to_delete).await?;
     while delete_dropped_files(store, bucket, lease, space, u64::MAX).await? {}
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_LISTINGS {
         let listed = bucket.list_files(space).await?;
-        let left = listed.iter().map(|file| file.place);
-        let left: Vec<FilePlace> = left.filter(|it| own.contains_key(&it.writer)).collect();
-        if left.is_empty() {
+        let remaining = listed.iter().map(|file| file.location);
+        let remaining: Vec<FileLocation> = remaining
+            .filter(|location| own.contains_key(&location.writer))
+            .collect();
+        if remaining.is_empty() {
             break;
         }
-        // With its chunk list, each is two objects.
-        for some in left.chunks(AT_ONCE / 2) {
+        // Each file is two objects, counting its chunk list.
+        for batch in remaining.chunks(DELETE_BATCH_SIZE / 2) {
             store.begin_deleting(lease, space).await?;
-            bucket.delete_files(some).await?;
+            bucket.delete_files(batch).await?;
         }
     }
     store.begin_deleting(lease, space).await?;
-    bucket.delete_writer_records(space, own.keys()).await?;
-    while !store.delete_some(lease, space).await? {}
-    bucket.delete_purge_record(space).await?;
-    store.end_deleting(lease, space).await?;
+    bucket.delete_writer_markers(space, own.keys()).await?;
+    while !store.delete_rows(lease, space).await? {}
+    bucket.delete_purge_marker(space).await?;
+    store.finish_deleting(lease, space).await?;
     bucket.deletions().record(DeletionKind::Space, 1);
     Ok(true)
 }
@@ -89,9 +95,9 @@ async fn delete_segments(
     space: &ContentId,
     segments: &[SegmentKey],
 ) -> Result<(), FlushError> {
-    for some in segments.chunks(AT_ONCE) {
+    for batch in segments.chunks(DELETE_BATCH_SIZE) {
         store.begin_deleting(lease, space).await?;
-        bucket.delete_segments(space, some).await?;
+        bucket.delete_segments(space, batch).await?;
     }
     Ok(())
 }

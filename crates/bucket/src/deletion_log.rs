@@ -72,6 +72,8 @@ impl DeletionLog {
     /// The number of items counted so far.
     pub fn count(&self, kind: DeletionKind) -> u64 {
         let counters = self.0.as_ref();
-        counters.map_or(0, |it| it.with_label_values(&[LABELS[kind as usize]]).get())
+        counters.map_or(0, |counter| {
+            counter.with_label_values(&[LABELS[kind as usize]]).get()
+        })
     }
 }

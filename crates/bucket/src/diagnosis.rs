@@ -1,4 +1,4 @@
-//! Names the cause and remedy of common bucket failures.
+//! Diagnoses common bucket failures and suggests a remedy.
 
 use std::io::{self, ErrorKind};
 
@@ -27,7 +27,7 @@ const RESPONSES: &[(&[&str], &str)] = &[
         "the server redirects requests: set `bucket.endpoint` and `bucket.region` to the final location",
     ),
     (
-        &crate::error::NO_BUCKET,
+        &crate::error::MISSING_BUCKET_CODES,
         "the bucket does not exist: create it, or correct `bucket.url`",
     ),
     (
@@ -73,7 +73,7 @@ const RESPONSES: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Instance metadata services, which are asked only if no credentials are configured.
+/// Instance metadata services, which are queried only if no credentials are configured.
 const METADATA_PATHS: [&str; 3] = [
     "/latest/api/token",
     "/computeMetadata/",

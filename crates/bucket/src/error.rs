@@ -1,156 +1,152 @@
-//! What can go wrong with a bucket.
+//! [`BucketError`], and its conversion from provider errors with identifiers redacted.
 
 use object_store::path::Path;
 
-/// Why the bucket did not do what it was asked. No message holds a key.
+/// A failed bucket operation. Messages never contain an object key.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BucketError {
-    /// The prefix can't come before keys.
+    /// The key prefix is not a valid path.
     #[error(
         "invalid bucket prefix: segments must be separated by a single `/` and must not be `.` or `..`"
     )]
-    Prefix,
-    /// There is no such object.
+    InvalidPrefix,
+    /// The object does not exist.
     #[error("the object was not found in the bucket")]
     NotFound,
-    /// The bucket refuses the host.
+    /// The provider denied access.
     #[error("the bucket denied access: {0}")]
     Denied(String),
-    /// The bucket did not answer, or not as it should. Worth trying again.
+    /// The request failed or returned an unexpected response. Worth retrying.
     #[error("the bucket is unavailable: {0}")]
     Unavailable(String),
-    /// There is no such upload of a file any more, or not all of the parts named: it is to be
-    /// begun anew.
+    /// The multipart upload, or one of its parts, no longer exists. The upload must be restarted.
     #[error("the multipart upload no longer exists in the bucket, or parts are missing")]
-    NoUpload,
-    /// A segment's bytes are not those its name was made of, or more than a segment
-    /// has: half written or damaged (05 §16.4).
+    UploadNotFound,
+    /// A segment is oversized or does not match the hash in its name (05 §16.4).
     #[error("a segment in the bucket is corrupt: its content does not match its name")]
-    BadSegment,
-    /// A document of the host's is not one.
+    CorruptSegment,
+    /// One of the host's documents is invalid.
     #[error("invalid document in the bucket: {0}")]
-    BadDocument(&'static str),
+    InvalidDocument(&'static str),
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]
     Checkpoint(String),
 }
 
 impl BucketError {
-    /// Of what went wrong at a key.
-    pub(crate) fn of(error: object_store::Error, key: &Path) -> Self {
+    /// Converts the error of a request for `key`.
+    pub(crate) fn from_request(error: object_store::Error, key: &Path) -> Self {
         use object_store::Error;
         match error {
-            Error::NotFound { .. } if !is_of_the_bucket(&error) => Self::NotFound,
+            Error::NotFound { .. } if !is_bucket_missing(&error) => Self::NotFound,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 Self::Denied(describe(&error, key))
             }
-            Error::Generic { .. } if told(&error).contains(NO_KEY) => Self::NotFound,
+            Error::Generic { .. } if format_error_chain(&error).contains(MISSING_KEY_CODE) => {
+                Self::NotFound
+            }
             _ => Self::Unavailable(describe(&error, key)),
         }
     }
 
-    /// As [`BucketError::of`], of an upload in parts.
-    pub(crate) fn of_upload(error: object_store::Error, key: &Path) -> Self {
-        let text = told(&error);
-        let is_gone = NO_UPLOAD.iter().any(|code| text.contains(code));
-        match Self::of(error, key) {
-            Self::NotFound => Self::NoUpload,
-            _ if is_gone => Self::NoUpload,
+    /// Like [`BucketError::from_request`], for a request that belongs to a multipart upload.
+    pub(crate) fn from_upload(error: object_store::Error, key: &Path) -> Self {
+        let text = format_error_chain(&error);
+        let is_gone = MISSING_UPLOAD_CODES.iter().any(|code| text.contains(code));
+        match Self::from_request(error, key) {
+            Self::NotFound => Self::UploadNotFound,
+            _ if is_gone => Self::UploadNotFound,
             other => other,
         }
     }
 }
 
-/// What S3 and Google, and Azure, say where an upload or a part of it isn't there.
-const NO_UPLOAD: [&str; 3] = ["NoSuchUpload", "InvalidPart", "InvalidBlockList"];
+/// The error codes of S3, Google and Azure for a missing upload or part.
+const MISSING_UPLOAD_CODES: [&str; 3] = ["NoSuchUpload", "InvalidPart", "InvalidBlockList"];
 
-/// What Garage says of each key that isn't there when many are deleted at once; at S3 they count
-/// as deleted.
-const NO_KEY: &str = "NoSuchKey";
+/// Garage reports this for each missing key in a bulk delete. S3 counts such keys as deleted.
+const MISSING_KEY_CODE: &str = "NoSuchKey";
 
-/// What S3 and Google, and Azure, call a bucket that isn't there.
-pub(crate) const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+/// The error codes of S3, Google and Azure for a missing bucket.
+pub(crate) const MISSING_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 
-/// Whether not the object is missing but all of them: no reason to take one for deleted, or
-/// never written.
-fn is_of_the_bucket(error: &object_store::Error) -> bool {
-    let text = told(error);
-    NO_BUCKET.iter().any(|code| text.contains(code))
+/// Whether the bucket itself is missing, which must not be mistaken for a missing object.
+fn is_bucket_missing(error: &object_store::Error) -> bool {
+    let text = format_error_chain(error);
+    MISSING_BUCKET_CODES.iter().any(|code| text.contains(code))
 }
 
 /// The cause and remedy, followed by the provider's message without identifiers.
 pub(crate) fn describe(error: &object_store::Error, key: &Path) -> String {
-    let details = without_ids(error, key);
+    let details = redact_ids(error, key);
     match crate::diagnosis::diagnose(error) {
         Some(diagnosis) => format!("{diagnosis} ({details})"),
         None => details,
     }
 }
 
-/// Parts shorter than this name no space, writer or segment.
-const SHORTEST_ID: usize = 16;
+/// Shorter strings cannot identify a space, writer or segment.
+const MIN_ID_LEN: usize = 16;
 
-/// What went wrong, in the vendor's words, with what may name something left out: the
-/// parts of the key, and whatever else looks like an id, since what went wrong in a
-/// listing may be at any key below. Ours are of letters, digits, `-` and `.`, so no vendor
-/// spells them otherwise.
-fn without_ids(error: &object_store::Error, key: &Path) -> String {
-    let mut text = told(error);
+/// The provider's message with identifiers redacted: the parts of `key`, and anything else that
+/// looks like an id, because a listing can fail at any key below its prefix. Our ids use only
+/// letters, digits, `-` and `.`, which no provider escapes.
+fn redact_ids(error: &object_store::Error, key: &Path) -> String {
+    let mut text = format_error_chain(error);
     for part in key.parts() {
-        if part.as_ref().len() >= SHORTEST_ID {
+        if part.as_ref().len() >= MIN_ID_LEN {
             text = text.replace(part.as_ref(), "…");
         }
     }
-    let mut clean = String::with_capacity(text.len());
+    let mut redacted = String::with_capacity(text.len());
     for piece in text.split_inclusive(|c: char| !c.is_ascii_alphanumeric()) {
         let word = piece.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
         let has_digit = word.bytes().any(|byte| byte.is_ascii_digit());
-        if word.len() >= SHORTEST_ID && has_digit {
-            clean.push('…');
-            clean.push_str(&piece[word.len()..]);
+        if word.len() >= MIN_ID_LEN && has_digit {
+            redacted.push('…');
+            redacted.push_str(&piece[word.len()..]);
         } else {
-            clean.push_str(piece);
+            redacted.push_str(piece);
         }
     }
-    clean
+    redacted
 }
 
-/// An error with what is behind it: that a connection failed is one, and why another.
-pub(crate) fn told(error: &object_store::Error) -> String {
-    let mut text = vendors_words(&error.to_string());
-    let mut behind = std::error::Error::source(error);
-    while let Some(cause) = behind {
-        let words = vendors_words(&cause.to_string());
-        if !text.contains(&words) {
+/// Formats an error followed by its chain of sources.
+pub(crate) fn format_error_chain(error: &object_store::Error) -> String {
+    let mut text = summarize_xml_error(&error.to_string());
+    let mut next_source = std::error::Error::source(error);
+    while let Some(cause) = next_source {
+        let message = summarize_xml_error(&cause.to_string());
+        if !text.contains(&message) {
             text.push_str(": ");
-            text.push_str(&words);
+            text.push_str(&message);
         }
-        behind = cause.source();
+        next_source = cause.source();
     }
     text
 }
 
-/// What S3, Google and Azure say in words when they refuse something.
-const WORDS: [&str; 3] = ["Code", "Message", "Details"];
+/// The human-readable elements in the XML error responses of S3, Google and Azure.
+const MESSAGE_ELEMENTS: [&str; 3] = ["Code", "Message", "Details"];
 
-/// An error's text, with the document a vendor answered cut down to its words. The rest
-/// tells a person nothing, and may spell a key in ways that don't look like one: S3 gives
-/// what it expected to be signed as bytes in hexadecimal.
-fn vendors_words(text: &str) -> String {
+/// Reduces an embedded XML error response to its readable elements. The rest is noise and can leak
+/// an encoded key: S3 includes the canonical request as hex bytes.
+fn summarize_xml_error(text: &str) -> String {
     let documents = ["<?xml", "<Error"].map(|start| text.find(start));
     let Some(start) = documents.into_iter().flatten().min() else {
         return text.trim_end().to_owned();
     };
     let (before, document) = text.split_at(start);
-    let words: Vec<&str> = WORDS
+    let fields: Vec<&str> = MESSAGE_ELEMENTS
         .iter()
         .filter_map(|name| {
             let (_, rest) = document.split_once(&format!("<{name}>"))?;
-            // Azure has its request's id and time on lines of their own.
+            // Azure appends the request id and time on separate lines.
             rest.split_once('<')?.0.trim().lines().next()
         })
         .collect();
-    format!("{before}{}", words.join(": "))
+    format!("{before}{}", fields.join(": "))
 }
 
 #[cfg(test)]
@@ -158,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_keeps_the_vendors_words_and_loses_the_ids() {
+    fn message_keeps_provider_text_and_redacts_ids() {
         let key = Path::from(
             "b5kffn5gz7liyc4d5oyrsdxdnfvn3rxcwpmglsqucm72rvhosiima/0123456789abcdef0123456789abcdef/000001-10773071eecc244b.seg",
         );
@@ -166,7 +162,7 @@ mod tests {
             store: "S3",
             source: format!("PUT https://s3.example/bucket/{key}: 503 SlowDown").into(),
         };
-        let text = BucketError::of(error, &key).to_string();
+        let text = BucketError::from_request(error, &key).to_string();
         assert!(
             text.contains("503 SlowDown") && text.contains("https://s3.example/bucket/"),
             "{text}"
@@ -177,13 +173,13 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_that_fails_names_nothing_it_came_upon() {
+    fn listing_error_redacts_keys_below_the_prefix() {
         let below = "b5kffn5gz7liyc4d5oyrsdxdnfvn3rxcwpmglsqucm72rvhosiima/0123456789abcdef0123456789abcdef/000001-10773071eecc244b.seg";
         let error = object_store::Error::Generic {
             store: "S3",
             source: format!("ServiceUnavailableNow at `{below}`").into(),
         };
-        let text = BucketError::of(error, &Path::from("host")).to_string();
+        let text = BucketError::from_request(error, &Path::from("host")).to_string();
         assert!(text.contains("ServiceUnavailableNow at `"), "{text}");
         for part in ["b5kffn5gz7", "0123456789abcdef", "10773071eecc244b"] {
             assert!(!text.contains(part), "{text}");
@@ -191,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_vendors_document_its_words_are_told_and_no_more() {
+    fn xml_error_is_reduced_to_code_and_message() {
         let document = "<?xml version=\"1.0\"?>\n<Error><Code>SignatureDoesNotMatch</Code>\
             <Message>The request signature we calculated does not match.</Message>\
             <CanonicalRequestBytes>50 55 54 0a 2f 62 35</CanonicalRequestBytes></Error>";
@@ -200,37 +196,37 @@ mod tests {
             source: format!("403 Forbidden: {document}").into(),
         };
         assert_eq!(
-            told(&error),
+            format_error_chain(&error),
             "Generic S3 error: 403 Forbidden: SignatureDoesNotMatch: \
              The request signature we calculated does not match."
         );
     }
 
     #[test]
-    fn what_is_behind_an_error_is_told_too() {
+    fn message_includes_the_source_chain() {
         #[derive(Debug, thiserror::Error)]
         #[error("error sending request")]
-        struct Sending(#[source] std::io::Error);
+        struct SendError(#[source] std::io::Error);
         let refused = std::io::Error::other("connection refused");
         let error = object_store::Error::Generic {
             store: "S3",
-            source: Box::new(Sending(refused)),
+            source: Box::new(SendError(refused)),
         };
         assert_eq!(
-            told(&error),
+            format_error_chain(&error),
             "Generic S3 error: error sending request: connection refused"
         );
     }
 
     #[test]
-    fn refusals_are_told_from_what_may_pass() {
+    fn errors_are_classified_as_denied_missing_or_unavailable() {
         let key = Path::from("a");
         let denied = object_store::Error::PermissionDenied {
             path: "a".to_owned(),
             source: "no".into(),
         };
         assert!(matches!(
-            BucketError::of(denied, &key),
+            BucketError::from_request(denied, &key),
             BucketError::Denied(_)
         ));
         let missing = object_store::Error::NotFound {
@@ -238,7 +234,7 @@ mod tests {
             source: "no".into(),
         };
         assert!(matches!(
-            BucketError::of(missing, &key),
+            BucketError::from_request(missing, &key),
             BucketError::NotFound
         ));
         let no_bucket = object_store::Error::NotFound {
@@ -246,16 +242,16 @@ mod tests {
             source: "<Error><Code>NoSuchBucket</Code></Error>".into(),
         };
         assert!(matches!(
-            BucketError::of(no_bucket, &key),
+            BucketError::from_request(no_bucket, &key),
             BucketError::Unavailable(_)
         ));
-        let gone_before = object_store::Error::Generic {
+        let already_deleted = object_store::Error::Generic {
             store: "S3",
             source: "DeleteObjects request failed for key a: Key not found (code: NoSuchKey)"
                 .into(),
         };
         assert!(matches!(
-            BucketError::of(gone_before, &key),
+            BucketError::from_request(already_deleted, &key),
             BucketError::NotFound
         ));
     }

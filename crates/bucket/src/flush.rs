@@ -1,87 +1,87 @@
-//! Bringing into the bucket what the store has and the bucket hasn't (05 §16.4 "Push").
+//! Flushes versions from the store to the bucket as segments (05 §16.4 "Push").
 
 use std::collections::BTreeMap;
 
 use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
-use store::{Lease, Replacement, SegmentKey, SegmentRow, Store, StoreError, StoreWriter};
+use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError, StoreWriter};
 
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::keys::WriterId;
 use crate::segmenter::{PackedSegment, Segmenter};
 
-/// What one flush brought into the bucket.
+/// The result of one flush.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flushed {
-    /// Segments written: one, or none where nothing waited.
+pub struct FlushStats {
+    /// Segments written: 1, or 0 if nothing was pending.
     pub segments: u64,
-    /// Versions in them.
+    /// Versions written.
     pub versions: u64,
-    /// Bytes of them.
+    /// Bytes written.
     pub bytes: u64,
-    /// Whether there is more to write, taken in meanwhile or too much for one flush.
-    pub more: bool,
+    /// Whether versions are still pending, because they did not fit or were committed concurrently.
+    pub has_more: bool,
 }
 
-/// Why a flush ended early. What it wrote before stays written; the next goes on.
+/// The failure of an operation that uses both the store and the bucket. Completed writes remain,
+/// and a retry continues from there.
 #[derive(Debug, thiserror::Error)]
 pub enum FlushError {
-    /// The store did not answer, or the lease is over.
+    /// The store failed, or the lease has expired.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The bucket did not take it.
+    /// The bucket failed.
     #[error(transparent)]
     Bucket(#[from] BucketError),
 }
 
-/// What is flushed, and by which right.
+/// A space and the lease that authorizes writing to it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct LeasedSpace<'a> {
     pub(crate) lease: &'a Lease,
     pub(crate) space: &'a ContentId,
 }
 
-/// Writes versions of a space that no segment holds yet into the bucket: one
-/// segment of at most `segment_bytes` (or of one version), as the store writer of
-/// the lease's term. Called again while there is [`Flushed::more`], it writes all.
+/// Writes one segment of a space's unflushed versions, as the store writer of the lease term. The
+/// segment has at most `segment_bytes`, unless it contains a single larger version. Repeat while
+/// [`FlushStats::has_more`] is set to flush everything.
 ///
-/// `fresh` is the store writer's id if the term has none yet: 16 random bytes.
-/// `now` is in seconds since 1970.
+/// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
+/// seconds.
 ///
-/// A segment is recorded in the store after it is in the bucket, so a crash in
-/// between loses nothing: the versions are written again, under the same name
-/// if they are the same and the term is, else beside (the duplicates are
-/// harmless, and compaction's to remove).
+/// The segment is recorded in the store after it is written, so a crash in between loses nothing.
+/// The retry reuses the name if the versions and the term are unchanged. Otherwise it creates a
+/// harmless duplicate, which compaction removes.
 pub async fn flush_space(
     store: &dyn Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
-    fresh: [u8; 16],
+    new_writer_id: [u8; 16],
     now: u64,
     segment_bytes: usize,
-) -> Result<Flushed, FlushError> {
-    let versions = store.unsegmented(space, segment_bytes).await?;
+) -> Result<FlushStats, FlushError> {
+    let versions = store.unflushed_versions(space, segment_bytes).await?;
     if versions.is_empty() {
-        store.none_to_segment(lease, space).await?;
-        return Ok(Flushed::default());
+        store.refresh_flush_state(lease, space).await?;
+        return Ok(FlushStats::default());
     }
-    let place = Place { lease, space };
-    let writer = announced_writer(store, bucket, place, fresh, now).await?;
+    let target = LeasedSpace { lease, space };
+    let writer = ensure_marked_writer(store, bucket, target, new_writer_id, now).await?;
 
-    let mut flushed = Flushed::default();
+    let mut stats = FlushStats::default();
     if let Some(segment) = first_segment(&versions, segment_bytes) {
         drop(versions);
-        write(store, bucket, place, &writer, segment, &mut flushed).await?;
+        write_and_record(store, bucket, target, &writer, segment, &mut stats).await?;
     }
-    flushed.more = store.backlog(space).await?.is_some();
-    Ok(flushed)
+    stats.has_more = store.flush_backlog(space).await?.is_some();
+    Ok(stats)
 }
 
-/// As much as one segment takes. What is left over waits for the next, so that
-/// a backlog makes no small segments but the last.
+/// Packs as many versions as fit in one segment. The rest wait for the next flush, so that only the
+/// last segment of a backlog is small.
 fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<PackedSegment> {
     let mut segmenter = Segmenter::new(segment_bytes);
     for version in versions {
@@ -92,8 +92,8 @@ fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<Pac
     segmenter.finish()
 }
 
-/// The store writer under which the host puts something of a space in the bucket now, marked
-/// there as its own. `fresh` and `now` are as for [`flush_space`].
+/// Returns the store writer of the lease term, writing its marker first if necessary.
+/// `new_writer_id` and `now` are as in [`flush_space`].
 ///
 /// # Errors
 /// [`FlushError`].
@@ -102,37 +102,39 @@ pub async fn store_writer(
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
-    fresh: [u8; 16],
+    new_writer_id: [u8; 16],
     now: u64,
 ) -> Result<[u8; 16], FlushError> {
-    let place = Place { lease, space };
-    let writer = announced_writer(store, bucket, place, fresh, now).await?;
+    let target = LeasedSpace { lease, space };
+    let writer = ensure_marked_writer(store, bucket, target, new_writer_id, now).await?;
     Ok(writer.id)
 }
 
-/// The store writer of the lease's term, marked in the bucket as the host's own.
-pub(crate) async fn announced_writer(
+/// Returns the store writer of the lease term, after ensuring that the bucket has its marker.
+pub(crate) async fn ensure_marked_writer(
     store: &dyn Store,
     bucket: &Bucket,
-    place: Place<'_>,
-    fresh: [u8; 16],
+    target: LeasedSpace<'_>,
+    new_writer_id: [u8; 16],
     now: u64,
 ) -> Result<StoreWriter, FlushError> {
-    let writer = store.store_writer(place.lease, place.space, fresh).await?;
+    let writer = store
+        .store_writer(target.lease, target.space, new_writer_id)
+        .await?;
     if !writer.announced {
         bucket
-            .put_writer_record(place.space, &writer.id, now)
+            .put_writer_marker(target.space, &writer.id, now)
             .await?;
         store
-            .mark_writer_announced(place.lease, place.space, writer.id)
+            .mark_writer_announced(target.lease, target.space, writer.id)
             .await?;
     }
     Ok(writer)
 }
 
-/// The host's own store writers of a space: those marked in the bucket, and those that the
-/// store knows of though no listing has their marks, yet or any more. With when each was
-/// marked, or `now`; in seconds since 1970.
+/// The host's own store writers of a space: those with a marker in the bucket, plus those recorded
+/// in the store whose marker is not listed. Values are the marker times in Unix seconds, or `now`
+/// for an unlisted marker.
 pub async fn own_writers(
     store: &dyn Store,
     bucket: &Bucket,
@@ -146,31 +148,33 @@ pub async fn own_writers(
     Ok(own)
 }
 
-async fn write(
+async fn write_and_record(
     store: &dyn Store,
     bucket: &Bucket,
-    place: Place<'_>,
+    target: LeasedSpace<'_>,
     writer: &StoreWriter,
     segment: PackedSegment,
-    flushed: &mut Flushed,
+    stats: &mut FlushStats,
 ) -> Result<(), FlushError> {
     let counter = writer.last_counter + 1;
-    let row = put(store, bucket, place, writer, counter, segment).await?;
-    store.record_segment(place.lease, place.space, &row).await?;
-    flushed.segments += 1;
-    flushed.versions += row.versions.len() as u64;
-    flushed.bytes += row.bytes;
+    let row = upload_segment(store, bucket, target, writer, counter, segment).await?;
+    store
+        .record_segment(target.lease, target.space, &row)
+        .await?;
+    stats.segments += 1;
+    stats.versions += row.versions.len() as u64;
+    stats.bytes += row.bytes;
     Ok(())
 }
 
-/// Puts a segment in the bucket, and says what is to be noted of it.
+/// Uploads a segment and returns the row that the caller must record.
 ///
-/// Until that is noted it is on the store's list of segments to delete: where a put takes effect
-/// and fails, and listings are late, nothing else tells that there is one.
-pub(crate) async fn put(
+/// Until then, the segment is queued for deletion in the store. Otherwise it could leak, if the PUT
+/// takes effect but reports a failure and listings lag.
+pub(crate) async fn upload_segment(
     store: &dyn Store,
     bucket: &Bucket,
-    Place { lease, space }: Place<'_>,
+    LeasedSpace { lease, space }: LeasedSpace<'_>,
     writer: &StoreWriter,
     counter: u64,
     segment: PackedSegment,
@@ -178,15 +182,17 @@ pub(crate) async fn put(
     let row = SegmentRow {
         writer: writer.id,
         counter,
-        name: SegmentName::of(counter, &segment.bytes).to_string(),
+        name: SegmentName::new(counter, &segment.bytes).to_string(),
         bytes: segment.bytes.len() as u64,
         versions: segment.versions,
     };
-    let unless_noted = Replacement {
+    let pending_deletion = SegmentReplacement {
         old: vec![SegmentKey::from(&row)],
-        ..Replacement::default()
+        ..SegmentReplacement::default()
     };
-    store.replace_segments(lease, space, &unless_noted).await?;
+    store
+        .replace_segments(lease, space, &pending_deletion)
+        .await?;
     bucket
         .put_segment(space, &writer.id, counter, segment.bytes)
         .await?;

@@ -1,29 +1,29 @@
-//! Where in the bucket everything is (05 §16.2, 08 §14.1).
+//! The bucket's key layout (05 §16.2, 08 §14.1).
 
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 
-use crate::files::FilePlace;
+use crate::files::FileLocation;
 
 /// A store writer's id, 128 random bits (05 §16.2).
 pub(crate) type WriterId = [u8; 16];
 
-/// Marks of the host's own store writers, by space.
+/// Markers of the host's own store writers, by space.
 pub(crate) const WRITERS: &str = "host/writers";
 
-const DOCUMENT: &str = ".json";
+const DOCUMENT_SUFFIX: &str = ".json";
 
-/// What the host keeps for itself is below this.
+/// The prefix of the host's private objects.
 pub(crate) const HOST: &str = "host";
 
-/// In an archive, what is in it.
-pub(crate) const EXPORT: &str = "export.json";
+/// The manifest of an archive.
+pub(crate) const ARCHIVE_MANIFEST: &str = "export.json";
 
-/// In an archive, a space's constitution, beside its store writers.
-pub(crate) const SPACE: &str = "space.json";
+/// A space's constitution in an archive, next to its store writers.
+pub(crate) const ARCHIVE_CONSTITUTION: &str = "space.json";
 
-pub(crate) fn space_file(space: &ContentId) -> String {
-    format!("{space}/{SPACE}")
+pub(crate) fn archive_constitution(space: &ContentId) -> String {
+    format!("{space}/{ARCHIVE_CONSTITUTION}")
 }
 
 pub(crate) fn space(space: &ContentId) -> String {
@@ -37,24 +37,24 @@ pub(crate) fn segment(space: &ContentId, writer: &WriterId, name: &str) -> Strin
 /// Files, by space and store writer (05 §16.6).
 pub(crate) const FILES: &str = "files";
 
-/// What the name of a file's chunk list ends in.
-pub(crate) const LIST: &str = ".list";
+/// Appended to a file's key to form the key of its chunk list.
+pub(crate) const CHUNK_LIST_SUFFIX: &str = ".list";
 
 pub(crate) fn files(space: &ContentId) -> String {
     format!("{FILES}/{space}")
 }
 
-pub(crate) fn file(place: &FilePlace) -> String {
-    let (space, writer) = (&place.space, hex::encode(&place.writer));
-    format!("{FILES}/{space}/{writer}/{}", place.file)
+pub(crate) fn file(location: &FileLocation) -> String {
+    let (space, writer) = (&location.space, hex::encode(&location.writer));
+    format!("{FILES}/{space}/{writer}/{}", location.file)
 }
 
-pub(crate) fn chunk_list(place: &FilePlace) -> String {
-    format!("{}{LIST}", file(place))
+pub(crate) fn chunk_list(location: &FileLocation) -> String {
+    format!("{}{CHUNK_LIST_SUFFIX}", file(location))
 }
 
-pub(crate) fn writer_record(space: &ContentId, writer: &WriterId) -> String {
-    format!("{WRITERS}/{space}/{}{DOCUMENT}", hex::encode(writer))
+pub(crate) fn writer_marker(space: &ContentId, writer: &WriterId) -> String {
+    format!("{WRITERS}/{space}/{}{DOCUMENT_SUFFIX}", hex::encode(writer))
 }
 
 /// Immutable revisions of subscription documents, in a folder per subscription.
@@ -63,39 +63,39 @@ pub(crate) const REVISIONS: &str = "host/revisions";
 /// Copies of unreadable documents that had to be replaced.
 pub(crate) const QUARANTINE: &str = "host/quarantine";
 
-/// Notes that spaces are being deleted.
+/// Markers of spaces that are being deleted.
 pub(crate) const PURGE: &str = "host/purge";
 
-pub(crate) fn purge_record(space: &ContentId) -> String {
-    format!("{PURGE}/{space}{DOCUMENT}")
+pub(crate) fn purge_marker(space: &ContentId) -> String {
+    format!("{PURGE}/{space}{DOCUMENT_SUFFIX}")
 }
 
-/// Where the marks of one space's store writers are.
-pub(crate) fn writer_records(space: &ContentId) -> String {
+/// The prefix of one space's writer markers.
+pub(crate) fn writer_markers(space: &ContentId) -> String {
     format!("{WRITERS}/{space}")
 }
 
-/// The store writer that a mark's name stands for.
-pub(crate) fn writer_of_record(name: &str) -> Option<WriterId> {
-    hex::decode_exact(name.strip_suffix(DOCUMENT)?)
+/// Parses the store writer id from a marker's name.
+pub(crate) fn parse_writer_marker(name: &str) -> Option<WriterId> {
+    hex::decode_exact(name.strip_suffix(DOCUMENT_SUFFIX)?)
 }
 
-pub(crate) const CARRIED: &str = "host/carried";
+pub(crate) const SPACE_METADATA: &str = "host/carried";
 
-pub(crate) fn carried(space: &ContentId) -> String {
-    format!("{CARRIED}/{space}{DOCUMENT}")
+pub(crate) fn space_metadata(space: &ContentId) -> String {
+    format!("{SPACE_METADATA}/{space}{DOCUMENT_SUFFIX}")
 }
 
-/// The space that the name of a document stands for.
-pub(crate) fn space_of_document(name: &str) -> Option<ContentId> {
-    ContentId::parse(name.strip_suffix(DOCUMENT)?).ok()
+/// Parses the space id from a document's name.
+pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
+    ContentId::parse(name.strip_suffix(DOCUMENT_SUFFIX)?).ok()
 }
 
 pub(crate) fn checkpoint(slot: u64) -> String {
     format!("{HOST}/checkpoint/{slot}")
 }
 
-/// Where a bucket is tried out. Nothing there says anything about the host.
+/// Scratch objects of probes and conformance checks. They are not host state.
 pub(crate) const PROBE: &str = "host/probe";
 
 pub(crate) fn probe(nonce: &[u8]) -> String {
@@ -110,7 +110,7 @@ mod tests {
     use minca_record::segment::SegmentName;
 
     #[test]
-    fn everything_is_where_the_vectors_have_it() {
+    fn keys_match_the_test_vectors() {
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../tests/vectors/hosting.json"
@@ -123,14 +123,14 @@ mod tests {
 
         for (counter, name) in [(1, "empty_segment"), (2, "second_segment")] {
             let bytes = text(&keys[name]["bytes"]);
-            let name_in_bucket = SegmentName::of(counter, bytes.as_bytes()).to_string();
+            let name_in_bucket = SegmentName::new(counter, bytes.as_bytes()).to_string();
             let key = segment(&id, &writer, &name_in_bucket);
             assert_eq!(key, text(&keys[name]["key"]));
         }
-        assert_eq!(writer_record(&id, &writer), text(&keys["writer_mark"]));
-        assert_eq!(purge_record(&id), text(&keys["purge_marker"]));
+        assert_eq!(writer_marker(&id, &writer), text(&keys["writer_mark"]));
+        assert_eq!(purge_marker(&id), text(&keys["purge_marker"]));
         let deleted = keys["deleting_the_space_deletes"].as_array().unwrap();
-        for prefix in [space(&id), writer_records(&id)] {
+        for prefix in [space(&id), writer_markers(&id)] {
             assert!(deleted.contains(&Value::from(format!("{prefix}/"))));
         }
     }

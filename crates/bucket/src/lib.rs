@@ -1,66 +1,71 @@
-//! Part 05 §16 over object_store: segments and files out and in.
+//! The host's backup and file storage (05 §16), built on `object_store`.
 //!
-//! [`Bucket`] knows keys and documents, [`FolderStore`] makes a folder a bucket,
-//! [`RemoteBucket`] opens one at a vendor, [`Bucket::check`] tries one out,
-//! [`Segmenter`] packs versions, [`flush_space`] brings what the store has and
-//! the bucket hasn't into it, and [`Unflushed`] says when that is due. [`prove_space`] holds
-//! the two against each other. [`ArchiveWriter`] and [`Archive`] take spaces elsewhere.
+//! - Access: [`Bucket`] reads and writes segments, files and documents. Its backend is a
+//!   [`FolderStore`] or a [`RemoteBucket`], and [`Bucket::check`] tests a backend's conformance.
+//! - Backup: [`flush_space`] writes pending versions as segments, which [`Segmenter`] packs.
+//!   [`FlushBacklog`] determines when a flush is due.
+//! - Maintenance: [`Compaction`] rewrites segments, and [`delete_space`] removes a space.
+//! - Integrity: [`scrub_space`] compares the store with the bucket, and [`repair_space`] fixes the
+//!   inconsistencies.
+//! - Migration: [`ArchiveWriter`] exports spaces and [`ArchiveReader`] imports them.
 
 mod archive;
+mod backend;
 mod bucket;
-mod came;
-mod carried;
-mod check;
 mod checkpoint;
 mod compact;
+mod conformance;
 mod delete;
 mod deletion_log;
 mod diagnosis;
 mod error;
 mod files;
 mod flush;
+mod flush_policy;
 mod folder;
 mod keys;
 mod metrics;
 mod multipart;
-mod objects;
 mod owner;
 mod probe;
-mod proving;
 mod reconciliation;
 pub mod remote;
+mod scrub;
+mod segment_entry;
 mod segmenter;
+mod space_metadata;
 mod subscriptions;
-mod unflushed;
 
 pub use archive::{
-    Archive, ArchiveError, ArchiveWriter, Archived, ArchivedFiles, ArchivedSpace, Taken,
+    ArchiveError, ArchiveReader, ArchiveWriter, ArchivedSpace, ExportStats, FileExportStats,
+    ImportStats,
 };
+pub use backend::ObjectBackend;
 pub use bucket::{Bucket, ListedSegment, MAX_SEGMENT_BYTES};
-pub use came::Came;
-pub use came::parse_segment;
-pub use carried::{Carried, list_space};
-pub use check::{Check, CheckError};
 pub use checkpoint::CheckpointStatus;
-pub use compact::{Compacted, Compaction};
+pub use compact::{Compaction, CompactionStats};
+pub use conformance::{Check, CheckError};
 pub use delete::delete_space;
 pub use deletion_log::{DeletionKind, DeletionLog};
 pub use error::BucketError;
-pub use files::{FILE_PART, FilePlace, ListedFile, adopt_files, delete_dropped_files};
-pub use flush::{FlushError, Flushed, flush_space, own_writers, store_writer};
+pub use files::{FILE_PART_BYTES, FileLocation, ListedFile, adopt_files, delete_dropped_files};
+pub use flush::{FlushError, FlushStats, flush_space, own_writers, store_writer};
+pub use flush_policy::{FlushBacklog, FlushPolicy};
 pub use folder::{FolderStore, KeyError, OpenFolderError};
 pub use metrics::BucketMetrics;
-pub use objects::Objects;
 pub use owner::OWNER_KEY;
 pub use probe::{ProbeError, ProbeStep};
-pub use proving::{
-    Difference, FileFault, Mend, Mended, Pace, Progress, Proof, SegmentFault, What, mend_files,
-    mend_space, prove_only_files, prove_space,
-};
 pub use reconciliation::{
     UnrecordedSegments, forget_missing_segments, schedule_restore, unrecorded_segments,
 };
 pub use remote::RemoteBucket;
+pub use scrub::{
+    FileFault, Inconsistency, InconsistencyKind, RepairReport, RepairSource, ScrubProgress,
+    ScrubReport, ScrubThrottle, SegmentFault, repair_files, repair_space, scrub_files_only,
+    scrub_space,
+};
+pub use segment_entry::SegmentEntry;
+pub use segment_entry::parse_segment;
 pub use segmenter::{DEFAULT_SEGMENT_BYTES, PackedSegment, Segmenter};
-pub use subscriptions::{SubscriptionBackup, delete_document, document_subscription};
-pub use unflushed::{FlushPolicy, Unflushed};
+pub use space_metadata::{SpaceMetadata, back_up_metadata};
+pub use subscriptions::{SubscriptionBackup, back_up_subscription, delete_subscription_backup};

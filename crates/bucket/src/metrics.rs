@@ -14,7 +14,7 @@ use object_store::{
 };
 use prometheus::IntCounter;
 
-use crate::objects::Objects;
+use crate::backend::ObjectBackend;
 
 /// The metrics of a [`Bucket`](crate::Bucket). Clones share their values.
 #[derive(Clone, Debug)]
@@ -55,12 +55,12 @@ impl BucketMetrics {
 
 /// Forwards to `inner`. Object keys contain space ids, so spans omit them.
 #[derive(Debug)]
-pub(crate) struct InstrumentedObjects {
-    pub(crate) inner: Arc<dyn Objects>,
+pub(crate) struct InstrumentedBackend {
+    pub(crate) inner: Arc<dyn ObjectBackend>,
     pub(crate) metrics: BucketMetrics,
 }
 
-/// Whether the object store worked, even if its answer is negative.
+/// Whether the object store is working, even if the response is negative.
 fn is_healthy<T>(operation: &str, result: &Result<T>) -> bool {
     match result {
         // For a write or a listing, this refers to the bucket itself.
@@ -70,7 +70,7 @@ fn is_healthy<T>(operation: &str, result: &Result<T>) -> bool {
     }
 }
 
-impl InstrumentedObjects {
+impl InstrumentedBackend {
     async fn observe<T>(
         &self,
         operation: &'static str,
@@ -107,17 +107,17 @@ impl InstrumentedObjects {
     }
 }
 
-impl fmt::Display for InstrumentedObjects {
+impl fmt::Display for InstrumentedBackend {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.inner, formatter)
     }
 }
 
 #[async_trait]
-impl ObjectStore for InstrumentedObjects {
-    async fn put_opts(&self, at: &Path, data: PutPayload, opts: PutOptions) -> Result<PutResult> {
+impl ObjectStore for InstrumentedBackend {
+    async fn put_opts(&self, path: &Path, data: PutPayload, opts: PutOptions) -> Result<PutResult> {
         let bytes = data.content_length() as u64;
-        let result = self.observe("put", self.inner.put_opts(at, data, opts));
+        let result = self.observe("put", self.inner.put_opts(path, data, opts));
         let result = result.await?;
         self.metrics.bytes_written.inc_by(bytes);
         Ok(result)
@@ -125,18 +125,18 @@ impl ObjectStore for InstrumentedObjects {
 
     async fn put_multipart_opts(
         &self,
-        at: &Path,
+        path: &Path,
         opts: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let request = self.inner.put_multipart_opts(at, opts);
+        let request = self.inner.put_multipart_opts(path, opts);
         self.observe("multipart", request).await
     }
 
-    async fn get_opts(&self, at: &Path, opts: GetOptions) -> Result<GetResult> {
+    async fn get_opts(&self, path: &Path, opts: GetOptions) -> Result<GetResult> {
         if opts.head {
-            return self.observe("head", self.inner.get_opts(at, opts)).await;
+            return self.observe("head", self.inner.get_opts(path, opts)).await;
         }
-        let result = self.observe("get", self.inner.get_opts(at, opts)).await?;
+        let result = self.observe("get", self.inner.get_opts(path, opts)).await?;
         let bytes = result.range.end.saturating_sub(result.range.start);
         self.metrics.bytes_read.inc_by(bytes);
         Ok(result)
@@ -165,21 +165,21 @@ impl ObjectStore for InstrumentedObjects {
 }
 
 #[async_trait]
-impl MultipartStore for InstrumentedObjects {
-    async fn create_multipart(&self, at: &Path) -> Result<MultipartId> {
-        let request = self.inner.create_multipart(at);
+impl MultipartStore for InstrumentedBackend {
+    async fn create_multipart(&self, path: &Path) -> Result<MultipartId> {
+        let request = self.inner.create_multipart(path);
         self.observe("multipart", request).await
     }
 
     async fn put_part(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         index: usize,
         data: PutPayload,
     ) -> Result<PartId> {
         let bytes = data.content_length() as u64;
-        let request = self.inner.put_part(at, id, index, data);
+        let request = self.inner.put_part(path, id, index, data);
         let part = self.observe("multipart", request).await?;
         self.metrics.bytes_written.inc_by(bytes);
         Ok(part)
@@ -187,16 +187,16 @@ impl MultipartStore for InstrumentedObjects {
 
     async fn complete_multipart(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
-        let request = self.inner.complete_multipart(at, id, parts);
+        let request = self.inner.complete_multipart(path, id, parts);
         self.observe("multipart", request).await
     }
 
-    async fn abort_multipart(&self, at: &Path, id: &MultipartId) -> Result<()> {
-        let request = self.inner.abort_multipart(at, id);
+    async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
+        let request = self.inner.abort_multipart(path, id);
         self.observe("multipart", request).await
     }
 }
@@ -210,7 +210,7 @@ mod tests {
 
     #[tokio::test]
     async fn missing_objects_are_ok_and_late_listing_failures_are_errors() {
-        let objects = InstrumentedObjects {
+        let objects = InstrumentedBackend {
             inner: Arc::new(InMemory::new()),
             metrics: BucketMetrics::register(&Registry::new()).unwrap(),
         };

@@ -1,27 +1,27 @@
-//! Objects put in parts: for what is too large to be put in one piece.
+//! Uploads in-memory data as a multipart object, for probes and conformance checks.
 
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, Result};
 
-use crate::files::FILE_PART;
+use crate::files::FILE_PART_BYTES;
 
-/// What every vendor takes as a part; only the last may be smaller.
-pub(crate) const PART_BYTES: usize = FILE_PART as usize;
+/// A part size that every provider accepts. Only the last part may be smaller.
+pub(crate) const PART_BYTES: usize = FILE_PART_BYTES as usize;
 
-/// Puts an object in these parts. What was put of it is given up if one fails.
+/// Uploads an object from `parts`. Aborts the upload if one fails.
 pub(crate) async fn put_parts(
     store: &dyn ObjectStore,
     path: &Path,
     parts: impl IntoIterator<Item = Bytes>,
 ) -> Result<()> {
     let mut upload = store.put_multipart(path).await?;
-    let put = put_all(&mut *upload, parts).await;
-    if put.is_err() {
-        // What stands in its way stood in the parts' way too, and that is told.
+    let result = put_all(&mut *upload, parts).await;
+    if result.is_err() {
+        // Best effort: report the original failure, which likely affects the abort too.
         let _ = upload.abort().await;
     }
-    put
+    result
 }
 
 async fn put_all(

@@ -14,7 +14,7 @@ impl Bucket {
     /// The owner record, if there is one. An oversized record is returned as empty.
     ///
     /// # Errors
-    /// The bucket's.
+    /// The bucket failed.
     pub async fn get_owner(&self) -> Result<Option<Bytes>, BucketError> {
         match self.get(OWNER_KEY, MAX_OWNER_BYTES).await {
             Err(BucketError::NotFound) => Ok(None),
@@ -25,7 +25,7 @@ impl Bucket {
     /// Replaces the owner record.
     ///
     /// # Errors
-    /// The bucket's.
+    /// The bucket failed.
     pub async fn put_owner(&self, record: String) -> Result<(), BucketError> {
         self.put(OWNER_KEY, record).await
     }

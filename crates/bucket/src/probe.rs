@@ -1,4 +1,4 @@
-//! Trying a bucket out: what an operator runs before trusting it.
+//! A quick probe of the basic operations that the host needs from a bucket.
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -10,20 +10,20 @@ use crate::error::describe;
 use crate::keys;
 use crate::multipart::put_parts;
 
-/// What was tried, in this order.
+/// A step of the probe. Steps run in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeStep {
-    /// Putting an object.
+    /// Writes an object.
     Put,
-    /// Getting it back.
+    /// Reads the object.
     Get,
-    /// Getting a part of it.
+    /// Reads a range of the object.
     Range,
-    /// Finding it in a listing.
+    /// Finds the object in a listing.
     List,
-    /// Putting it once more, as an upload in parts.
+    /// Overwrites the object with a multipart upload.
     Multipart,
-    /// Deleting it, after which it is gone.
+    /// Deletes the object and confirms that it is gone.
     Delete,
 }
 
@@ -40,11 +40,11 @@ impl std::fmt::Display for ProbeStep {
     }
 }
 
-/// What the bucket can't do, and what it said.
+/// A failed probe.
 #[derive(Debug, thiserror::Error)]
 #[error("the bucket probe failed at {step}: {reason}")]
 pub struct ProbeError {
-    /// The first thing that failed.
+    /// The first step that failed.
     pub step: ProbeStep,
     /// The cause, with a remedy if one is known.
     pub reason: String,
@@ -53,15 +53,15 @@ pub struct ProbeError {
 }
 
 const CONTENT: &[u8] = b"Holdfast tries this bucket out.";
-const IN_PARTS: &[u8] = b"Holdfast tries this bucket out, in parts.";
-const PART: std::ops::Range<u64> = 9..14;
+const MULTIPART_CONTENT: &[u8] = b"Holdfast tries this bucket out, in parts.";
+const RANGE: std::ops::Range<u64> = 9..14;
 
 impl Bucket {
-    /// Puts, gets, reads a range of, lists, puts in parts and deletes an object of its
-    /// own, so that what a bucket can't do shows before anything depends on it.
+    /// Runs every [`ProbeStep`] on a scratch object, to detect a misconfigured or unsuitable bucket
+    /// before anything depends on it.
     pub async fn probe(&self) -> Result<(), ProbeError> {
         let mut nonce = [0; 8];
-        getrandom::fill(&mut nonce).map_err(|error| failed(ProbeStep::Put, error))?;
+        getrandom::fill(&mut nonce).map_err(|error| probe_error(ProbeStep::Put, error))?;
         let path = self.path(&keys::probe(&nonce));
         let store = self.store();
 
@@ -69,23 +69,23 @@ impl Bucket {
         store
             .put(&path, payload)
             .await
-            .map_err(|error| refused(ProbeStep::Put, error))?;
+            .map_err(|error| request_error(ProbeStep::Put, error))?;
 
-        // Deleted whatever comes of the rest.
-        let mut tried = self.probe_reads(&path).await;
-        if tried.is_ok() {
-            tried = self.probe_parts(&path).await;
+        // Delete the object even if a step fails.
+        let mut result = self.probe_reads(&path).await;
+        if result.is_ok() {
+            result = self.probe_multipart(&path).await;
         }
         let deleted = store
             .delete(&path)
             .await
-            .map_err(|error| refused(ProbeStep::Delete, error));
-        tried?;
+            .map_err(|error| request_error(ProbeStep::Delete, error));
+        result?;
         deleted?;
         match store.head(&path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(refused(ProbeStep::Delete, error)),
-            Ok(_) => Err(failed(ProbeStep::Delete, "the object still exists")),
+            Err(error) => Err(request_error(ProbeStep::Delete, error)),
+            Ok(_) => Err(probe_error(ProbeStep::Delete, "the object still exists")),
         }
     }
 
@@ -94,22 +94,22 @@ impl Bucket {
         let found = store
             .get(path)
             .await
-            .map_err(|error| refused(ProbeStep::Get, error))?;
+            .map_err(|error| request_error(ProbeStep::Get, error))?;
         let bytes = found
             .bytes()
             .await
-            .map_err(|error| refused(ProbeStep::Get, error))?;
+            .map_err(|error| request_error(ProbeStep::Get, error))?;
         if bytes != CONTENT {
-            return Err(failed(
+            return Err(probe_error(
                 ProbeStep::Get,
                 "the content read differs from the content written",
             ));
         }
 
-        let part = store.get_range(path, PART).await;
-        let part = part.map_err(|error| refused(ProbeStep::Range, error))?;
-        if CONTENT.get(PART.start as usize..PART.end as usize) != Some(&*part) {
-            return Err(failed(
+        let part = store.get_range(path, RANGE).await;
+        let part = part.map_err(|error| request_error(ProbeStep::Range, error))?;
+        if CONTENT.get(RANGE.start as usize..RANGE.end as usize) != Some(&*part) {
+            return Err(probe_error(
                 ProbeStep::Range,
                 "the response does not match the requested range",
             ));
@@ -119,24 +119,27 @@ impl Bucket {
             .list(Some(&self.path(keys::PROBE)))
             .try_collect::<Vec<_>>()
             .await;
-        let listed = listed.map_err(|error| refused(ProbeStep::List, error))?;
+        let listed = listed.map_err(|error| request_error(ProbeStep::List, error))?;
         if !listed.iter().any(|object| object.location == *path) {
-            return Err(failed(ProbeStep::List, "the object is not in the listing"));
+            return Err(probe_error(
+                ProbeStep::List,
+                "the object is not in the listing",
+            ));
         }
         Ok(())
     }
 
-    async fn probe_parts(&self, path: &Path) -> Result<(), ProbeError> {
+    async fn probe_multipart(&self, path: &Path) -> Result<(), ProbeError> {
         let step = ProbeStep::Multipart;
         let store = self.store();
-        let part = Bytes::from_static(IN_PARTS);
+        let part = Bytes::from_static(MULTIPART_CONTENT);
         put_parts(store, path, [part])
             .await
-            .map_err(|error| refused(step, error))?;
+            .map_err(|error| request_error(step, error))?;
         let read = async { store.get(path).await?.bytes().await };
-        let bytes = read.await.map_err(|error| refused(step, error))?;
-        if bytes != IN_PARTS {
-            return Err(failed(
+        let bytes = read.await.map_err(|error| request_error(step, error))?;
+        if bytes != MULTIPART_CONTENT {
+            return Err(probe_error(
                 step,
                 "the content read differs from the content written",
             ));
@@ -145,7 +148,7 @@ impl Bucket {
     }
 }
 
-fn refused(step: ProbeStep, error: object_store::Error) -> ProbeError {
+fn request_error(step: ProbeStep, error: object_store::Error) -> ProbeError {
     ProbeError {
         step,
         reason: describe(&error, &Path::default()),
@@ -153,7 +156,7 @@ fn refused(step: ProbeStep, error: object_store::Error) -> ProbeError {
     }
 }
 
-fn failed(step: ProbeStep, reason: impl ToString) -> ProbeError {
+fn probe_error(step: ProbeStep, reason: impl ToString) -> ProbeError {
     ProbeError {
         step,
         reason: reason.to_string(),

@@ -1,31 +1,31 @@
-//! Differences between one space's rows and a bucket that may be newer than they are.
+//! Reconciles a space's segment rows with a bucket that may be newer than the database.
 
 use std::collections::HashSet;
 
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
-use store::{Lease, LostSpace, NewSpace, Replacement, SegmentKey, Store, StoreError};
+use store::{BackedUpSpace, Lease, NewSpace, SegmentKey, SegmentReplacement, Store, StoreError};
 
 use crate::bucket::Bucket;
-use crate::compact::{LeftOver, left_over};
+use crate::compact::{UnrecordedSegment, classify_unrecorded};
 use crate::error::BucketError;
 use crate::flush::{FlushError, own_writers};
 
 /// The host's own segments that the database has no row for.
 #[derive(Debug, Default)]
 pub struct UnrecordedSegments {
-    /// How many hold only versions that the database has.
+    /// The number of segments whose versions are all in the database.
     pub redundant: u64,
-    /// Those with versions that the database lacks.
+    /// Segments with versions that the database lacks.
     pub newer: Vec<SegmentKey>,
-    /// Those that cannot be parsed.
+    /// Segments that cannot be parsed.
     pub unreadable: Vec<SegmentKey>,
 }
 
 /// Finds and reads the unrecorded segments of a space.
 ///
 /// # Errors
-/// The store's or the bucket's.
+/// The store or the bucket failed.
 pub async fn unrecorded_segments(
     store: &dyn Store,
     bucket: &Bucket,
@@ -42,45 +42,54 @@ pub async fn unrecorded_segments(
         if recorded.contains(&key) || !own.contains_key(&key.writer) {
             continue;
         }
-        match left_over(store, bucket, space, segment, &removed).await? {
-            LeftOver::Known(_) => found.redundant += 1,
-            LeftOver::Unknown => found.newer.push(key),
-            LeftOver::Unreadable => found.unreadable.push(key),
-            LeftOver::Gone => {}
+        match classify_unrecorded(store, bucket, space, segment, &removed).await? {
+            UnrecordedSegment::Redundant(_) => found.redundant += 1,
+            UnrecordedSegment::Newer => found.newer.push(key),
+            UnrecordedSegment::Unreadable => found.unreadable.push(key),
+            UnrecordedSegment::Deleted => {}
         }
     }
     Ok(found)
 }
 
-/// Schedules a hosted space for restore, keeping its rows. Nothing of it is deleted until the
+/// Schedules a hosted space for restore, keeping its rows. None of its data is deleted until the
 /// restore has finished.
 ///
 /// # Errors
-/// The store's.
+/// The store failed.
 pub async fn schedule_restore(
     store: &dyn Store,
     lease: &Lease,
     space: &ContentId,
 ) -> Result<(), StoreError> {
-    let opened = store.open(space).await?.ok_or(StoreError::NotHeld)?;
-    let lost = LostSpace {
+    let opened = store
+        .open_space(space)
+        .await?
+        .ok_or(StoreError::NotHosted)?;
+    let lost = BackedUpSpace {
         space: NewSpace {
             space: *space,
             constitution: opened.constitution,
-            read_key: store.door(space).await?.and_then(|door| door.read_key),
+            read_key: store
+                .read_policy(space)
+                .await?
+                .and_then(|policy| policy.read_key),
         },
         revision: 0,
-        written: 0,
+        last_written_at: 0,
         by_operator: false,
     };
-    store.carry_lost(lease, &[lost], true).await.map(drop)
+    store
+        .schedule_restores(lease, &[lost], true)
+        .await
+        .map(drop)
 }
 
 /// Drops the rows of those `unlisted` segments that are no longer in the bucket, and queues the
 /// versions that no other segment holds for backup.
 ///
 /// # Errors
-/// The store's or the bucket's.
+/// The store or the bucket failed.
 pub async fn forget_missing_segments(
     store: &dyn Store,
     bucket: &Bucket,
@@ -93,10 +102,10 @@ pub async fn forget_missing_segments(
         let Some(name) = SegmentName::parse(&key.name) else {
             continue;
         };
-        // A listing can lag, so ask by name.
+        // A listing can lag, so confirm with a direct request.
         match bucket.get_segment(space, &key.writer, &name).await {
             Err(BucketError::NotFound) => drop(missing.insert(key)),
-            Ok(_) | Err(BucketError::BadSegment) => {}
+            Ok(_) | Err(BucketError::CorruptSegment) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -111,10 +120,10 @@ pub async fn forget_missing_segments(
         }
     }
     let lost: Vec<ContentId> = lost.difference(&backed_up).copied().collect();
-    store.segment_again(lease, space, &lost).await?;
-    let replacement = Replacement {
+    store.requeue_for_flush(lease, space, &lost).await?;
+    let replacement = SegmentReplacement {
         old: missing.into_iter().collect(),
-        ..Replacement::default()
+        ..SegmentReplacement::default()
     };
     Ok(store.replace_segments(lease, space, &replacement).await?)
 }

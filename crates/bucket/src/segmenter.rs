@@ -1,70 +1,70 @@
-//! Packing versions into segments (05 §16.3).
+//! Packs versions into segments (05 §16.3).
 
 use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentWriter;
 use minca_record::version::join;
 
-/// The size segments are packed to unless the operator says otherwise.
+/// The default size limit of a segment.
 pub const DEFAULT_SEGMENT_BYTES: usize = 1024 * 1024;
 
-/// A segment that is full, or the last.
+/// A finished segment, ready to upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackedSegment {
-    /// The segment's bytes, as they go into the bucket.
+    /// The encoded segment.
     pub bytes: Vec<u8>,
-    /// What it holds, in order.
+    /// The ids of its versions, in order.
     pub versions: Vec<ContentId>,
 }
 
-/// Packs versions, in the order they come, into segments of at most a given
-/// size. A version that is larger has a segment to itself.
+/// Packs versions, in order, into segments of a maximum size. An oversized version gets its own
+/// segment.
 #[derive(Debug)]
 pub struct Segmenter {
     max_bytes: usize,
-    open: SegmentWriter,
+    current: SegmentWriter,
     versions: Vec<ContentId>,
 }
 
 impl Segmenter {
-    /// Packs segments of at most `max_bytes`.
+    /// Creates a segmenter for segments of at most `max_bytes`.
     pub fn new(max_bytes: usize) -> Self {
         Self {
             max_bytes,
-            open: SegmentWriter::new(),
+            current: SegmentWriter::new(),
             versions: Vec::new(),
         }
     }
 
-    /// Adds a version; gives the segment before it when that is full.
+    /// Adds a version. If it does not fit, returns the current segment and starts a new one.
     pub fn push(&mut self, version: &StoredVersion) -> Option<PackedSegment> {
         let json = join(
             &version.envelope,
             version.proof.as_deref(),
             version.body.as_deref(),
         );
-        let with_it = self.open.len() + json.len() + b",".len();
-        let full = if with_it > self.max_bytes {
+        let new_len = self.current.len() + json.len() + b",".len();
+        let full = if new_len > self.max_bytes {
             self.take()
         } else {
             None
         };
-        self.open.push(&json);
+        self.current.push(&json);
         self.versions.push(version.id);
         full
     }
 
-    /// Gives the last segment; `None` if nothing came since the one before.
+    /// Returns the last segment, or `None` if it is empty.
     pub fn finish(mut self) -> Option<PackedSegment> {
         self.take()
     }
 
     fn take(&mut self) -> Option<PackedSegment> {
-        if self.open.is_empty() {
+        if self.current.is_empty() {
             return None;
         }
         Some(PackedSegment {
-            bytes: std::mem::take(&mut self.open).finish(),
+            bytes: std::mem::take(&mut self.current).finish(),
             versions: std::mem::take(&mut self.versions),
         })
     }
@@ -73,7 +73,7 @@ impl Segmenter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_record::segment::read_segment;
+    use minca_record::segment::segment_versions;
     use proptest::prelude::*;
 
     fn version(number: u8, body: Option<usize>) -> StoredVersion {
@@ -99,12 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_makes_no_segment() {
+    fn empty_input_produces_no_segment() {
         assert!(pack(1_000, &[]).is_empty());
     }
 
     #[test]
-    fn a_segment_is_the_versions_as_on_the_wire() {
+    fn segment_contains_versions_in_wire_format() {
         let versions = [version(1, Some(3)), version(2, None)];
         let packed = pack(10_000, &versions);
         let (one, two) = (versions[0].id, versions[1].id);
@@ -120,37 +120,37 @@ mod tests {
     }
 
     #[test]
-    fn a_version_larger_than_a_segment_has_one_to_itself() {
+    fn oversized_version_gets_its_own_segment() {
         let versions = [
             version(1, Some(1)),
             version(2, Some(5_000)),
             version(3, Some(1)),
         ];
         let packed = pack(1_000, &versions);
-        let held: Vec<_> = packed
+        let packed_ids: Vec<_> = packed
             .iter()
             .map(|segment| segment.versions.clone())
             .collect();
-        assert_eq!(held, versions.map(|version| vec![version.id]));
+        assert_eq!(packed_ids, versions.map(|version| vec![version.id]));
     }
 
     proptest! {
         #[test]
-        fn every_version_is_in_one_segment_in_order_and_none_is_too_large(
+        fn packing_preserves_order_and_respects_the_size_limit(
             bodies in prop::collection::vec(prop::option::of(0..400usize), 0..40),
             max_bytes in 1..1_500usize,
         ) {
             let versions: Vec<_> = bodies.iter().zip(0..).map(|(body, number)| version(number, *body)).collect();
             let packed = pack(max_bytes, &versions);
-            let held: Vec<_> = packed.iter().flat_map(|segment| segment.versions.clone()).collect();
-            prop_assert_eq!(held, versions.iter().map(|version| version.id).collect::<Vec<_>>());
+            let packed_ids: Vec<_> = packed.iter().flat_map(|segment| segment.versions.clone()).collect();
+            prop_assert_eq!(packed_ids, versions.iter().map(|version| version.id).collect::<Vec<_>>());
             for segment in &packed {
                 prop_assert!(segment.bytes.len() <= max_bytes || segment.versions.len() == 1);
-                let read = read_segment(&segment.bytes);
+                let read = segment_versions(&segment.bytes);
                 let ids: Vec<_> = read.iter().map(|value| value.as_object().unwrap().get("id").unwrap().as_str().unwrap().to_owned()).collect();
                 prop_assert_eq!(ids, segment.versions.iter().map(ToString::to_string).collect::<Vec<_>>());
             }
-            // The first version of a segment would have been too much for the one before.
+            // Segments are full: the next one's first version would not have fit.
             for pair in packed.windows(2) {
                 let first = versions.iter().find(|version| version.id == pair[1].versions[0]).unwrap();
                 let alone = pack(usize::MAX, std::slice::from_ref(first)).remove(0).bytes.len();

@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use hosting::document::{self, BucketSecret, SUBSCRIPTIONS, document_name, merge};
+use hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name, merge};
 use hosting::subscription::{Subscription, SubscriptionId};
-use store::{StoreError, Subscriptions};
+use store::{StoreError, SubscriptionStore};
 
-use crate::bucket::{Bucket, READS};
-use crate::carried::up_to_an_error;
+use crate::bucket::{Bucket, READ_ATTEMPTS};
 use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
 use crate::flush::FlushError;
 use crate::keys::REVISIONS;
+use crate::space_metadata::stop_after_fatal_error;
 
 /// A larger object is not read.
 const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
@@ -26,7 +26,7 @@ const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
 /// Documents read concurrently during a listing.
 const CONCURRENT_READS: usize = 16;
 
-const UNREADABLE: BucketError = BucketError::BadDocument(
+const UNREADABLE: BucketError = BucketError::InvalidDocument(
     "the subscription backup is corrupt or was encrypted with a different host key",
 );
 
@@ -39,7 +39,7 @@ pub enum SubscriptionBackup {
     Deleted(u64),
     /// Its latest revision.
     Present(Box<Subscription>),
-    /// The latest document, of this revision if known, is damaged or has an unknown format.
+    /// The latest document is corrupt or has an unknown format. Contains its revision, if known.
     Unreadable(Option<u64>),
 }
 
@@ -47,16 +47,16 @@ impl SubscriptionBackup {
     /// The merged row that may replace this backup; `None` if `row` needs no change.
     ///
     /// # Errors
-    /// The store's.
+    /// The store failed.
     pub async fn merge_into(
         &self,
         row: &Subscription,
-        store: &dyn Subscriptions,
+        store: &dyn SubscriptionStore,
     ) -> Result<Option<Subscription>, StoreError> {
         Ok(match self {
             Self::Present(backup) if **backup != *row => {
                 let lower = row.revision.min(backup.revision);
-                let is_linear = store.is_documented(&row.id, lower).await?;
+                let is_linear = store.is_subscription_backed_up(&row.id, lower).await?;
                 Some(merge(row, backup, is_linear)).filter(|merged| merged != row)
             }
             // The row may have been paid since; the sweep decides again.
@@ -73,9 +73,9 @@ impl SubscriptionBackup {
 /// bucket has changes that `subscription` lacks. `nonce` must be random and never reused.
 ///
 /// # Errors
-/// The store's or the bucket's. The backup stays pending.
-pub async fn document_subscription(
-    store: &dyn Subscriptions,
+/// The store or the bucket failed. The backup stays pending.
+pub async fn back_up_subscription(
+    store: &dyn SubscriptionStore,
     bucket: &Bucket,
     secret: &BucketSecret,
     nonce: [u8; 12],
@@ -96,11 +96,11 @@ pub async fn document_subscription(
         _ if backup.merge_into(subscription, store).await?.is_some() => return Ok(false),
         _ => {}
     }
-    let document = document::write(subscription, Some((secret, nonce)));
+    let document = document::encode(subscription, Some((secret, nonce)));
     let document = document
-        .map_err(|_| BucketError::BadDocument("the subscription is too large to encrypt"))?;
+        .map_err(|_| BucketError::InvalidDocument("the subscription is too large to encrypt"))?;
     history.append(entry, document.into()).await?;
-    store.mark_documented(&id, revision).await?;
+    store.mark_subscription_backed_up(&id, revision).await?;
     Ok(true)
 }
 
@@ -108,9 +108,9 @@ pub async fn document_subscription(
 /// A newer or unreadable backup is kept.
 ///
 /// # Errors
-/// The store's or the bucket's. The deletion stays pending.
-pub async fn delete_document(
-    store: &dyn Subscriptions,
+/// The store or the bucket failed. The deletion stays pending.
+pub async fn delete_subscription_backup(
+    store: &dyn SubscriptionStore,
     bucket: &Bucket,
     secret: &BucketSecret,
     id: &SubscriptionId,
@@ -137,12 +137,12 @@ pub async fn delete_document(
                 .record(DeletionKind::SubscriptionBackup, 1);
         }
     }
-    Ok(store.mark_document_deleted(id, revision).await?)
+    Ok(store.mark_subscription_backup_deleted(id, revision).await?)
 }
 
 impl Bucket {
     /// The latest revision of every subscription, in no order. An unreadable one yields
-    /// [`BucketError::BadDocument`] and the stream continues; any other error ends it.
+    /// [`BucketError::InvalidDocument`] and the stream continues; any other error ends it.
     pub fn list_subscriptions<'a>(
         &'a self,
         secret: &'a BucketSecret,
@@ -163,13 +163,13 @@ impl Bucket {
                 }
             })
             .try_buffer_unordered(CONCURRENT_READS);
-        up_to_an_error(found.filter_map(async |read| read.transpose()).boxed())
+        stop_after_fatal_error(found.filter_map(async |read| read.transpose()).boxed())
     }
 
     /// The latest state of one subscription.
     ///
     /// # Errors
-    /// The bucket's.
+    /// The bucket failed.
     pub async fn subscription_backup(
         &self,
         id: &SubscriptionId,
@@ -203,7 +203,7 @@ impl Bucket {
     fn subscription_objects(
         &self,
     ) -> BoxStream<'static, Result<(SubscriptionId, Option<Entry>), BucketError>> {
-        let heads = self.list_parsed(SUBSCRIPTIONS, |key, _| {
+        let heads = self.list_parsed(SUBSCRIPTIONS_PREFIX, |key, _| {
             Some((parse_id(key.strip_suffix(".json")?)?, None))
         });
         let revisions = self.list_parsed(REVISIONS, |key, _| {
@@ -268,15 +268,17 @@ impl History<'_> {
         Ok(entries)
     }
 
-    /// Reads one document, retrying in case it was damaged in transit.
+    /// Reads one document, retrying in case it was corrupted in transit.
     async fn read(&self, key: &str) -> Result<SubscriptionBackup, BucketError> {
         let name = document_name(&self.id);
-        for _ in 0..READS {
+        for _ in 0..READ_ATTEMPTS {
             let bytes = match self.bucket.get(key, MAX_SUBSCRIPTION_BYTES).await {
                 Err(BucketError::NotFound) => return Ok(SubscriptionBackup::Missing),
                 bytes => bytes?,
             };
-            if let Some(read) = bytes.and_then(|it| document::read(&name, &it, self.secret).ok()) {
+            if let Some(read) =
+                bytes.and_then(|bytes| document::decode(&name, &bytes, self.secret).ok())
+            {
                 return Ok(SubscriptionBackup::Present(Box::new(read)));
             }
         }
@@ -289,8 +291,8 @@ impl History<'_> {
         let Some(latest) = latest else {
             return Ok(head);
         };
-        if let SubscriptionBackup::Present(it) = &head
-            && (it.revision, false) >= (latest.revision, latest.is_tombstone)
+        if let SubscriptionBackup::Present(subscription) = &head
+            && (subscription.revision, false) >= (latest.revision, latest.is_tombstone)
         {
             return Ok(head);
         }

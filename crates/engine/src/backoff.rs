@@ -1,51 +1,49 @@
-//! Leaving a store alone that failed, longer each time it fails again.
+//! Exponential backoff, with time as an argument.
 
 use crate::event::Millis;
 
-/// When something that failed is tried again.
+/// Tracks when a failed operation may be retried.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    first: Millis,
-    most: Millis,
-    next: Millis,
-    until: Option<Millis>,
+    initial: Millis,
+    max: Millis,
+    next_delay: Millis,
+    retry_at: Option<Millis>,
 }
 
 impl Backoff {
-    /// After the first failure it is left alone for `first`, then for twice as long
-    /// each time, up to `most`.
-    pub(crate) fn new(first: Millis, most: Millis) -> Backoff {
+    /// The delay starts at `initial` and doubles with each failure, up to `max`.
+    pub(crate) fn new(initial: Millis, max: Millis) -> Backoff {
         Backoff {
-            first,
-            most,
-            next: first,
-            until: None,
+            initial,
+            max,
+            next_delay: initial,
+            retry_at: None,
         }
     }
 
-    pub(crate) fn failed(&mut self, now: Millis) {
-        if self.until.is_none() {
-            self.until = Some(now.saturating_add(self.next));
-            self.next = self.next.saturating_mul(2).min(self.most);
+    pub(crate) fn record_failure(&mut self, now: Millis) {
+        if self.retry_at.is_none() {
+            self.retry_at = Some(now.saturating_add(self.next_delay));
+            self.next_delay = self.next_delay.saturating_mul(2).min(self.max);
         }
     }
 
-    pub(crate) fn worked(&mut self) {
-        self.next = self.first;
+    pub(crate) fn record_success(&mut self) {
+        self.next_delay = self.initial;
     }
 
-    /// Whether it may be asked.
-    pub(crate) fn is_over(&self) -> bool {
-        self.until.is_none()
+    /// Whether the operation may be attempted.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.retry_at.is_none()
     }
 
-    /// When it may be asked again.
-    pub(crate) fn until(&self) -> Option<Millis> {
-        self.until
+    pub(crate) fn retry_at(&self) -> Option<Millis> {
+        self.retry_at
     }
 
-    /// Notes the time; true when it may be asked again from now on.
-    pub(crate) fn passed(&mut self, now: Millis) -> bool {
-        self.until.take_if(|until| *until <= now).is_some()
+    /// Ends the delay if it has elapsed, and returns whether it did.
+    pub(crate) fn expire(&mut self, now: Millis) -> bool {
+        self.retry_at.take_if(|at| *at <= now).is_some()
     }
 }

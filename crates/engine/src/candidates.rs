@@ -1,91 +1,91 @@
-//! Checked versions in line to be judged, in turns that go round by who sent them: whoever
-//! pushes one doesn't wait for the thousands of another. Access changes and deletes have
-//! every other turn, however much else there is.
+//! The fair queue of validated versions waiting to be judged.
+//!
+//! One peer's live write does not wait behind another's bulk upload. Access changes and deletes get
+//! every second slot, however long the queue is.
 
 use std::collections::{HashMap, VecDeque};
 
 use crate::event::{Lane, PeerId};
-use crate::intake::Candidate;
-use crate::party::{Party, PeerTurns};
-use crate::turns::Turns;
+use crate::pipeline::Candidate;
+use crate::principal::{PeerScheduler, Principal};
+use crate::scheduler::FairScheduler;
 
-/// What is in line. Of one peer, everything goes in the order it came.
+/// Each peer's candidates stay in arrival order.
 #[derive(Debug, Default)]
-pub(crate) struct Candidates {
-    /// What had its turn before and is to be judged again: before all others.
-    again: VecDeque<Candidate>,
-    lanes: Turns<Lane>,
-    /// Peers whose next is an access change or a delete, and all others.
-    changes: PeerTurns,
-    others: PeerTurns,
-    /// Only where something waits.
+pub(crate) struct CandidateQueue {
+    /// Candidates to judge again. They precede all others.
+    retries: VecDeque<Candidate>,
+    lanes: FairScheduler<Lane>,
+    /// Peers whose next candidate is an access change or a delete.
+    changes: PeerScheduler,
+    others: PeerScheduler,
+    /// Has no empty entries.
     by_peer: HashMap<PeerId, VecDeque<Candidate>>,
 }
 
-impl Candidates {
+impl CandidateQueue {
     pub(crate) fn is_empty(&self) -> bool {
-        self.again.is_empty() && self.lanes.is_empty()
+        self.retries.is_empty() && self.lanes.is_empty()
     }
 
-    /// Adds what a peer sent, after all else of it.
-    pub(crate) fn put(&mut self, party: Party, peer: PeerId, candidates: Vec<Candidate>) {
+    /// Appends a peer's candidates.
+    pub(crate) fn push(&mut self, principal: Principal, peer: PeerId, candidates: Vec<Candidate>) {
         let Some(first) = candidates.first().map(lane_of) else {
             return;
         };
-        let waiting = self.by_peer.entry(peer).or_default();
-        let is_first = waiting.is_empty();
-        waiting.extend(candidates);
+        let queue = self.by_peer.entry(peer).or_default();
+        let is_first = queue.is_empty();
+        queue.extend(candidates);
         if is_first {
-            self.join(first, party, peer);
+            self.enqueue(first, principal, peer);
         }
     }
 
-    /// Puts one before all others.
-    pub(crate) fn put_first(&mut self, candidate: Candidate) {
-        self.again.push_front(candidate);
+    pub(crate) fn push_front(&mut self, candidate: Candidate) {
+        self.retries.push_front(candidate);
     }
 
-    /// Takes out the next.
-    pub(crate) fn next(&mut self) -> Option<Candidate> {
-        if let Some(candidate) = self.again.pop_front() {
+    pub(crate) fn pop(&mut self) -> Option<Candidate> {
+        if let Some(candidate) = self.retries.pop_front() {
             return Some(candidate);
         }
-        let lane = self.lanes.take_next()?;
-        let (party, peer) = self.peers(lane).take_next()?;
-        let waiting = self.by_peer.get_mut(&peer)?;
-        let candidate = waiting.pop_front();
-        let next = waiting.front().map(lane_of);
+        let lane = self.lanes.dequeue()?;
+        let (principal, peer) = self.peers(lane).dequeue()?;
+        let queue = self.by_peer.get_mut(&peer)?;
+        let candidate = queue.pop_front();
+        let next = queue.front().map(lane_of);
         if next.is_none() {
             self.by_peer.remove(&peer);
         }
-        self.peers(lane).gave(party, peer, 1, next == Some(lane));
+        self.peers(lane)
+            .charge(principal, peer, 1, next == Some(lane));
         let has_more = !self.peers(lane).is_empty();
-        self.lanes.gave(lane, 1, has_more);
+        self.lanes.charge(lane, 1, has_more);
         if let Some(next) = next.filter(|next| *next != lane) {
-            self.join(next, party, peer);
+            self.enqueue(next, principal, peer);
         }
         candidate
     }
 
-    fn peers(&mut self, lane: Lane) -> &mut PeerTurns {
+    fn peers(&mut self, lane: Lane) -> &mut PeerScheduler {
         match lane {
             Lane::Change => &mut self.changes,
             Lane::Live | Lane::Bulk => &mut self.others,
         }
     }
 
-    fn join(&mut self, lane: Lane, party: Party, peer: PeerId) {
+    fn enqueue(&mut self, lane: Lane, principal: Principal, peer: PeerId) {
         let peers = self.peers(lane);
         let is_first = peers.is_empty();
-        peers.join(party, peer);
+        peers.enqueue(principal, peer);
         if is_first {
-            self.lanes.join(lane);
+            self.lanes.enqueue(lane);
         }
     }
 }
 
 fn lane_of(candidate: &Candidate) -> Lane {
-    match candidate.vetted.event.is_some() || candidate.version().deleted() {
+    match candidate.validated.event.is_some() || candidate.version().deleted() {
         true => Lane::Change,
         false => Lane::Bulk,
     }

@@ -1,55 +1,52 @@
-//! What work costs a peer: of its party's allowance of microseconds a minute (`allowance`), by the
-//! numbers in [`EngineConfig`](crate::EngineConfig).
+//! Charges peers for work, using the cost weights in [`EngineConfig`](crate::EngineConfig).
 
 use crate::Engine;
-use crate::allowance::Payer;
+use crate::cpu_limiter::Requester;
 use crate::event::{Effect, PeerId};
 
 impl Engine {
-    /// Charges a peer for versions read for it, of which so many bytes are sent.
-    pub(crate) fn served(&mut self, id: PeerId, versions: usize, bytes: usize) {
+    /// Charges for versions read and sent.
+    pub(crate) fn charge_serving(&mut self, id: PeerId, versions: usize, bytes: usize) {
         self.charge(id, self.config.micros_to_serve(versions, bytes));
     }
 
-    /// Charges a peer for a round of comparing, by the bytes said in it either way.
-    pub(crate) fn compared(&mut self, id: PeerId, bytes: usize) {
+    /// Charges for one reconciliation round. `bytes` covers both directions.
+    pub(crate) fn charge_round(&mut self, id: PeerId, bytes: usize) {
         let each = bytes as u64 / self.config.bytes_per_micro.max(1);
         self.charge(id, self.config.micros_per_round + each);
     }
 
-    /// Charges those who waited for items, or runs of them, for reading so many.
-    pub(crate) fn read_items(&mut self, waited: &[PeerId], items: usize) {
+    /// Splits the cost of reading items or runs among the peers that waited for them.
+    pub(crate) fn charge_item_read(&mut self, waited: &[PeerId], items: usize) {
         let micros = items as u64 / self.config.items_per_micro.max(1);
         for id in waited {
             self.charge(*id, micros / waited.len() as u64);
         }
     }
 
-    /// Charges a peer for so many microseconds of checking versions it sent.
-    pub(crate) fn checked(&mut self, payer: Payer, micros: u64) {
-        self.allowances
-            .worked(payer, micros / self.config.charged_of_turns.max(1));
+    /// Charges for validation.
+    pub(crate) fn charge_validation(&mut self, payer: Requester, micros: u64) {
+        self.cpu
+            .charge(payer, micros / self.config.fair_queue_discount.max(1));
     }
 
-    /// Charges a peer for so many bytes of files made ready for it.
-    pub(crate) fn served_file(&mut self, id: PeerId, bytes: usize) {
+    /// Charges for encoding file frames.
+    pub(crate) fn charge_file_bytes(&mut self, id: PeerId, bytes: usize) {
         let micros = bytes as u64 / self.config.file_bytes_per_micro.max(1);
-        self.charge(id, micros / self.config.charged_of_turns.max(1));
+        self.charge(id, micros / self.config.fair_queue_discount.max(1));
     }
 
-    /// Charges for judging a version, since so many steps were spent. An access
-    /// change is still to be replayed.
-    pub(crate) fn judged(&mut self, payer: Payer, is_change: bool, spent_before: u64) {
+    /// Charges for judging a version. The replay of an access change is charged later.
+    pub(crate) fn charge_judging(&mut self, payer: Requester, is_change: bool, spent_before: u64) {
         let steps = self.judge.spent() - spent_before;
         let micros = steps / self.config.steps_per_micro.max(1);
-        self.allowances.worked(payer, micros);
+        self.cpu.charge(payer, micros);
         if is_change {
             *self.to_replay.entry(payer).or_default() += 1;
         }
     }
 
-    /// Goes on with the replay, at the expense of those whose changes it is for. True when it
-    /// is done with all it has.
+    /// Advances the replay and charges the senders of its changes. Returns whether it is complete.
     pub(crate) fn replay(&mut self) -> bool {
         let spent_before = self.judge.spent();
         let is_done = self.judge.advance(self.config.replay_steps);
@@ -58,7 +55,7 @@ impl Engine {
         let changes: u64 = self.to_replay.values().sum();
         if micros > 0 && changes > 0 {
             for (payer, theirs) in &self.to_replay {
-                self.allowances.worked(*payer, micros * theirs / changes);
+                self.cpu.charge(*payer, micros * theirs / changes);
             }
         }
         if is_done {
@@ -67,25 +64,24 @@ impl Engine {
         is_done
     }
 
-    /// At whose expense a peer's work is done.
-    pub(crate) fn payer(&self, id: PeerId) -> Payer {
+    pub(crate) fn requester(&self, id: PeerId) -> Requester {
         let Some(peer) = self.peers.get(&id) else {
-            return self.allowances.payer_who_left(id).unwrap_or(Payer::HOST);
+            return self.cpu.departed_requester(id).unwrap_or(Requester::HOST);
         };
-        Payer {
-            party: self.party(id),
+        Requester {
+            principal: self.principal(id),
             address: peer.address,
         }
     }
 
-    /// Tells the driver what was done for each address.
-    pub(crate) fn tell_what_was_done(&mut self) {
-        let told = self.allowances.take_untold().into_iter().flatten();
+    /// Reports CPU usage per address to the driver.
+    pub(crate) fn report_cpu_usage(&mut self) {
+        let told = self.cpu.take_report().into_iter().flatten();
         self.effects
-            .extend(told.map(|(address, micros)| Effect::Worked { address, micros }));
+            .extend(told.map(|(address, micros)| Effect::CpuUsed { address, micros }));
     }
 
     fn charge(&mut self, id: PeerId, micros: u64) {
-        self.allowances.worked(self.payer(id), micros);
+        self.cpu.charge(self.requester(id), micros);
     }
 }

@@ -14,7 +14,7 @@ pub(crate) const MAX_PINNED: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Collections {
     sums: BTreeMap<String, Sums>,
-    /// Bytes of their names.
+    /// Total length of the names.
     name_bytes: usize,
 }
 
@@ -26,29 +26,28 @@ impl Collections {
         }
     }
 
-    /// How many collections hold anything.
     pub(crate) fn len(&self) -> usize {
         self.sums.len()
     }
 
-    /// Bytes of their names, together.
+    /// Total length of the names in bytes.
     pub(crate) fn name_bytes(&self) -> usize {
         self.name_bytes
     }
 
-    /// Their names.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.sums.keys().map(String::as_str)
     }
 
-    /// A collection's sum; `None` while nothing of it is held.
+    /// `None` if the collection has no stored version.
     pub(crate) fn sum(&self, name: &str, depth: Depth) -> Option<Sum> {
         self.sums.get(name).map(|sums| sums.at(depth))
     }
 
-    /// The fingerprints of the collections that hold anything (05 §4 `hello`), but for those
-    /// that peers aren't told of. Where they are more than a hello may name, `sys.*` first and of
-    /// the others those from `from` on, in a circle: all of them are named in turn.
+    /// The fingerprints for a hello (05 §4), limited to the collections in `holds`.
+    ///
+    /// If they do not fit in one hello, `sys.*` collections come first and the others rotate,
+    /// starting at index `from`.
     pub(crate) fn fingerprints(
         &self,
         holds: &Holds,
@@ -63,15 +62,15 @@ impl Collections {
         if self.sums.len() <= MAX_HELLO_COLLECTIONS {
             return all.collect();
         }
-        let (mut named, mut others): (Vec<_>, Vec<_>) = all.partition(|(name, _)| is_system(name));
-        others.extend(named.drain(named.len().min(MAX_PINNED)..));
-        let room = (MAX_HELLO_COLLECTIONS - named.len()).min(others.len());
-        let begin = from.checked_rem(others.len()).unwrap_or_default();
-        named.extend(others.into_iter().cycle().skip(begin).take(room));
-        named
+        let (mut listed, mut others): (Vec<_>, Vec<_>) = all.partition(|(name, _)| is_system(name));
+        others.extend(listed.drain(listed.len().min(MAX_PINNED)..));
+        let capacity = (MAX_HELLO_COLLECTIONS - listed.len()).min(others.len());
+        let start = from.checked_rem(others.len()).unwrap_or_default();
+        listed.extend(others.into_iter().cycle().skip(start).take(capacity));
+        listed
     }
 
-    /// A collection's fingerprint; `None` while nothing of it is held.
+    /// `None` if the collection has no stored version.
     pub(crate) fn fingerprint(&self, name: &str, depth: Depth) -> Option<[u8; 16]> {
         self.sum(name, depth).map(|sum| sum.fingerprint())
     }

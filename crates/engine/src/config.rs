@@ -1,161 +1,149 @@
-//! What an engine does when, and how much it takes on: every number in one place.
+//! The engine's limits, timeouts and cost weights.
 
 use crate::event::Millis;
 
-/// The numbers of one engine. The defaults are the protocol's where it has one.
+/// Settings of one engine. The defaults are the protocol's where it specifies one.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// Ids in one `want`, versions in one `versions` (05 §17).
+    /// Maximum ids per `want`, and versions per `versions` message (05 §17).
     pub ids_per_request: usize,
-    /// Collections reconciled side by side with one peer, as initiator.
+    /// Maximum collections reconciled concurrently with one peer, as initiator.
     pub sessions_per_peer: usize,
-    /// `want`s kept unanswered at one peer, each of one collection …
+    /// Maximum unanswered `want`s per peer. Each covers one collection.
     pub wants_in_flight: usize,
-    /// … and ids in them all, above which no more are asked for.
+    /// No further `want` is sent while this many ids are in flight to the peer.
     pub ids_in_flight: usize,
-    /// Files fetched side by side.
-    pub files_at_once: usize,
-    /// Parts of files in memory, or that are to be: a space's share of the room there is.
-    pub file_parts_at_once: usize,
-    /// Parts of one file that came, or are coming, and aren't in the bucket: a host that is killed fetches
-    /// these again.
+    /// Maximum files fetched concurrently.
+    pub max_concurrent_files: usize,
+    /// Maximum file parts per space that hold or await upload budget.
+    pub max_buffered_parts: usize,
+    /// Maximum parts of one file that are buffered in memory. They are fetched again after a crash.
     pub parts_per_file: usize,
-    /// What the bucket doesn't take of files is fetched again after this long, doubled each
-    /// time …
-    pub file_retry_first: Millis,
-    /// … up to this long.
-    pub file_retry_most: Millis,
-    /// Files read from the store at once, of those that are to be fetched.
+    /// Initial backoff after a failed upload to the bucket.
+    pub upload_retry_initial: Millis,
+    /// Maximum backoff after a failed upload.
+    pub upload_retry_max: Millis,
+    /// Page size for listing pending files.
     pub files_per_read: usize,
-    /// Bytes of files a space may have, if there is a limit. What is over it isn't fetched.
-    pub file_bytes: Option<u64>,
-    /// `want-file`s unanswered at one peer, each of a few chunks, or of one while it writes.
+    /// The space's file quota in bytes. Files that would exceed it are not fetched.
+    pub file_quota: Option<u64>,
+    /// Maximum unanswered `want-file`s per peer.
     pub file_requests_per_peer: usize,
-    /// A peer that takes longer for a chunk is asked elsewhere …
-    pub file_chunk_time: Millis,
-    /// … and not again for so long.
-    pub slow_peer_rest: Millis,
-    /// What nobody here has is asked for again after this long, doubled each time …
-    pub files_again_first: Millis,
-    /// … up to this long.
-    pub files_again_most: Millis,
-    /// `want-file`s a peer may have open. Further ones are answered with everything missing.
+    /// A peer that takes longer to deliver one chunk times out.
+    pub chunk_timeout: Millis,
+    /// How long a peer that timed out is not asked for files.
+    pub slow_peer_cooldown: Millis,
+    /// Initial backoff before unavailable files are requested again.
+    pub file_rescan_initial: Millis,
+    /// Maximum backoff before unavailable files are requested again.
+    pub file_rescan_max: Millis,
+    /// Maximum `want-file`s a peer may have open. Further ones get a reply with every part missing.
     pub max_open_file_requests: usize,
-    /// Bytes of a file that may wait to go out to a peer, before anything else said to it.
-    pub file_bytes_ahead: usize,
-    /// Ids noted of one peer at once: found in sessions, to be asked for, to be sent.
-    /// A session that finds more ends early; the rest is found in a later round.
+    /// File frames are sent only while the peer's send backlog is below this many bytes.
+    pub file_backlog_bytes: usize,
+    /// Maximum ids tracked per peer across sessions, wants and offers. A session that finds more
+    /// ends early, and a later one finds the rest.
     pub ids_per_peer: usize,
     /// Hellos handled per peer and minute; fewer in a space with many collections. Over the limit,
-    /// only the newest is answered, late.
+    /// only the newest is answered, after a delay.
     pub hellos_per_minute: u64,
-    /// A peer's sessions served a minute, of `rounds_per_session` each. More wait.
+    /// Sessions served per peer and minute, of up to `rounds_per_session` rounds each.
     pub sessions_per_minute: u64,
-    /// Microseconds a minute that comparing collections with a peer, serving it, and checking
-    /// and judging what it sends may take, by the numbers that follow. More waits.
-    pub work_per_minute: u64,
-    /// What answering a round of a session takes at least, in microseconds …
+    /// CPU budget per principal, in estimated microseconds per minute.
+    pub cpu_micros_per_minute: u64,
+    /// Fixed cost of a reconciliation round, in microseconds.
     pub micros_per_round: u64,
-    /// … and how many bytes of its two messages take one more. Both are measured by
-    /// `cargo bench -p minca-sync --bench negentropy`.
+    /// Bytes of reconciliation messages per microsecond.
     pub bytes_per_micro: u64,
-    /// Items read from the store, or runs of them, that take a microsecond …
+    /// Items or runs read from the store per microsecond.
     pub items_per_micro: u64,
-    /// What a version served takes, in microseconds …
+    /// Fixed cost of serving a version, in microseconds.
     pub micros_per_version: u64,
-    /// … and how many bytes of versions take one more. All three are measured by
-    /// `cargo bench -p worker --bench serving`.
+    /// Bytes of versions served per microsecond.
     pub bytes_per_micro_served: u64,
-    /// Steps of the access history, replaying it or judging by it, that take a microsecond:
-    /// `cargo bench -p minca-access --bench history`.
+    /// Steps of replaying or judging per microsecond.
     pub steps_per_micro: u64,
-    /// What checking a version takes, in microseconds …
+    /// Fixed cost of validating a version, in microseconds.
     pub micros_per_check: u64,
-    /// … and how many bytes of it take one more. Both are measured by
-    /// `cargo bench -p minca-record --bench version`.
+    /// Bytes of versions validated per microsecond.
     pub bytes_per_micro_checked: u64,
-    /// What checking a note takes that wasn't met lately, its key's DID included.
+    /// Cost of validating a note that is not cached, in microseconds.
     pub micros_per_note: u64,
-    /// Bytes of messages of files that take a microsecond: `cargo bench -p holdfast --bench files`.
+    /// Bytes of file frames encoded per microsecond.
     pub file_bytes_per_micro: u64,
-    /// Of checking versions and sending files, one part in so many is charged. Others have
-    /// their turns meanwhile, so that a first upload need not be slower than the host is.
-    pub charged_of_turns: u64,
-    /// A peer's `want`s answered a minute. More wait.
+    /// Divides the charge for validation and file serving. Both are already fairly queued, so a
+    /// first upload can run at the host's full speed.
+    pub fair_queue_discount: u64,
+    /// `want`s answered per peer and minute. Further ones are delayed.
     pub wants_per_minute: u64,
-    /// A peer's `want-file`s answered a minute. More wait.
+    /// `want-file`s answered per peer and minute. Further ones are delayed.
     pub file_wants_per_minute: u64,
-    /// A peer's `who`s checked a minute (04 §7.2). More are dropped.
+    /// `who`s checked per peer and minute (04 §7.2). Further ones are dropped.
     pub whos_per_minute: u64,
-    /// Bytes of versions put in one answer to a `want`; at least one goes.
-    pub answer_bytes: usize,
-    /// Bytes of versions put in one message nobody asked for, after a session.
+    /// Maximum bytes of versions in the response to a `want`. At least one version is sent.
+    pub response_bytes: usize,
+    /// Maximum bytes of versions in an unsolicited message after a session.
     pub offer_bytes: usize,
-    /// Over this much waiting to go out, a peer's next message is not handled and
-    /// nothing it didn't ask for is sent to it (04 §7.2).
-    pub unsent_bytes: usize,
-    /// Messages of versions of one peer being taken in at once.
-    pub takes_per_peer: usize,
-    /// Versions whose rows are read at once, and put in one commit, at most.
+    /// Backpressure threshold for a peer's send backlog. Above it, the peer's next message waits
+    /// and nothing unsolicited is sent to it (04 §7.2).
+    pub max_backlog_bytes: usize,
+    /// Maximum messages of versions from one peer that are ingested concurrently.
+    pub batches_per_peer: usize,
+    /// Maximum versions per row read and per commit.
     pub versions_per_commit: usize,
-    /// The same while versions are pushed live, each of which waits for the commit under way
-    /// and its own: a message's worth. In smaller commits an upload costs so much more that
-    /// live pushes wait longer, not shorter.
-    pub versions_beside_live: usize,
-    /// Steps of the access history's replay, or of judging by it, in one go (some
-    /// milliseconds at most): others have their turn in between.
+    /// Replaces `versions_per_commit` while peers push live writes, each of which waits for the
+    /// commit in flight and then its own. Smaller values slow uploads enough to raise live latency.
+    pub versions_per_live_commit: usize,
+    /// Steps of replaying or judging before the engine yields; a few milliseconds at most.
     pub replay_steps: u64,
-    /// First versions whose bodies are read at once, each of which may be as large as a
-    /// version may be.
+    /// Maximum bodies of first versions per read. Each may have the maximum version size.
     pub first_bodies_per_read: usize,
-    /// Bytes of versions being taken in, over all peers, above which no further
-    /// message of versions is begun.
-    pub intake_bytes: usize,
-    /// Bytes beyond that up to which a message of nothing but access changes and deletes is
-    /// begun all the same.
-    pub changes_bytes: usize,
-    /// Rounds after which a session is given up as initiator.
+    /// No further message of versions is started while more than this many bytes are being
+    /// ingested.
+    pub ingest_bytes: usize,
+    /// Headroom above `ingest_bytes` for messages that contain only access changes and deletes.
+    pub change_reserve_bytes: usize,
+    /// Rounds after which the host ends a session that it initiated.
     pub rounds_per_session: usize,
-    /// A session, or a `want`, that heard nothing for so long is given up.
-    pub silence: Millis,
+    /// Timeout for the response to a `reconcile`, `want` or `want-file`.
+    pub response_timeout: Millis,
     /// Delay between a commit and the hello that announces it; longer in a space with many
     /// collections.
-    pub hello_after_intake: Millis,
-    /// A hello goes out this long after a peer was skipped, once it has room.
+    pub hello_after_commit: Millis,
+    /// Delay before a hello to a peer that was skipped because of its backlog.
     pub hello_after_skip: Millis,
-    /// While collections are compared and what differs comes across, a peer is told this often which
-    /// of them are level.
-    pub level_hello_every: Millis,
-    /// A hello goes out at least this often.
+    /// Interval between hellos that tell a peer which collections are level during a transfer.
+    pub level_hello_interval: Millis,
+    /// Maximum interval between hellos.
     pub hello_interval: Millis,
-    /// Malformed messages taken before the socket is closed (04 §7.2).
-    pub malformed_messages: u32,
+    /// Malformed messages tolerated before the connection is closed (04 §7.2).
+    pub max_malformed_messages: u32,
     /// Bytes of versions that may wait for their dependencies, including index overhead.
     pub waiting_bytes: usize,
-    /// Refusals remembered per space (08 §17.2).
-    pub refusals: usize,
-    /// Runs of items read from the store at once. What one message takes is read whole,
-    /// which may be a few more.
+    /// Capacity of the refusal cache (08 §17.2).
+    pub refusal_cache_size: usize,
+    /// Runs of items per store read. A read covers all that one message needs, so it may exceed
+    /// this.
     pub runs_per_read: usize,
-    /// Bytes of items kept in memory for reconciling, at most, but for what it takes to go on.
-    pub items_bytes: usize,
-    /// They are all given back once no session took any for so long.
-    pub items_idle: Millis,
-    /// What failed in the store is tried again after this long, doubled each time …
-    pub retry_first: Millis,
-    /// … up to this long.
-    pub retry_most: Millis,
+    /// Size of the item cache in bytes. Items that a session is waiting with are never evicted.
+    pub item_cache_bytes: usize,
+    /// The item cache is cleared after this long without use.
+    pub item_cache_ttl: Millis,
+    /// Initial backoff after a store failure.
+    pub retry_initial: Millis,
+    /// Maximum backoff after a store failure.
+    pub retry_max: Millis,
 }
 
 impl EngineConfig {
-    /// Microseconds that serving so many versions takes, of so many bytes.
+    /// Estimated microseconds to serve `versions` versions of `bytes` bytes in total.
     pub fn micros_to_serve(&self, versions: usize, bytes: usize) -> u64 {
         let reading = versions as u64 * self.micros_per_version;
         reading + bytes as u64 / self.bytes_per_micro_served.max(1)
     }
 
-    /// Microseconds that checking so many versions takes, of so many bytes.
-    pub fn micros_to_check(&self, versions: usize, bytes: usize) -> u64 {
+    /// Estimated microseconds to validate `versions` versions of `bytes` bytes in total.
+    pub fn micros_to_validate(&self, versions: usize, bytes: usize) -> u64 {
         let signatures = versions as u64 * self.micros_per_check;
         signatures + bytes as u64 / self.bytes_per_micro_checked.max(1)
     }
@@ -168,24 +156,24 @@ impl Default for EngineConfig {
             sessions_per_peer: 64,
             wants_in_flight: 64,
             ids_in_flight: 800,
-            files_at_once: 32,
-            file_parts_at_once: 8,
+            max_concurrent_files: 32,
+            max_buffered_parts: 8,
             parts_per_file: 1,
-            file_retry_first: 10_000,
-            file_retry_most: 900_000,
+            upload_retry_initial: 10_000,
+            upload_retry_max: 900_000,
             files_per_read: 64,
-            file_bytes: None,
+            file_quota: None,
             file_requests_per_peer: 2,
-            file_chunk_time: 60_000,
-            slow_peer_rest: 300_000,
-            files_again_first: 30_000,
-            files_again_most: 3_600_000,
+            chunk_timeout: 60_000,
+            slow_peer_cooldown: 300_000,
+            file_rescan_initial: 30_000,
+            file_rescan_max: 3_600_000,
             max_open_file_requests: 128,
-            file_bytes_ahead: 16 << 10,
+            file_backlog_bytes: 16 << 10,
             ids_per_peer: 131_072,
             hellos_per_minute: 1_200,
             sessions_per_minute: 10_000,
-            work_per_minute: 6_000_000,
+            cpu_micros_per_minute: 6_000_000,
             micros_per_round: 80,
             bytes_per_micro: 250,
             items_per_micro: 2,
@@ -196,34 +184,34 @@ impl Default for EngineConfig {
             bytes_per_micro_checked: 1_600,
             micros_per_note: 170,
             file_bytes_per_micro: 350,
-            charged_of_turns: 5,
+            fair_queue_discount: 5,
             wants_per_minute: 10_000,
             file_wants_per_minute: 2_000,
             whos_per_minute: 4,
-            answer_bytes: 1 << 20,
+            response_bytes: 1 << 20,
             offer_bytes: 1 << 20,
-            unsent_bytes: 8 << 20,
-            takes_per_peer: 8,
+            max_backlog_bytes: 8 << 20,
+            batches_per_peer: 8,
             versions_per_commit: 1_000,
-            versions_beside_live: 200,
+            versions_per_live_commit: 200,
             replay_steps: 200_000,
             first_bodies_per_read: 16,
-            intake_bytes: 32 << 20,
-            changes_bytes: 1 << 20,
+            ingest_bytes: 32 << 20,
+            change_reserve_bytes: 1 << 20,
             rounds_per_session: 64,
-            silence: 30_000,
-            hello_after_intake: 100,
+            response_timeout: 30_000,
+            hello_after_commit: 100,
             hello_after_skip: 1_000,
-            level_hello_every: 5_000,
+            level_hello_interval: 5_000,
             hello_interval: 300_000,
-            malformed_messages: 100,
+            max_malformed_messages: 100,
             waiting_bytes: 512 << 20,
-            refusals: 10_000,
+            refusal_cache_size: 10_000,
             runs_per_read: 64,
-            items_bytes: 16 << 20,
-            items_idle: 60_000,
-            retry_first: 250,
-            retry_most: 5_000,
+            item_cache_bytes: 16 << 20,
+            item_cache_ttl: 60_000,
+            retry_initial: 250,
+            retry_max: 5_000,
         }
     }
 }

@@ -16,7 +16,7 @@ use minca_sync::message::{
 
 use crate::Engine;
 use crate::event::PeerId;
-use crate::noted::Noted;
+use crate::id_set::IdSet;
 
 /// Discarded versions remembered per connection.
 const MAX_DISCARDED: usize = 10_000;
@@ -35,7 +35,7 @@ enum Request {
 /// One peer's discarded versions and open requests.
 #[derive(Debug, Default)]
 pub(crate) struct Unconfirmed {
-    discarded: Noted,
+    discarded: IdSet,
     requests: Vec<(Request, String)>,
     request_name_bytes: usize,
 }
@@ -96,7 +96,7 @@ impl Engine {
             .defer(Request::Reconcile(request), &collection)
             && peer.sessions.iter().all(|it| it.collection != collection)
         {
-            peer.to_begin.insert(collection);
+            peer.queued_sessions.insert(collection);
             peer.count_names();
         }
     }
@@ -119,7 +119,7 @@ impl Engine {
         let Some(collection) = collection else {
             return !peer.unconfirmed.discarded.is_empty();
         };
-        let defers = self.taking.may_discard(collection)
+        let defers = self.filter.may_discard(collection)
             && (!peer.is_quiet() || peer.unconfirmed.affects(collection));
         if defers {
             peer.unconfirmed.defer(Request::Want(request), collection);
@@ -130,7 +130,7 @@ impl Engine {
     /// Once the host's own sessions and transfers are over, completes a peer's open requests.
     /// Those for a collection with a discarded version are left to time out.
     pub(crate) fn complete_requests(&mut self, id: PeerId) {
-        let is_ingesting = self.intake.takes_of(id) > 0;
+        let is_ingesting = self.pipeline.batch_count(id) > 0;
         let peer = self.peers.get_mut(&id);
         let Some(peer) = peer.filter(|peer| peer.is_quiet() && !is_ingesting) else {
             return;

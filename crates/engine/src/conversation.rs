@@ -1,97 +1,94 @@
-//! What a peer says, message by message, in the order it came (05 §6.1).
+//! Handles each peer's messages in arrival order (05 §6.1).
 //!
-//! Messages of versions go to the intake and the next message may follow; any
-//! other waits until the versions before it are dealt with, so that no hello
-//! overtakes them. While more than its share waits to go out to a peer, its
-//! next message is left where it is (04 §7.2).
+//! Messages of versions are pipelined. Any other message waits until the versions before it are
+//! ingested, so a hello cannot overtake them. A peer's messages also wait while its send backlog is
+//! over the limit (04 §7.2).
 
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_record::version::Refusal;
+use minca_record::version::VersionError;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_who;
-use minca_sync::message::{Holds, Message, Says, arrange};
+use minca_sync::message::{Holds, Message, ReconcileReply, prepare_batch};
 
 use crate::Engine;
-use crate::allowance::{Allowances, Payer, WORK};
-use crate::event::{Answer, Count, Effect, JobId, Lane, Millis, PeerId, PeerMessage};
-use crate::intake::{claims_a_change, is_a_change};
+use crate::cpu_limiter::{CPU_LIMIT, CpuLimiter, Requester};
+use crate::event::{Effect, JobId, Lane, Metric, Millis, PeerId, PeerMessage, Verdict};
 use crate::peer::Peer;
-use crate::rate::Over;
-use crate::vetting::Vetted;
+use crate::pipeline::{claims_a_change, object_claims_a_change};
+use crate::rate::Throttled;
+use crate::validator::ValidatedVersion;
 
-/// Whether a message brings nothing but access changes and deletes.
-pub(crate) fn is_of_changes(message: &PeerMessage) -> bool {
+/// Whether a message contains only access changes and deletes.
+pub(crate) fn has_only_changes(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Sync(Message::Versions(message)) => {
             message.versions.iter().all(claims_a_change)
         }
-        PeerMessage::Sync(Message::PushUpdate(push)) => is_a_change(&push.version),
+        PeerMessage::Sync(Message::PushUpdate(push)) => object_claims_a_change(&push.version),
         _ => false,
     }
 }
 
-/// Access changes and deletes that wait behind what a peer asks for beyond what it may: they rest on
-/// nothing of that. An error where these are to wait too.
+/// Lets access changes and deletes overtake a peer's throttled requests, on which they do not
+/// depend. Returns an error if they are throttled too.
 fn next_change(
     peer: &mut Peer,
-    allowances: &mut Allowances,
-    payer: &Payer,
-) -> Option<Result<(PeerMessage, usize), Over>> {
+    allowances: &mut CpuLimiter,
+    payer: &Requester,
+) -> Option<Result<(PeerMessage, usize), Throttled>> {
     let brings_versions = |(message, _): &(PeerMessage, usize)| {
         use Message::{PushUpdate, Versions};
         matches!(message, PeerMessage::Sync(Versions(_) | PushUpdate(_)))
     };
     let at = peer.inbox.iter().position(brings_versions)?;
     let (message, _) = peer.inbox.get(at)?;
-    if !is_of_changes(message) {
+    if !has_only_changes(message) {
         return None;
     }
-    match allowances.take(payer, message, peer.waits_for_work) {
+    match allowances.admit(payer, message, peer.awaits_budget) {
         Ok(()) => peer.inbox.remove(at).map(Ok),
         Err(over) => Some(Err(over)),
     }
 }
 
 impl Engine {
-    /// Takes in versions that were read back from the bucket.
-    pub(crate) fn read_back(&mut self, versions: Vec<Value>, bytes: usize, now: Millis) {
-        self.take_in(PeerId::BUCKET, versions, Lane::Bulk, bytes, now);
+    /// Ingests versions restored from the bucket.
+    pub(crate) fn ingest_restored(&mut self, versions: Vec<Value>, bytes: usize, now: Millis) {
+        self.ingest(PeerId::BUCKET, versions, Lane::Bulk, bytes, now);
     }
 
-    /// The space is read back whole: from now on what is lacking here is asked for, and everyone
-    /// hears where things stand.
-    pub(crate) fn is_whole(&mut self, now: Millis) {
-        self.is_read_back = false;
-        self.fetching.look_again();
+    /// Ends the restore: missing data is requested again, and every peer gets a hello.
+    pub(crate) fn finish_restore(&mut self, now: Millis) {
+        self.is_restoring = false;
+        self.fetcher.rescan();
         for peer in self.peers.values_mut() {
             peer.hello_by(now);
         }
     }
 
-    /// What a host says first: an empty `who`. Its hello comes next, unless the peer is held
-    /// or silent (04 §9.1).
+    /// Sends the host's empty `who`. The hello follows unless the peer is held or silent (04 §9.1).
     pub(crate) fn introduce(&mut self, peer: PeerId) {
         let who = write_who(&self.node, None);
         self.send_to_anyone(peer, who.into());
     }
 
-    /// Goes on with a peer: its next messages, what is to be asked, what is to be sent.
-    pub(crate) fn pump(&mut self, id: PeerId, now: Millis) {
+    /// Handles a peer's queued messages, then sends it any due requests and data.
+    pub(crate) fn poll_peer(&mut self, id: PeerId, now: Millis) {
         while let Some((message, bytes)) = self.next_message(id, now) {
             self.note_transfer(id, &message, now);
-            self.said(id, message, bytes, now);
+            self.handle_message(id, message, bytes, now);
         }
         if !self.peers.get(&id).is_some_and(|peer| peer.is_open()) {
             return;
         }
-        self.fetching.giver_came(id, now);
+        self.fetcher.add_source(id, now);
         self.serve_files(id, now);
-        self.begin_sessions(id, now);
+        self.start_sessions(id, now);
         self.send_wants(id, now);
         self.offer_more(id, now);
         self.complete_requests(id);
-        self.say_if_level(id, now);
+        self.send_level_hello(id, now);
     }
 
     /// Whether a message from this peer, connected or not, is still queued or being ingested.
@@ -100,7 +97,7 @@ impl Engine {
             .peers
             .get(&id)
             .is_some_and(|peer| !peer.inbox.is_empty());
-        is_queued || self.intake.takes_of(id) > 0
+        is_queued || self.pipeline.batch_count(id) > 0
     }
 
     /// The peer's next message, if it may be handled now.
@@ -108,24 +105,25 @@ impl Engine {
         if self.peers.get(&id)?.inbox.is_empty() {
             return None;
         }
-        let payer = self.payer(id);
-        let under_way = self.intake.takes_of(id);
-        let has_room = self.intake.bytes <= self.most_intake()
-            && (self.in_line.is_empty() || self.turn == Some(id));
-        let has_reserve = self.intake.bytes <= self.most_intake() + self.config.changes_bytes;
+        let payer = self.requester(id);
+        let under_way = self.pipeline.batch_count(id);
+        let has_room = self.pipeline.bytes <= self.ingest_limit()
+            && (self.ingest_queue.is_empty() || self.turn == Some(id));
+        let has_reserve =
+            self.pipeline.bytes <= self.ingest_limit() + self.config.change_reserve_bytes;
         let peer = self.peers.get_mut(&id)?;
-        if peer.answering || peer.unsent > self.config.unsent_bytes {
+        if peer.answering || peer.backlog > self.config.max_backlog_bytes {
             return None;
         }
         let (message, _) = peer.inbox.front()?;
         let may_go = match message {
             PeerMessage::Sync(Message::Versions(_) | Message::PushUpdate(_)) => {
-                let may_go = under_way < self.config.takes_per_peer;
-                let has_room = has_room || (has_reserve && is_of_changes(message));
-                let is_its_turn = !peer.waits_for_work || is_of_changes(message);
+                let may_go = under_way < self.config.batches_per_peer;
+                let has_room = has_room || (has_reserve && has_only_changes(message));
+                let is_its_turn = !peer.awaits_budget || has_only_changes(message);
                 if may_go && !has_room && !peer.in_line && is_its_turn {
                     peer.in_line = true;
-                    self.in_line.join(payer.party, id);
+                    self.ingest_queue.enqueue(payer.principal, id);
                     return None;
                 }
                 may_go && has_room
@@ -139,49 +137,49 @@ impl Engine {
         if !may_go {
             return None;
         }
-        let taken = self.allowances.take(&payer, message, peer.waits_for_work);
+        let taken = self.cpu.admit(&payer, message, peer.awaits_budget);
         if let Err(over) = taken.and_then(|()| peer.rates.take(message, now)) {
-            let may_take = under_way < self.config.takes_per_peer && (has_room || has_reserve);
-            let change = || next_change(peer, &mut self.allowances, &payer);
+            let may_take = under_way < self.config.batches_per_peer && (has_room || has_reserve);
+            let change = || next_change(peer, &mut self.cpu, &payer);
             let behind = may_take.then(change).flatten().transpose();
             let next_change = behind.as_ref().err().map(|over| over.free_at);
             let free_at = over.free_at.min(next_change.unwrap_or(Millis::MAX));
-            let was_held_up = peer.is_held_up();
-            if over.limit == WORK && !peer.waits_for_work {
-                peer.waits_for_work = true;
-                self.allowances.join(payer, id);
+            let was_held_up = peer.is_throttled();
+            if over.limit == CPU_LIMIT && !peer.awaits_budget {
+                peer.awaits_budget = true;
+                self.cpu.enqueue(payer, id);
             }
-            if free_at < Millis::MAX && peer.held_until.is_none() {
-                peer.held_until = Some(free_at);
+            if free_at < Millis::MAX && peer.throttled_until.is_none() {
+                peer.throttled_until = Some(free_at);
                 self.is_wake_stale = true;
             }
             if !was_held_up {
-                self.effects.push(Effect::HeldUp {
+                self.effects.push(Effect::Throttled {
                     peer: id,
-                    is_held_up: true,
+                    is_throttled: true,
                 });
-                self.count(Count::Limited(over.limit));
+                self.record(Metric::Limited(over.limit));
             }
             return behind.ok().flatten();
         }
-        // One message a turn, while others wait for theirs.
+        // One message per slot, so that other peers get theirs.
         self.turn = None;
         peer.inbox.pop_front()
     }
 
-    /// It is a peer's turn, for whom more work may be done again.
-    pub(crate) fn let_go_on(&mut self, id: PeerId) {
+    /// Resumes a peer whose CPU budget has refilled.
+    pub(crate) fn unthrottle(&mut self, id: PeerId) {
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.waits_for_work = false;
-            peer.held_until = None;
-            self.effects.push(Effect::HeldUp {
+            peer.awaits_budget = false;
+            peer.throttled_until = None;
+            self.effects.push(Effect::Throttled {
                 peer: id,
-                is_held_up: false,
+                is_throttled: false,
             });
         }
     }
 
-    fn said(&mut self, id: PeerId, message: PeerMessage, bytes: usize, now: Millis) {
+    fn handle_message(&mut self, id: PeerId, message: PeerMessage, bytes: usize, now: Millis) {
         match message {
             PeerMessage::Sync(Message::Versions(message)) => {
                 let versions = match (message.id, self.peers.get_mut(&id)) {
@@ -190,11 +188,11 @@ impl Engine {
                     }
                     _ => message.versions,
                 };
-                self.take_in(id, versions, Lane::Bulk, bytes, now);
+                self.ingest(id, versions, Lane::Bulk, bytes, now);
                 return;
             }
             PeerMessage::Sync(Message::PushUpdate(push)) => {
-                self.take_in(
+                self.ingest(
                     id,
                     vec![Value::Object(push.version)],
                     Lane::Live,
@@ -203,14 +201,14 @@ impl Engine {
                 );
                 return;
             }
-            // One that may be sent nothing has its pushes taken in, and no more.
+            // A peer without read access may only push versions.
             PeerMessage::Sync(message) => {
                 if self.peers.get(&id).is_some_and(|peer| peer.is_open()) {
-                    self.said_in_sync(id, message, now);
+                    self.handle_sync_message(id, message, now);
                 }
             }
-            PeerMessage::Who(payload) => self.who_came(id, payload, now),
-            // These were dealt with as they came.
+            PeerMessage::Who(payload) => self.on_who(id, payload, now),
+            // Handled on arrival.
             PeerMessage::Malformed
             | PeerMessage::Oversized
             | PeerMessage::Live
@@ -219,21 +217,21 @@ impl Engine {
         self.handled(id, bytes);
     }
 
-    fn said_in_sync(&mut self, id: PeerId, message: Message, now: Millis) {
+    fn handle_sync_message(&mut self, id: PeerId, message: Message, now: Millis) {
         match message {
-            Message::Hello(hello) => self.hello_came(id, hello, now),
+            Message::Hello(hello) => self.on_hello(id, hello, now),
             Message::Reconcile(reconcile) => self.answer_reconcile(id, reconcile, now),
             Message::Reconciled(reconciled) => {
-                let message = match reconciled.says {
-                    Says::Message(message) => Some(message),
-                    Says::NotHeld | Says::Unreadable => None,
+                let message = match reconciled.reply {
+                    ReconcileReply::Message(message) => Some(message),
+                    ReconcileReply::NotHeld | ReconcileReply::Unreadable => None,
                 };
                 self.reconciled(id, reconciled.id, message, now);
             }
             Message::Want(want) => self.answer_want(id, want),
-            // A host writes nothing itself, so that it has no use for who stored what.
+            // A host writes nothing itself, so it needs no acknowledgements.
             Message::Stored(_) => {}
-            // These went to the intake, or were dealt with as they came.
+            // Ingested above, or handled on arrival.
             Message::Versions(_)
             | Message::PushUpdate(_)
             | Message::WantFile(_)
@@ -244,12 +242,12 @@ impl Engine {
 
     pub(crate) fn malformed(&mut self, id: PeerId, bytes: usize) {
         self.handled(id, bytes);
-        self.count(Count::Limited("malformed"));
+        self.record(Metric::Limited("malformed"));
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         peer.malformed += 1;
-        if peer.malformed > self.config.malformed_messages {
+        if peer.malformed > self.config.max_malformed_messages {
             let code = Close::Malformed.code();
             self.effects.push(Effect::Close { peer: id, code });
         }
@@ -258,10 +256,10 @@ impl Engine {
     /// Ingests the versions that a disconnected peer had already sent: a client counts a write as
     /// kept once it is sent, and may then exit (05 §9). Only members may exceed the work limit.
     pub(crate) fn drain_inbox(&mut self, id: PeerId, now: Millis) {
-        let payer = self.payer(id);
+        let payer = self.requester(id);
         let is_named = self.is_named(id);
-        while (is_named || self.allowances.free_at(&payer) <= now)
-            && self.intake.bytes <= 2 * self.config.intake_bytes
+        while (is_named || self.cpu.free_at(&payer) <= now)
+            && self.pipeline.bytes <= 2 * self.config.ingest_bytes
             && let Some(peer) = self.peers.get_mut(&id)
             && let Some((message, bytes)) = peer.inbox.pop_front()
         {
@@ -269,14 +267,14 @@ impl Engine {
                 message,
                 PeerMessage::Sync(Message::Versions(_) | Message::PushUpdate(_))
             ) {
-                self.said(id, message, bytes, now);
+                self.handle_message(id, message, bytes, now);
             }
         }
     }
 
     /// Orders a message's versions and ingests those that the space accepts.
-    fn take_in(&mut self, id: PeerId, versions: Vec<Value>, lane: Lane, bytes: usize, now: Millis) {
-        let versions = self.taken_in(id, arrange(versions, &Holds::All));
+    fn ingest(&mut self, id: PeerId, versions: Vec<Value>, lane: Lane, bytes: usize, now: Millis) {
+        let versions = self.apply_policy(id, prepare_batch(versions, &Holds::All));
         let versions: Vec<Value> = versions.into_iter().map(Value::Object).collect();
         self.verify(id, versions, lane, bytes, now);
     }
@@ -302,100 +300,104 @@ impl Engine {
         if lane == Lane::Live {
             self.last_live = Some(now);
         }
-        let payer = self.payer(id);
-        self.intake
+        let payer = self.requester(id);
+        self.pipeline
             .begin(job, (id, did, payer), &versions, bytes, now);
         let lane = match versions.iter().all(claims_a_change) {
             true => Lane::Change,
             false => lane,
         };
-        let micros = self.config.micros_to_check(versions.len(), bytes);
-        self.checked(payer, micros);
+        let micros = self.config.micros_to_validate(versions.len(), bytes);
+        self.charge_validation(payer, micros);
         self.effects.push(Effect::Verify {
             job,
-            party: payer.party,
+            principal: payer.principal,
             peer: id,
             lane,
-            in_carry_space: self.taking.is_carry_space() && self.peers.contains_key(&id),
+            in_carry_space: self.filter.is_carry_space() && self.peers.contains_key(&id),
             versions,
             micros,
         });
     }
 
-    pub(crate) fn verified(
+    pub(crate) fn on_verified(
         &mut self,
         job: JobId,
-        outcomes: Vec<Result<Vetted, Refusal>>,
+        outcomes: Vec<Result<ValidatedVersion, VersionError>>,
         notes: u64,
     ) {
-        let Some(verified) = self.intake.verified(job, outcomes, &self.waiting) else {
+        let Some(verified) = self.pipeline.verified(job, outcomes, &self.waiting) else {
             return;
         };
-        self.checked(verified.payer, notes * self.config.micros_per_note);
+        self.charge_validation(verified.requester, notes * self.config.micros_per_note);
         for (claimed, refusal) in verified.refused {
-            self.count(Count::Answer(Answer::Refused));
-            self.count(Count::Refused(refusal.reason()));
+            self.record(Metric::Judged(Verdict::Refused));
+            self.record(Metric::Refused(refusal.reason()));
             if let Some(id) = claimed {
-                self.remember_refused(verified.did, id, refusal.reason());
+                self.cache_refusal(verified.did, id, refusal.reason());
             }
         }
-        for take in self.intake.line_up(verified.peer) {
-            self.end_take(take);
+        for take in self.pipeline.enqueue_validated(verified.peer) {
+            self.finish_batch(take);
         }
     }
 
-    /// Whether a peer is left out of something it didn't ask for because its
-    /// buffer is full; it is told by a hello once it has room.
+    /// Whether to skip an unsolicited message because of the peer's backlog. Schedules a hello if
+    /// so.
     pub(crate) fn skip_if_full(&mut self, id: PeerId, now: Millis) -> bool {
         let due = now + self.config.hello_after_skip;
         let Some(peer) = self.peers.get_mut(&id) else {
             return true;
         };
-        if peer.unsent <= self.config.unsent_bytes {
+        if peer.backlog <= self.config.max_backlog_bytes {
             return false;
         }
         peer.hello_by(due);
-        self.count(Count::Limited("send_backlog"));
+        self.record(Metric::Limited("send_backlog"));
         true
     }
 
-    /// What is due for a peer: its hello, and sessions and wants given up.
+    /// Runs a peer's timers.
     pub(crate) fn tick_peer(&mut self, id: PeerId, now: Millis) {
-        self.give_up_silent(id, now);
+        self.expire_requests(id, now);
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        if peer.held_until.take_if(|until| *until <= now).is_some() {
-            self.to_pump.insert(id);
-            if !peer.waits_for_work {
-                self.effects.push(Effect::HeldUp {
+        if peer
+            .throttled_until
+            .take_if(|until| *until <= now)
+            .is_some()
+        {
+            self.to_poll.insert(id);
+            if !peer.awaits_budget {
+                self.effects.push(Effect::Throttled {
                     peer: id,
-                    is_held_up: false,
+                    is_throttled: false,
                 });
             }
         }
         if peer
             .offers
-            .held_until
+            .throttled_until
             .take_if(|until| *until <= now)
             .is_some()
         {
-            self.to_pump.insert(id);
+            self.to_poll.insert(id);
         }
         if peer.serving.due().is_some_and(|due| due <= now) {
-            self.to_pump.insert(id);
+            self.to_poll.insert(id);
         }
         if peer.owes_level_hello && peer.level_hello_due <= now {
-            // A slow link isn't to be filled with them.
-            match peer.unsent > self.config.offer_bytes {
-                true => peer.level_hello_due = now + self.config.level_hello_every,
-                false => _ = self.to_pump.insert(id),
+            // Avoid filling a slow link with hellos.
+            match peer.backlog > self.config.offer_bytes {
+                true => peer.level_hello_due = now + self.config.level_hello_interval,
+                false => _ = self.to_poll.insert(id),
             }
         }
         if !peer.is_open() {
             if peer.becomes_overdue(now) {
-                self.count(Count::Limited("who_timeout"));
-                self.to_look_at.insert(id);
+                self.record(Metric::Limited("who_timeout"));
+                self.pending_access_checks.insert(id);
             }
             self.disconnect_if_due(id, now);
             return;

@@ -1,4 +1,4 @@
-//! What goes into an engine and what comes out of it.
+//! The engine's interface to its driver: events in, effects out.
 
 use std::sync::Arc;
 
@@ -6,261 +6,263 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_record::version::Refusal;
+use minca_record::version::VersionError;
 use minca_sync::item::Item;
 use minca_sync::message::Message;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 
 use crate::files::{FileEffect, FileEvent};
-use crate::party::Party;
-use crate::rows::{Batch, Found, StoredVersion, Wanted};
-use crate::vetting::Vetted;
+use crate::principal::Principal;
+use crate::rows::{Batch, RowQuery, RowSet, StoredVersion};
+use crate::validator::ValidatedVersion;
 
-/// Milliseconds on a clock that never goes back. Where it starts is the driver's.
+/// Milliseconds on a monotonic clock. The driver chooses the origin.
 pub type Millis = u64;
 
-/// A connected peer: one socket, numbered by the driver and never used again.
+/// Identifies one connection. The driver assigns the ids and never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PeerId(pub u64);
 
 impl PeerId {
-    /// Who versions come from that were read back from the bucket. No connection has its
-    /// number, and nothing is said to it.
+    /// The source of versions restored from the bucket. It is not a connection and is never sent
+    /// anything.
     pub const BUCKET: PeerId = PeerId(u64::MAX);
 
     /// The source of waiting versions that are read from the store for another attempt.
     pub(crate) const WAITING: PeerId = PeerId(u64::MAX - 1);
 }
 
-/// Something asked of the driver, answered by the event that names it.
+/// Correlates an effect with the event that reports its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId(pub u64);
 
-/// What happened.
+/// An input to [`Engine::handle`](crate::Engine::handle).
 #[derive(Debug)]
 pub enum Event {
-    /// A peer proved itself and was admitted (04 §5.3 step 9). Sockets of one address have
-    /// the same number there, which says nothing else of it.
+    /// A peer was authenticated and admitted (04 §5.3 step 9). `address` is an opaque id shared by
+    /// all connections from one client address.
     PeerJoined {
         peer: PeerId,
         did: Did,
         address: u64,
     },
-    /// Its socket is gone; everything with it is forgotten (05 §6.1).
+    /// A peer disconnected. Its state is dropped (05 §6.1).
     PeerLeft { peer: PeerId },
-    /// It said this. `bytes` is the message's length, given back by [`Effect::Handled`].
+    /// A peer sent a message of `bytes` bytes, which [`Effect::Handled`] returns as credit.
     Message {
         peer: PeerId,
         message: PeerMessage,
         bytes: usize,
     },
-    /// These were read back from the bucket, from where they are taken in like a peer's:
-    /// judged, and stored where they may be. [`Effect::Handled`] of [`PeerId::BUCKET`] says when
-    /// each is stored, waits or is refused.
-    ReadBack { versions: Vec<Value>, bytes: usize },
-    /// All that the bucket had of the space is read back
-    /// ([`Engine::begin_reading_back`](crate::Engine::begin_reading_back)).
-    IsWhole,
-    /// The answer to [`Effect::CheckWho`]: the account its note showed, if it showed one.
-    WhoChecked { peer: PeerId, shown: Option<Did> },
-    /// Its socket took this many bytes of what [`Effect::Send`] gave it.
-    Room { peer: PeerId, bytes: usize },
-    /// The answer to [`Effect::Verify`], one outcome a version, in their order; and how many
-    /// notes were checked for it ([`Vetter::notes_checked`](crate::Vetter::notes_checked)).
+    /// Versions restored from the bucket, to be ingested like a peer's. [`Effect::Handled`] for
+    /// [`PeerId::BUCKET`] follows once each is stored, waiting or refused.
+    Restore { versions: Vec<Value>, bytes: usize },
+    /// Ends the restore that [`Engine::begin_restore`](crate::Engine::begin_restore) started.
+    RestoreComplete,
+    /// The result of [`Effect::CheckWho`]: the account that the note proves, if it is valid.
+    WhoChecked { peer: PeerId, account: Option<Did> },
+    /// The peer's socket accepted `bytes` bytes of the messages sent to it.
+    Credit { peer: PeerId, bytes: usize },
+    /// The result of [`Effect::Verify`]: one outcome per version, in order, and the value of
+    /// [`Validator::take_notes_checked`](crate::Validator::take_notes_checked).
     Verified {
         job: JobId,
-        outcomes: Vec<Result<Vetted, Refusal>>,
-        notes: u64,
+        outcomes: Vec<Result<ValidatedVersion, VersionError>>,
+        notes_checked: u64,
     },
-    /// The answer to [`Effect::Read`].
-    Found {
+    /// The result of [`Effect::ReadRows`].
+    RowsRead {
         job: JobId,
-        found: Result<Found, StoreFailure>,
+        rows: Result<RowSet, StoreFailure>,
     },
-    /// The answer to [`Effect::ReadRuns`]: each collection's, in the order asked.
-    Runs {
+    /// The result of [`Effect::ReadRuns`]: one list per collection, in request order.
+    RunsRead {
         job: JobId,
         runs: Result<Vec<Vec<Run>>, StoreFailure>,
     },
-    /// The answer to [`Effect::ReadItems`]: each span's, in the order asked.
-    Items {
+    /// The result of [`Effect::ReadItems`]: one list per span, in request order.
+    ItemsRead {
         job: JobId,
         items: Result<Vec<Vec<Item>>, StoreFailure>,
     },
-    /// The answer to [`Effect::ReadVersions`].
-    Versions {
+    /// The result of [`Effect::ReadVersions`].
+    VersionsRead {
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
     },
-    /// The answer to [`Effect::ReadBytes`].
-    Bytes {
+    /// The result of [`Effect::ReadUsage`].
+    UsageRead {
         job: JobId,
         bytes: Result<u64, StoreFailure>,
     },
-    /// The answer to [`Effect::Commit`].
+    /// The result of [`Effect::Commit`].
     Committed {
         job: JobId,
         outcome: Result<(), StoreFailure>,
     },
-    /// Something became of a file.
+    /// The result of a [`FileEffect`].
     File(FileEvent),
-    /// Others need memory: what this space holds and can have again is given back.
-    GiveBack,
-    /// There is no memory left for more, or there is again. While there is none, this space
-    /// takes in one message of versions at a time and keeps no items beyond their use.
-    Short(bool),
-    /// So much was done for an address, in all spaces, that nothing more is to be until then.
-    HoldUp { address: u64, until: Millis },
-    /// Time went by: [`crate::Engine::next_wake`] has come.
+    /// Asks the engine to free its reclaimable memory.
+    ReleaseMemory,
+    /// Memory pressure started or ended. Under pressure, the engine ingests one message at a time
+    /// and caches no idle items.
+    MemoryPressure(bool),
+    /// An address exceeded its CPU budget across all spaces and must wait until `until`.
+    ThrottleAddress { address: u64, until: Millis },
+    /// The time returned by [`Engine::next_wake`](crate::Engine::next_wake) has been reached.
     Tick,
 }
 
-/// A peer's message, taken out of its envelope (04 §9).
+/// A peer's message without its envelope (04 §9).
 #[derive(Debug)]
 pub enum PeerMessage {
     /// A sync message that passed its checks (05 §4).
     Sync(Message),
     /// `who`, with its payload (04 §6.4).
     Who(Value),
-    /// A live message: dropped (04 §9.2).
+    /// A live message, which a host drops (04 §9.2).
     Live,
-    /// A well-formed message that means nothing here.
+    /// A well-formed message that is irrelevant to a host.
     Ignored,
-    /// Not a well-formed data message: dropped and counted (04 §7.2).
+    /// A malformed message, which is dropped and counted (04 §7.2).
     Malformed,
     /// A message over the size limit. The socket is being closed.
     Oversized,
 }
 
-/// Why the store did not do what it was asked.
+/// Why a store operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreFailure {
-    /// It can't now; worth trying again.
+    /// A transient failure; retry later. A commit may have succeeded nevertheless.
     Unavailable,
-    /// The batch contradicts what is stored; nothing of it was written.
-    DoesNotFit,
-    /// This host no longer owns the space, or no longer holds it.
-    Lost,
+    /// The batch contradicts the stored rows. Nothing was written.
+    Conflict,
+    /// This process no longer owns the space, or the space is no longer hosted.
+    NotOwner,
 }
 
-/// What the driver is to do.
+/// An action for the driver to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Check these (02 §9 steps 1–6) off this thread, in turns with what others sent.
-    /// It takes so many `micros`, about. What arrives in an account's carry space
-    /// is checked for more ([`Vetter::vet_in_carry_space`](crate::Vetter::vet_in_carry_space)).
+    /// Validate versions (02 §9 steps 1–6) on another thread, fairly queued. `micros` is the
+    /// estimated cost. If `in_carry_space`, use
+    /// [`Validator::validate_in_carry_space`](crate::Validator::validate_in_carry_space).
     Verify {
         job: JobId,
-        party: Party,
+        principal: Principal,
         peer: PeerId,
         lane: Lane,
         in_carry_space: bool,
         versions: Vec<Value>,
         micros: u64,
     },
-    /// So many microseconds were spent on those who come from an address. Where others are served
-    /// too, [`Event::HoldUp`] may follow.
-    Worked { address: u64, micros: u64 },
-    /// Check the note in a `who` (04 §6.4), off this thread: good now, and for `session`.
+    /// Reports estimated CPU time spent on an address. The driver may respond with
+    /// [`Event::ThrottleAddress`].
+    CpuUsed { address: u64, micros: u64 },
+    /// Check on another thread that the note in a `who` is currently valid for `session` (04 §6.4).
     CheckWho {
         peer: PeerId,
         session: Did,
         payload: Value,
     },
-    /// Read what is held of what a batch names.
-    Read { job: JobId, wanted: Wanted },
-    /// Read the runs of these collections, all of one moment.
+    /// Read version and record rows.
+    ReadRows { job: JobId, query: RowQuery },
+    /// Read the runs of these collections from one snapshot.
     ReadRuns {
         job: JobId,
         collections: Vec<String>,
         depth: Depth,
     },
-    /// Read the items of a collection that are in these spans.
+    /// Read the items of a collection within these spans.
     ReadItems {
         job: JobId,
         collection: String,
         depth: Depth,
         spans: Vec<Span>,
     },
-    /// Read versions for a peer, in the order asked, up to `max_bytes` (at least one that is held); in
-    /// turns with what others ask for.
+    /// Read versions for a peer in request order, fairly queued. Stop at `max_bytes`, but return at
+    /// least one if any is stored.
     ReadVersions {
         job: JobId,
-        party: Party,
+        principal: Principal,
         peer: PeerId,
         ids: Vec<ContentId>,
         max_bytes: usize,
     },
-    /// Read how many bytes of versions are stored, as [`VersionRow::stored_bytes`] counts them.
+    /// Read the total size of the stored versions, as [`VersionRow::stored_bytes`] counts it.
     ///
     /// [`VersionRow::stored_bytes`]: crate::rows::VersionRow::stored_bytes
-    ReadBytes { job: JobId },
-    /// Write this, whole or not at all.
+    ReadUsage { job: JobId },
+    /// Write the batch atomically.
     Commit { job: JobId, batch: Arc<Batch> },
-    /// Do something with a file.
+    /// Perform a file operation.
     File(FileEffect),
-    /// Send this to a peer: a whole data message.
+    /// Send a complete data message to a peer.
     Send { peer: PeerId, message: Bytes },
     /// Like [`Effect::Send`], but ahead of any ordinary messages still queued for the socket.
     SendPriority { peer: PeerId, message: Bytes },
-    /// The engine is done with so many bytes of what the peer sent.
+    /// The engine has finished with `bytes` bytes of the peer's messages.
     Handled { peer: PeerId, bytes: usize },
-    /// From now on what the peer said next waits since it, or others at whose expense it is served
-    /// too, asked for more than they may; or doesn't wait any more.
-    HeldUp { peer: PeerId, is_held_up: bool },
+    /// The peer's messages started or stopped waiting for a rate limit.
+    Throttled { peer: PeerId, is_throttled: bool },
     /// Close the peer's socket with this code (04 §4).
     Close { peer: PeerId, code: u16 },
-    /// Count this.
-    Count(Count),
-    /// Readers of this private space prove this key from now on (04 §6.3).
-    ReadKey(Did),
-    /// This host lost the space: close every peer and drop the engine.
+    /// Record a metric.
+    Metric(Metric),
+    /// Readers of this private space must prove this key from now on (04 §6.3).
+    ReadKeyChanged(Did),
+    /// This process lost the space: close every connection and drop the engine.
     Abandon,
 }
 
-/// How urgent it is to check some versions. Each lane has a share that no other can take.
+/// The priority class of validation work. Each lane has a guaranteed share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
-    /// Nothing but access changes and deletes, by what they say of themselves.
+    /// Only versions that claim to be access changes or deletes.
     Change,
-    /// Pushed as it was written.
+    /// A write pushed as it happened.
     Live,
     /// Everything else.
     Bulk,
 }
 
-/// Something to count; never names what it was about.
+/// A metric sample. It never identifies a space, peer or version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Count {
+pub enum Metric {
     /// A version was judged.
-    Answer(Answer),
+    Judged(Verdict),
     /// A version was refused for this reason (02 §9).
     Refused(&'static str),
     /// A version waits for this reason.
     Later(&'static str),
-    /// A version was stored and counts for nothing, for this reason.
+    /// A version was stored as withdrawn, for this reason.
     Withdrawn(&'static str),
-    /// From a version's message to its `stored`, in milliseconds.
-    Acknowledged(Millis),
-    /// Something a peer sent went over a limit of that name.
+    /// Milliseconds from a message's arrival to its `stored`.
+    AckLatency(Millis),
+    /// A peer hit the limit with this label.
     Limited(&'static str),
-    /// Something became of a file that is fetched.
+    /// The outcome of fetching a file.
     File(&'static str),
-    /// A commit failed and what it held is judged again.
+    /// A commit failed, and its versions are judged again.
     CommitFailed,
-    /// A version could not be stored though it was judged well, and was dropped.
+    /// An accepted version conflicted with the store repeatedly and was dropped.
     Unplaceable,
 }
 
-/// The four answers of 02 §9.5, and what is taken in without one.
+/// The result of judging a version: one of the four answers of 02 §9.5, or a case that needs none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Verdict {
+    /// Stored, and counts.
     Stands,
+    /// Stored, but does not count.
     Withdrawn,
     /// A stub stored as its record's history, which only its body can settle.
     Unsettled,
+    /// Waits for a dependency.
     Later,
+    /// Not stored.
     Refused,
-    Held,
+    /// Already stored.
+    Duplicate,
 }

@@ -10,7 +10,7 @@ use minca_sync::shallow::Depth;
 use crate::Engine;
 use crate::collections::MAX_PINNED;
 use crate::config::EngineConfig;
-use crate::event::{Count, Millis, PeerId, PeerMessage};
+use crate::event::{Metric, Millis, PeerId, PeerMessage};
 use crate::peer::Peer;
 
 /// Delays and rate limits count a hello once more for every this many collections, which bounds
@@ -72,11 +72,11 @@ impl Peer {
     }
 
     fn announcement_at(&self, config: &EngineConfig) -> Millis {
-        self.next_pause(self.hellos.announcement, config.silence)
+        self.next_pause(self.hellos.announcement, config.response_timeout)
     }
 
     fn reply_at(&self, config: &EngineConfig) -> Option<Millis> {
-        Some(self.next_pause(self.hellos.reply?, config.level_hello_every))
+        Some(self.next_pause(self.hellos.reply?, config.level_hello_interval))
     }
 
     /// The first pause in the transfer from `due` on, at most `max_delay` later.
@@ -99,7 +99,7 @@ impl Engine {
 
     /// How long commits are coalesced before a hello announces them.
     pub(crate) fn hello_delay(&self) -> Millis {
-        self.config.hello_after_intake * self.hello_weight()
+        self.config.hello_after_commit * self.hello_weight()
     }
 
     /// Postpones hellos to a peer whose message is part of a bulk transfer.
@@ -116,7 +116,7 @@ impl Engine {
 
     /// Handles a peer's hello. Over the rate limit only the newest is kept, to be handled later;
     /// the peer's other messages do not wait for it.
-    pub(crate) fn hello_came(&mut self, id: PeerId, mut hello: Hello, now: Millis) {
+    pub(crate) fn on_hello(&mut self, id: PeerId, mut hello: Hello, now: Millis) {
         let (initiates, weight) = (self.initiates(id), self.hello_weight());
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -128,7 +128,7 @@ impl Engine {
         if initiates || !hello.reply {
             if peer.rates.hellos.free_at() > now {
                 peer.late_hello = Some(hello);
-                self.count(Count::Limited("hello_rate"));
+                self.record(Metric::Limited("hello_rate"));
             } else {
                 (0..weight).for_each(|_| peer.rates.hellos.take(now));
                 self.compare_sums(id, &hello, now);
@@ -162,7 +162,7 @@ impl Engine {
             if is_page && now < peer.hellos.next_full_comparison {
                 differing.retain(|name| hello.sums.contains_key(name.as_str()));
                 let omitted = peer
-                    .to_begin
+                    .queued_sessions
                     .iter()
                     .filter(|name| !hello.sums.contains_key(name.as_str()));
                 if peer.name_bytes < MAX_QUEUED_NAME_BYTES {
@@ -171,16 +171,16 @@ impl Engine {
             } else {
                 peer.hellos.next_full_comparison = now + self.config.hello_interval;
             }
-            peer.to_begin = differing.into_iter().collect();
+            peer.queued_sessions = differing.into_iter().collect();
         }
         if replies_now {
-            self.say_hello(id, true, now);
+            self.send_hello(id, true, now);
         }
     }
 
-    /// Collections both hold whose sums are not both there and equal.
+    /// The collections that both sides hold and whose sums differ or are missing.
     fn differing(&self, hello: &Hello) -> Vec<String> {
-        let here = self.taking.holds();
+        let here = self.filter.holds();
         let holds = |name: &str| hello.holds.includes(name) && here.includes(name);
         let theirs = hello.sums.iter().filter(|(name, sum)| {
             holds(name)
@@ -202,7 +202,7 @@ impl Engine {
     }
 
     /// Sends a hello with the committed sums.
-    pub(crate) fn say_hello(&mut self, id: PeerId, reply: bool, now: Millis) {
+    pub(crate) fn send_hello(&mut self, id: PeerId, reply: bool, now: Millis) {
         let initiates = self.initiates(id);
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -221,7 +221,7 @@ impl Engine {
         let depth = peer.depth;
         let mut named = 0;
         for _ in 0..pages {
-            let holds = self.taking.holds();
+            let holds = self.filter.holds();
             let sums = self.collections.fingerprints(holds, depth, self.hello_from);
             let system = sums.iter().filter(|(name, _)| is_system(name)).count();
             let system = system.min(MAX_PINNED);
@@ -233,7 +233,7 @@ impl Engine {
             let is_full = self
                 .peers
                 .get(&id)
-                .is_none_or(|peer| peer.unsent > self.config.unsent_bytes);
+                .is_none_or(|peer| peer.backlog > self.config.max_backlog_bytes);
             if is_full || rotating == 0 || system + named >= self.collections.len() {
                 break;
             }
@@ -242,7 +242,7 @@ impl Engine {
 
     /// Handles a peer's throttled hello, or sends it the hello that is due.
     pub(crate) fn tick_hellos(&mut self, id: PeerId, now: Millis) {
-        let is_ingesting = self.intake.takes_of(id) > 0;
+        let is_ingesting = self.pipeline.batch_count(id) > 0;
         let pause = now + self.hello_delay();
         let config = &self.config;
         let peer = self.peers.get_mut(&id);
@@ -254,14 +254,14 @@ impl Engine {
         }
         let is_allowed = peer.rates.hellos.free_at() <= now;
         if let Some(hello) = peer.late_hello.take_if(|_| is_allowed) {
-            self.hello_came(id, hello, now);
-            self.to_pump.insert(id);
+            self.on_hello(id, hello, now);
+            self.to_poll.insert(id);
         } else if peer.reply_at(config).is_some_and(|at| at <= now) {
-            self.say_hello(id, true, now);
+            self.send_hello(id, true, now);
         } else if peer.announcement_at(config) <= now {
-            match peer.unsent > config.unsent_bytes {
+            match peer.backlog > config.max_backlog_bytes {
                 true => peer.hellos.announcement = now + config.hello_after_skip,
-                false => self.say_hello(id, false, now),
+                false => self.send_hello(id, false, now),
             }
         }
     }

@@ -1,78 +1,64 @@
-//! One space at one host: events in, effects out.
+//! The sans-I/O state machine of one open space: events in, effects out.
 //!
-//! An [`Engine`] holds what a host keeps in memory of one space in use: its
-//! peers, its collections' item sets, what waits, and the rows that are placed
-//! and not yet committed. It does no I/O, reads no clock and draws no random
-//! number. Whoever drives it (a task per open space in the server, a loop in a
-//! test) hands it events and carries out the effects it answers with:
+//! An [`Engine`] holds a space's in-memory state: its peers, item sets, waiting versions and
+//! uncommitted rows. It does no I/O, reads no clock and draws no random numbers. Its driver passes
+//! it events and performs the effects that it returns.
 //!
-//! ```text
-//!   PeerJoined, Message, Room, Verified, Found, …, Committed, Tick
-//!        │
-//!        ▼                 ┌ Verify   a pool checks shapes, signatures and notes
-//!     Engine::handle ──────┤ Read     the store says what is held of what a batch names
-//!        ▲                 ├ Commit   the store writes a batch, whole or not at all
-//!        │                 ├ Send     bytes to a peer
-//!        └── answers ◀─────┘ …
-//! ```
-//!
-//! A version goes through these stations (`intake`): its message is taken
-//! apart; `Verify` (02 §9 steps 1–6); `Read` of the rows it names; judged on an
-//! overlay of rows placed and not yet committed (steps 7 and 8) and placed
-//! (05 §10.1); `Commit`; and only once the commit landed it is summed,
-//! acknowledged (`stored`) and passed on. At most one read and one commit are
-//! under way: what arrives meanwhile goes with the next.
+//! A version is validated (`Verify`, 02 §9 steps 1–6), judged against the rows it refers to
+//! (`ReadRows`, steps 7 and 8), placed (05 §10.1) and committed. Only then is it summed,
+//! acknowledged and forwarded. At most one row read and one commit are in flight; later versions
+//! join the next.
 
-mod allowance;
-mod answer;
 mod backoff;
+mod cache;
 mod candidates;
 mod charging;
 mod collections;
+mod commit;
 mod config;
 mod confirmation;
 mod conversation;
+mod cpu_limiter;
 mod engine;
 mod event;
 mod files;
+mod filter;
 mod gatekeeper;
 mod hello;
-mod intake;
-mod item_sets;
-mod judging;
-mod landing;
+mod id_set;
+mod item_cache;
+mod judge;
 mod loading;
 mod memory;
-mod noted;
 mod offer;
-mod party;
+mod overlay;
 mod peer;
-mod pending;
+mod pipeline;
 mod presence;
+mod principal;
 mod rate;
 mod reads;
 mod refusals;
-mod remembered;
+mod responder;
+mod round;
 pub mod rows;
+mod scheduler;
 mod session;
-mod standing;
-mod taking;
-mod turns;
-mod vetting;
+mod validator;
 mod waiting;
 mod wants;
 
+pub use cache::Cache;
 pub use config::EngineConfig;
 pub use engine::Engine;
 pub use event::{
-    Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, StoreFailure,
+    Effect, Event, JobId, Lane, Metric, Millis, PeerId, PeerMessage, StoreFailure, Verdict,
 };
-pub use files::{FileEffect, FileEvent, FileFrame, FileKept, FileRead, file_frames};
-pub use memory::Memory;
-pub use party::{Party, PeerTurns};
+pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome, file_frames};
+pub use judge::{CorruptAccessError, Judge};
+pub use memory::MemoryEstimate;
+pub use principal::{PeerScheduler, Principal};
 pub use rate::RateLimiter;
-pub use remembered::Remembered;
-pub use standing::{CorruptAccess, Judge};
-pub use turns::Turns;
-pub use vetting::{Vetted, Vetter};
+pub use scheduler::FairScheduler;
+pub use validator::{ValidatedVersion, Validator};
 pub use waiting::Stall;

@@ -1,9 +1,7 @@
-//! Reading what reconciling needs of collections: their runs first, then the items of
-//! those that sessions come to.
+//! Loads what reconciliation needs: first a collection's runs, then the items that sessions reach.
 //!
-//! Runs only mean something together with what landed since, so they are read while no
-//! commit of the space is under way; the next one waits meanwhile. Between two such reads
-//! a commit has its turn. Items are read at any time: [`ItemRuns`] tells them apart.
+//! Runs must be consistent with the sums, so reading them excludes commits, and the two alternate.
+//! Items can be read at any time, because [`ItemRuns`] filters out uncommitted ones.
 //!
 //! [`ItemRuns`]: minca_sync::negentropy::ItemRuns
 
@@ -15,23 +13,22 @@ use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::event::{JobId, Millis, PeerId, StoreFailure};
-use crate::intake::Landing;
-use crate::item_sets::SetKey;
-use crate::reads::ReadFor;
+use crate::item_cache::SetKey;
+use crate::pipeline::InFlightCommit;
+use crate::reads::ReadPurpose;
 
-/// Collections whose runs are read at once, at most.
-const OPENED_AT_ONCE: usize = 64;
+/// Maximum collections per read of runs.
+const COLLECTIONS_PER_READ: usize = 64;
 
-/// Peers who waited for items and are gone on with in one go.
-const STEPS_AT_ONCE: usize = 32;
+/// Maximum peers resumed per event.
+const RESUMES_PER_EVENT: usize = 32;
 
-/// Whose turn it is where runs are to be read and a commit to be made.
+/// Whether a commit or a read of runs goes next when both are pending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Turn {
     #[default]
     Commit,
     Runs,
-    /// They are being read.
     ReadingRuns,
 }
 
@@ -41,49 +38,50 @@ impl Engine {
         match self.turn_of {
             Turn::Commit => false,
             Turn::Runs => {
-                self.item_sets.has_to_open() && self.reading.is_over() && self.is_certain()
+                self.item_sets.has_sets_to_open()
+                    && self.read_backoff.is_ready()
+                    && self.is_certain()
             }
             Turn::ReadingRuns => true,
         }
     }
 
-    /// Whether all that the store holds is counted, but for what is landing.
+    /// Whether the sums include every stored row, apart from the commit in flight.
     fn is_certain(&self) -> bool {
-        self.intake.doubtful().next().is_none()
+        self.pipeline.rows_in_doubt().next().is_none()
     }
 
-    /// Has read what somebody waits for.
+    /// Starts the reads that peers are waiting for.
     pub(crate) fn read_for_sessions(&mut self) {
-        if !self.reading.is_over() {
+        if !self.read_backoff.is_ready() {
             return;
         }
         while let Some(key) = self.item_sets.next_to_load() {
-            self.read(ReadFor::Items { key });
+            self.read(ReadPurpose::Items { key });
         }
-        let is_quiet = self.intake.landing.is_none() && self.is_certain();
+        let is_quiet = self.pipeline.in_flight.is_none() && self.is_certain();
         if self.turn_of == Turn::ReadingRuns || !is_quiet {
             return;
         }
-        if let Some((collections, depth)) = self.item_sets.next_to_open(OPENED_AT_ONCE) {
+        if let Some((collections, depth)) = self.item_sets.next_to_open(COLLECTIONS_PER_READ) {
             self.turn_of = Turn::ReadingRuns;
-            self.read(ReadFor::Runs { collections, depth });
+            self.read(ReadPurpose::Runs { collections, depth });
         }
     }
 
-    /// The runs of collections came.
-    pub(crate) fn runs_came(
+    pub(crate) fn on_runs_read(
         &mut self,
         job: JobId,
         runs: Result<Vec<Vec<Run>>, StoreFailure>,
         now: Millis,
     ) {
-        let Some(ReadFor::Runs { collections, depth }) = self.reads.remove(&job) else {
+        let Some(ReadPurpose::Runs { collections, depth }) = self.reads.remove(&job) else {
             return;
         };
         self.turn_of = Turn::Commit;
-        let Some(runs) = self.worked(runs, now) else {
+        let Some(runs) = self.check_read(runs, now) else {
             for collection in collections {
-                self.item_sets.not_opened((collection, depth));
+                self.item_sets.open_failed((collection, depth));
             }
             return;
         };
@@ -93,62 +91,65 @@ impl Engine {
             }
             let (key, count) = ((collection, depth), runs.len());
             let waiting = self.item_sets.opened(&key, runs);
-            self.read_items(&waiting, count);
-            self.came_for(waiting, &key);
+            self.charge_item_read(&waiting, count);
+            self.mark_resumable(waiting, &key);
         }
     }
 
-    /// Items of a collection came.
-    pub(crate) fn items_came(
+    pub(crate) fn on_items_read(
         &mut self,
         job: JobId,
         items: Result<Vec<Vec<Item>>, StoreFailure>,
         now: Millis,
     ) {
-        let Some(ReadFor::Items { key }) = self.reads.remove(&job) else {
+        let Some(ReadPurpose::Items { key }) = self.reads.remove(&job) else {
             return;
         };
-        let Some(items) = self.worked(items, now) else {
-            self.item_sets.not_loaded(key, job);
+        let Some(items) = self.check_read(items, now) else {
+            self.item_sets.load_failed(key, job);
             return;
         };
-        let landing = self.intake.landing.iter().flat_map(Landing::rows);
+        let landing = self
+            .pipeline
+            .in_flight
+            .iter()
+            .flat_map(InFlightCommit::rows);
         let coming: HashSet<Item> = landing
-            .chain(self.intake.doubtful())
+            .chain(self.pipeline.rows_in_doubt())
             .filter(|row| row.collection == key.0)
             .map(|row| row.item())
             .collect();
         let is_coming = |item: &Item| coming.contains(item);
         let count = items.iter().map(Vec::len).sum();
         let waiting = self.item_sets.loaded(&key, job, items, is_coming);
-        self.read_items(&waiting, count);
-        self.came_for(waiting, &key);
+        self.charge_item_read(&waiting, count);
+        self.mark_resumable(waiting, &key);
     }
 
-    fn came_for(&mut self, waiting: Vec<PeerId>, key: &SetKey) {
+    fn mark_resumable(&mut self, waiting: Vec<PeerId>, key: &SetKey) {
         let waiting = waiting.into_iter();
-        self.came.extend(waiting.map(|peer| (peer, key.clone())));
+        self.resumable
+            .extend(waiting.map(|peer| (peer, key.clone())));
     }
 
-    /// Says what there is to say to those who waited for items that came, a few at a time
-    /// and in their order.
-    pub(crate) fn go_on_reconciling(&mut self, now: Millis) {
-        if self.came.is_empty() {
+    /// Resumes a few of the peers whose items were loaded, in order.
+    pub(crate) fn resume_reconciling(&mut self, now: Millis) {
+        if self.resumable.is_empty() {
             return;
         }
-        for _ in 0..STEPS_AT_ONCE {
-            let Some((peer, key)) = self.came.pop_front() else {
+        for _ in 0..RESUMES_PER_EVENT {
+            let Some((peer, key)) = self.resumable.pop_front() else {
                 break;
             };
-            self.go_on_answering(peer, &key.0, now);
-            self.go_on_asking(peer, &key.0, now);
-            self.item_sets.check(&key, &self.collections);
+            self.resume_response(peer, &key.0, now);
+            self.resume_session(peer, &key.0, now);
+            self.item_sets.evict_if_stale(&key, &self.collections);
             if self.peers.contains_key(&peer) {
-                self.to_pump.insert(peer);
+                self.to_poll.insert(peer);
             }
         }
-        if self.came.is_empty() {
-            self.item_sets.give_back(self.most_items());
+        if self.resumable.is_empty() {
+            self.item_sets.shrink_to(self.item_cache_limit());
         }
     }
 }

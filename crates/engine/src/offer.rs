@@ -1,7 +1,7 @@
-//! Sending a peer what it lacks, after a session (05 §6.3).
+//! Sends a peer the versions that a session found it lacks (05 §6.3).
 //!
-//! Newest first, and the versions of one record in one message: a reader takes
-//! them in at once, and nothing of them waits for its first version.
+//! Versions go newest first. Those of one record share a message, so the receiver never has to wait
+//! for a first version.
 
 use std::collections::HashMap;
 
@@ -9,38 +9,39 @@ use minca_record::content_id::ContentId;
 use minca_sync::message::write_versions;
 
 use crate::Engine;
-use crate::allowance::WORK;
-use crate::answer::wire_form;
-use crate::event::{Count, Millis, PeerId};
+use crate::cpu_limiter::CPU_LIMIT;
+use crate::event::{Metric, Millis, PeerId};
 use crate::peer::Peer;
-use crate::reads::ReadFor;
-use crate::rows::{Found, StoredVersion};
+use crate::reads::ReadPurpose;
+use crate::responder::wire_form;
+use crate::rows::{RowSet, StoredVersion};
 
-/// Ids whose records are looked up at once, and so kept together.
+/// Ids per record lookup. Versions are grouped only within one lookup.
 const IDS_PER_GROUPING: usize = 4_000;
 
 impl Engine {
-    /// Goes on sending a peer what it lacks, while it takes what it is sent. What others write
-    /// meanwhile may keep its buffer filled: one message goes out beside that all the same.
+    /// Starts the next read for a peer's offers. One message may be in flight even if live writes
+    /// keep the backlog filled.
     pub(crate) fn offer_more(&mut self, id: PeerId, now: Millis) {
-        let has_none = |peer: &Peer| peer.offers.is_empty() || peer.offers.held_until.is_some();
+        let has_none =
+            |peer: &Peer| peer.offers.is_empty() || peer.offers.throttled_until.is_some();
         if self.peers.get(&id).is_none_or(|peer| has_none(peer)) {
             return;
         }
-        let free_at = self.allowances.free_at(&self.payer(id));
+        let free_at = self.cpu.free_at(&self.requester(id));
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         if free_at > now {
-            peer.offers.held_until = Some(free_at);
-            self.count(Count::Limited(WORK));
+            peer.offers.throttled_until = Some(free_at);
+            self.record(Metric::Limited(CPU_LIMIT));
             return;
         }
-        let most = match peer.offers.unsent {
-            0 => self.config.unsent_bytes,
+        let most = match peer.offers.backlog {
+            0 => self.config.max_backlog_bytes,
             _ => self.config.offer_bytes,
         };
-        if peer.offers.reading || peer.unsent > most {
+        if peer.offers.reading || peer.backlog > most {
             return;
         }
         if !peer.offers.is_grouped() {
@@ -55,17 +56,16 @@ impl Engine {
         self.read_offer(id, ids);
     }
 
-    /// Has the records looked up that versions belong to.
     fn read_grouping(&mut self, id: PeerId, ids: Vec<ContentId>) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         peer.offers.reading = true;
-        self.read(ReadFor::Grouping { peer: id, ids });
+        self.read(ReadPurpose::Grouping { peer: id, ids });
     }
 
-    /// Puts the versions of one record together, in the place of its newest.
-    pub(crate) fn group_offers(&mut self, id: PeerId, ids: Vec<ContentId>, found: &Found) {
+    /// Groups ids by record, at the position of each record's newest version.
+    pub(crate) fn group_offers(&mut self, id: PeerId, ids: Vec<ContentId>, found: &RowSet) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
@@ -73,7 +73,7 @@ impl Engine {
         let mut place: HashMap<&str, usize> = HashMap::new();
         for id in ids {
             let Some(held) = found.versions.get(&id) else {
-                peer.offers.noted.remove(&id);
+                peer.offers.ids.remove(&id);
                 continue;
             };
             let at = *place.entry(&held.key).or_insert_with(|| {
@@ -84,20 +84,19 @@ impl Engine {
         }
         peer.offers.reading = false;
         peer.offers.put(order);
-        self.served(id, found.versions.len(), 0);
-        self.to_pump.insert(id);
+        self.charge_serving(id, found.versions.len(), 0);
+        self.to_poll.insert(id);
     }
 
-    /// Has the versions of one message read.
     fn read_offer(&mut self, id: PeerId, ids: Vec<ContentId>) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         peer.offers.reading = true;
-        self.read(ReadFor::Offer { peer: id, ids });
+        self.read(ReadPurpose::Offer { peer: id, ids });
     }
 
-    /// Sends a message of versions; those it had no room for go in the next.
+    /// Sends one message of versions and requeues those that did not fit.
     pub(crate) fn offer(&mut self, id: PeerId, ids: Vec<ContentId>, versions: &[StoredVersion]) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -112,20 +111,20 @@ impl Engine {
         };
         let (sent, left) = ids.split_at(rest);
         for id in sent {
-            peer.offers.noted.remove(id);
+            peer.offers.ids.remove(id);
         }
         if !left.is_empty() {
             peer.offers.put_back(left.to_vec());
         }
-        self.to_pump.insert(id);
+        self.to_poll.insert(id);
         if !versions.is_empty() {
             let bytes: Vec<Vec<u8>> = versions.iter().map(wire_form).collect();
-            self.served(id, bytes.len(), bytes.iter().map(Vec::len).sum());
+            self.charge_serving(id, bytes.len(), bytes.iter().map(Vec::len).sum());
             self.send(id, |out| {
                 write_versions(out, None, bytes.iter().map(Vec::as_slice))
             });
             if let Some(peer) = self.peers.get_mut(&id) {
-                peer.offers.unsent = peer.unsent;
+                peer.offers.backlog = peer.backlog;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What an engine knows of one connected peer.
+//! The state of one connected peer.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,20 +7,20 @@ use minca_record::did::Did;
 use minca_sync::message::{Hello, Holds, Message, RequestId};
 use minca_sync::shallow::Depth;
 
-use crate::answer::Answering;
 use crate::config::EngineConfig;
 use crate::confirmation::Unconfirmed;
 use crate::event::{Millis, PeerMessage};
-use crate::files::Serving;
+use crate::files::Downloads;
 use crate::hello::HelloSchedule;
-use crate::intake::TakeId;
-use crate::noted::Noted;
+use crate::id_set::IdSet;
+use crate::pipeline::BatchId;
 use crate::presence::Presence;
-use crate::rate::{Over, Rate};
+use crate::rate::{Rate, Throttled};
+use crate::responder::PendingReconcile;
 use crate::session::Session;
 use crate::wants::WantQueue;
 
-/// How often a peer may ask for what.
+/// A peer's request rate limits.
 #[derive(Debug)]
 pub(crate) struct Rates {
     pub(crate) hellos: Rate,
@@ -28,14 +28,13 @@ pub(crate) struct Rates {
     wants: Rate,
     pub(crate) file_wants: Rate,
     pub(crate) whos: Rate,
-    /// Sessions it began, newest last, with their rounds so far.
+    /// Sessions that the peer started, oldest first, with their round counts.
     served: VecDeque<(RequestId, usize)>,
     rounds_per_session: usize,
 }
 
-/// Sessions of a peer that are known as begun. It is served more all the same, each
-/// further round counting as a session.
-const SESSIONS_KNOWN: usize = 64;
+/// Sessions tracked per peer. Each round of an untracked session counts as a new session.
+const MAX_TRACKED_SESSIONS: usize = 64;
 
 impl Rates {
     fn new(config: &EngineConfig) -> Rates {
@@ -50,17 +49,17 @@ impl Rates {
         }
     }
 
-    /// Takes from the rate of what a message asks for.
+    /// Counts a request against its rate limit.
     ///
     /// # Errors
-    /// That is used up.
-    pub(crate) fn take(&mut self, message: &PeerMessage, now: Millis) -> Result<(), Over> {
+    /// The limit is exhausted.
+    pub(crate) fn take(&mut self, message: &PeerMessage, now: Millis) -> Result<(), Throttled> {
         let rate = match message {
             PeerMessage::Sync(Message::Want(_)) => &mut self.wants,
             PeerMessage::Sync(Message::Reconcile(reconcile)) => {
-                let most = self.rounds_per_session;
+                let max = self.rounds_per_session;
                 let known = self.served.iter_mut().find(|(id, _)| *id == reconcile.id);
-                if let Some((_, rounds)) = known.filter(|(_, rounds)| *rounds < most) {
+                if let Some((_, rounds)) = known.filter(|(_, rounds)| *rounds < max) {
                     *rounds += 1;
                     return Ok(());
                 }
@@ -71,13 +70,13 @@ impl Rates {
         let free_at = rate.free_at();
         if free_at > now {
             let limit = "request_rate";
-            return Err(Over { limit, free_at });
+            return Err(Throttled { limit, free_at });
         }
         rate.take(now);
         if let PeerMessage::Sync(Message::Reconcile(reconcile)) = message {
             self.served.retain(|(id, _)| *id != reconcile.id);
             self.served.push_back((reconcile.id, 1));
-            if self.served.len() > SESSIONS_KNOWN {
+            if self.served.len() > MAX_TRACKED_SESSIONS {
                 self.served.pop_front();
             }
         }
@@ -85,118 +84,113 @@ impl Rates {
     }
 }
 
-/// One connected peer. All of it is forgotten when its socket is gone (05 §6.1).
+/// A connected peer. Its state is dropped on disconnect (05 §6.1).
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) did: Did,
-    /// Stands for the address it comes from.
+    /// Opaque id of the client address.
     pub(crate) address: u64,
-    /// The account it showed, if it did (04 §6.4).
-    pub(crate) shown: Option<Did>,
+    /// The account that its `who` proved (04 §6.4).
+    pub(crate) account: Option<Did>,
     /// Its last message that changed access.
-    pub(crate) changed_access: Option<TakeId>,
-    /// What decides what it may be sent; `None` in a public space, where that is everything.
+    pub(crate) changed_access: Option<BatchId>,
+    /// `None` in a public space, which every peer may read.
     pub(crate) presence: Option<Presence>,
     /// Messages not handled yet, in order, with their lengths.
     pub(crate) inbox: VecDeque<(PeerMessage, usize)>,
-    /// A message whose answer takes something from the store, or that is being checked; the
-    /// next one waits.
+    /// A response or `who` check is pending, which blocks the inbox.
     pub(crate) answering: bool,
-    /// That message, where it is a `reconcile`.
-    pub(crate) reconciling: Option<Box<Answering>>,
-    /// Its next message waits for room in the intake.
+    /// The pending request, if it is a `reconcile`.
+    pub(crate) reconciling: Option<Box<PendingReconcile>>,
+    /// Its next message waits for ingest capacity.
     pub(crate) in_line: bool,
     pub(crate) rates: Rates,
-    /// Its next message is over a rate until then.
-    pub(crate) held_until: Option<Millis>,
-    /// It waits until more work may be done for it.
-    pub(crate) waits_for_work: bool,
-    /// Its newest hello that was over the rate.
+    /// Its next message waits for a rate limit until then.
+    pub(crate) throttled_until: Option<Millis>,
+    /// Its next message waits for CPU budget.
+    pub(crate) awaits_budget: bool,
+    /// Its newest hello that exceeded the rate limit.
     pub(crate) late_hello: Option<Hello>,
-    /// Bytes given to the socket that it has not taken yet.
-    pub(crate) unsent: usize,
+    /// Bytes sent that the socket has not accepted yet.
+    pub(crate) backlog: usize,
     /// Malformed messages so far (04 §7.2).
     pub(crate) malformed: u32,
-    /// What it holds, by its last hello; `None` before its first.
+    /// From its last hello; `None` before the first.
     pub(crate) holds: Option<Holds>,
     /// The item sets that its last hello asked to compare (05 §5.1).
     pub(crate) depth: Depth,
-    /// Collections that differed at its last hello and whose sessions have not begun.
-    pub(crate) to_begin: BTreeSet<String>,
-    /// What the names take that its hello left here, in `holds`, `late_hello` and `to_begin`.
+    /// Differing collections whose sessions have not started.
+    pub(crate) queued_sessions: BTreeSet<String>,
+    /// Memory used by the names in `holds`, `late_hello` and `queued_sessions`.
     pub(crate) name_bytes: usize,
-    /// Sessions with it in which this host initiates.
+    /// Sessions that the host initiated.
     pub(crate) sessions: Vec<Session>,
     /// A hello with `reply` is owed once nothing is in flight with it.
     pub(crate) owes_level_hello: bool,
-    /// When it is said though something is in flight.
+    /// When that hello is sent even with transfers in flight.
     pub(crate) level_hello_due: Millis,
     pub(crate) wants: WantQueue,
     /// It has sent a version that had to wait for a dependency.
     pub(crate) sent_waiting: bool,
-    /// Versions it lacks, in the order they are to be sent.
     pub(crate) offers: Offers,
-    /// What it asked for of files.
-    pub(crate) serving: Serving,
+    pub(crate) serving: Downloads,
     pub(crate) hellos: HelloSchedule,
     pub(crate) unconfirmed: Unconfirmed,
 }
 
-/// What is sent to a peer because it lacks it.
+/// Versions that a peer lacks and is to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
-    /// Everything that is to be sent, until it is.
-    pub(crate) noted: Noted,
+    /// All ids that have not been sent yet.
+    pub(crate) ids: IdSet,
     /// Ids whose records are not known yet, newest first.
     pub(crate) to_group: VecDeque<ContentId>,
-    /// Ids in the order they are to go out, each list of one record.
+    /// Ids in sending order, one list per record.
     grouped: VecDeque<Vec<ContentId>>,
-    /// A read for them is under way.
+    /// A read is in flight.
     pub(crate) reading: bool,
-    /// Bytes that the socket is to take until it has the last message of them.
-    pub(crate) unsent: usize,
-    /// No more is read of them until then: so much work was done for the peer.
-    pub(crate) held_until: Option<Millis>,
+    /// Backlog bytes up to the end of the last offer.
+    pub(crate) backlog: usize,
+    /// Reads are paused until then by the CPU limit.
+    pub(crate) throttled_until: Option<Millis>,
 }
 
 impl Offers {
     pub(crate) fn is_empty(&self) -> bool {
-        self.noted.is_empty()
+        self.ids.is_empty()
     }
 
-    /// Adds ids of a collection at the end, but those that are to be sent anyway.
+    /// Appends ids, skipping those already queued.
     pub(crate) fn add(&mut self, ids: impl Iterator<Item = ContentId>, collection: &str) {
-        let noted = &mut self.noted;
+        let noted = &mut self.ids;
         let new = ids.filter(|id| noted.insert(*id, collection));
         self.to_group.extend(new);
     }
 
-    /// Whether a message could be made of what is here.
+    /// Whether ids are ready to be sent.
     pub(crate) fn is_grouped(&self) -> bool {
         !self.grouped.is_empty()
     }
 
-    /// Adds records' ids at the end.
     pub(crate) fn put(&mut self, records: Vec<Vec<ContentId>>) {
         self.grouped.extend(records);
     }
 
-    /// Puts ids back that a message had no room for: they go first in the next.
+    /// Requeues ids that did not fit in a message, at the front.
     pub(crate) fn put_back(&mut self, ids: Vec<ContentId>) {
         self.grouped.push_front(ids);
     }
 
-    /// The ids of the next message, at most `most`: whole records while they fit.
-    /// A record with more than `most` goes over several.
-    pub(crate) fn next_message(&mut self, most: usize) -> Vec<ContentId> {
+    /// Takes up to `max` ids. A record is split only if it has more than `max` versions.
+    pub(crate) fn next_message(&mut self, max: usize) -> Vec<ContentId> {
         let mut ids = Vec::new();
         while let Some(mut record) = self.grouped.pop_front() {
-            if ids.is_empty() && record.len() > most {
-                self.grouped.push_front(record.split_off(most));
+            if ids.is_empty() && record.len() > max {
+                self.grouped.push_front(record.split_off(max));
                 ids = record;
                 break;
             }
-            if ids.len() + record.len() > most {
+            if ids.len() + record.len() > max {
                 self.grouped.push_front(record);
                 break;
             }
@@ -218,7 +212,7 @@ impl Peer {
         Peer {
             did,
             address,
-            shown: None,
+            account: None,
             changed_access: None,
             presence,
             inbox: VecDeque::new(),
@@ -226,14 +220,14 @@ impl Peer {
             reconciling: None,
             in_line: false,
             rates: Rates::new(config),
-            held_until: None,
-            waits_for_work: false,
+            throttled_until: None,
+            awaits_budget: false,
             late_hello: None,
-            unsent: 0,
+            backlog: 0,
             malformed: 0,
             holds: None,
             depth: Depth::Full,
-            to_begin: BTreeSet::new(),
+            queued_sessions: BTreeSet::new(),
             name_bytes: 0,
             sessions: Vec::new(),
             owes_level_hello: false,
@@ -241,36 +235,34 @@ impl Peer {
             wants: WantQueue::new(want_size),
             sent_waiting: false,
             offers: Offers::default(),
-            serving: Serving::default(),
+            serving: Downloads::default(),
             hellos: HelloSchedule::new(now),
             unconfirmed: Unconfirmed::default(),
         }
     }
 
-    /// Whether the peer holds a collection, as far as it said. One that said no
-    /// hello yet gets everything (05 §7).
+    /// Whether the peer holds a collection. Before its first hello it is sent everything (05 §7).
     pub(crate) fn wants_pushed(&self, collection: &str) -> bool {
         self.holds
             .as_ref()
             .is_none_or(|holds| holds.includes(collection))
     }
 
-    /// Whether its next message waits for an allowance of the peer or its party.
-    pub(crate) fn is_held_up(&self) -> bool {
-        self.waits_for_work || self.held_until.is_some()
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.awaits_budget || self.throttled_until.is_some()
     }
 
-    /// Whether no session, ask or offer is under way with it (05 §6.5).
+    /// Whether no session, want or offer is pending (05 §6.5).
     pub(crate) fn is_quiet(&self) -> bool {
         self.sessions.is_empty()
-            && self.to_begin.is_empty()
+            && self.queued_sessions.is_empty()
             && self.wants.is_empty()
             && self.offers.is_empty()
     }
 
-    /// Ids noted of it: found in sessions, to be asked for, to be sent.
-    pub(crate) fn ids_noted(&self) -> usize {
-        let in_sessions: usize = self.sessions.iter().map(Session::ids_noted).sum();
-        in_sessions + self.wants.noted().len() + self.offers.noted.len()
+    /// The number of ids in its sessions, wants and offers.
+    pub(crate) fn tracked_ids(&self) -> usize {
+        let in_sessions: usize = self.sessions.iter().map(Session::tracked_ids).sum();
+        in_sessions + self.wants.ids().len() + self.offers.ids.len()
     }
 }

@@ -1,22 +1,22 @@
-//! Who may be sent what: every peer of a private space is open, held, silent or gone
-//! (04 §6.3). What decides is [`minca_sync::peer_state`]; here it is asked whenever its
-//! answer may be another, and followed.
+//! Read access in a private space: each peer is open, held, silent or gone (04 §6.3).
 //!
-//! A commit with access changes is followed up only once the replay is done with them, and
-//! everyone is looked at between its `stored` and all else: no message goes to any peer under
-//! the old answer once the change counts.
+//! [`minca_sync::peer_state`] decides; this module re-evaluates it whenever an input changes. A
+//! commit with access changes completes only after their replay, and all peers are re-evaluated
+//! directly after its `stored`. No message is therefore sent under outdated access.
 
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_sync::close::Close;
-use minca_sync::peer_state::{self, Membership, PeerState, Shown, WHO_WAIT_MS, peer_state};
+use minca_sync::peer_state::{
+    self, Membership, PeerIdentity, PeerState, WHO_TIMEOUT_MS, peer_state,
+};
 
 use crate::Engine;
-use crate::event::{Count, Effect, Millis, PeerId};
-use crate::intake::Candidate;
+use crate::cache::Cache;
+use crate::event::{Effect, Metric, Millis, PeerId};
+use crate::judge::Judge;
 use crate::peer::Peer;
-use crate::remembered::Remembered;
-use crate::standing::Judge;
+use crate::pipeline::Candidate;
 
 /// Delay before a former member's socket is closed, for messages that are still in flight.
 const DISCONNECT_DELAY: Millis = 1_000;
@@ -29,11 +29,11 @@ const MAX_BARRED_SESSIONS: usize = 256;
 
 /// Sessions that were identified as a former member's, with their accounts.
 #[derive(Debug)]
-pub(crate) struct BarredSessions(Remembered<Did, Did>);
+pub(crate) struct BarredSessions(Cache<Did, Did>);
 
 impl Default for BarredSessions {
     fn default() -> BarredSessions {
-        BarredSessions(Remembered::new(MAX_BARRED_SESSIONS))
+        BarredSessions(Cache::new(MAX_BARRED_SESSIONS))
     }
 }
 
@@ -45,15 +45,14 @@ impl BarredSessions {
     }
 }
 
-/// What decides what a peer of a private space may be sent.
+/// The inputs and result of a peer's access check.
 #[derive(Debug)]
 pub(crate) struct Presence {
     /// The read key it was admitted on.
     admitted_on: Did,
     admitted_at: Millis,
-    /// Whether a `who` came from it.
-    said_who: bool,
-    /// Its time to say who it is went by.
+    has_sent_who: bool,
+    /// The deadline for its `who` has passed.
     is_overdue: bool,
     state: PeerState,
     /// Earliest and latest time at which a silent peer is disconnected.
@@ -61,27 +60,27 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    /// Of a peer that came just now. It is held until it was looked at.
+    /// A new peer is held until its first access check.
     pub(crate) fn new(admitted_on: Did, now: Millis) -> Presence {
         Presence {
             admitted_on,
             admitted_at: now,
-            said_who: false,
+            has_sent_who: false,
             is_overdue: false,
             state: PeerState::Held,
             disconnect_at: None,
         }
     }
 
-    /// When its `who` is waited for no longer, if that changes anything.
-    fn waits_until(&self) -> Option<Millis> {
-        let waits = self.state == PeerState::Held && !self.said_who && !self.is_overdue;
-        waits.then(|| self.admitted_at + WHO_WAIT_MS)
+    /// The deadline for the peer's `who`, while it matters.
+    fn who_deadline(&self) -> Option<Millis> {
+        let waits = self.state == PeerState::Held && !self.has_sent_who && !self.is_overdue;
+        waits.then(|| self.admitted_at + WHO_TIMEOUT_MS)
     }
 }
 
 impl Peer {
-    /// Whether it may be sent anything of the space.
+    /// Whether the peer may be sent the space's data.
     pub(crate) fn is_open(&self) -> bool {
         self.state() == PeerState::Open
     }
@@ -91,16 +90,16 @@ impl Peer {
         presence.map_or(PeerState::Open, |presence| presence.state)
     }
 
-    /// When it is to be looked at again though nothing came.
-    pub(crate) fn look_due(&self) -> Option<Millis> {
+    /// When the next access timer fires.
+    pub(crate) fn access_deadline(&self) -> Option<Millis> {
         let presence = self.presence.as_ref()?;
         let disconnect_at = presence.disconnect_at.map(|(earliest, _)| earliest);
-        presence.waits_until().or(disconnect_at)
+        presence.who_deadline().or(disconnect_at)
     }
 
-    /// Whether its time to say who it is went by just now.
+    /// Whether the deadline for the peer's `who` has just passed.
     pub(crate) fn becomes_overdue(&mut self, now: Millis) -> bool {
-        let due = self.presence.as_ref().and_then(Presence::waits_until);
+        let due = self.presence.as_ref().and_then(Presence::who_deadline);
         let is_due = due.is_some_and(|due| due <= now);
         if let Some(presence) = &mut self.presence {
             presence.is_overdue |= is_due;
@@ -108,10 +107,10 @@ impl Peer {
         is_due
     }
 
-    /// Forgets all that was under way with it, of which it may hear nothing more.
-    fn fall_silent(&mut self) {
+    /// Cancels all transfers with a peer that lost read access.
+    fn cancel_transfers(&mut self) {
         self.sessions.clear();
-        self.to_begin.clear();
+        self.queued_sessions.clear();
         self.wants.clear();
         self.offers = Default::default();
         self.late_hello = None;
@@ -120,7 +119,7 @@ impl Peer {
     }
 }
 
-/// The access history, as one peer's case asks it.
+/// Adapts the judge to [`Membership`].
 struct Members<'a> {
     judge: &'a mut Judge,
     read_key: Did,
@@ -160,7 +159,7 @@ impl Engine {
         let Some((_, latest)) = presence.disconnect_at.take_if(|(at, _)| *at <= now) else {
             return;
         };
-        if now < latest && self.intake.takes_of(id) > 0 {
+        if now < latest && self.pipeline.batch_count(id) > 0 {
             presence.disconnect_at = Some((now + DISCONNECT_DELAY, latest));
             return;
         }
@@ -170,16 +169,16 @@ impl Engine {
     }
 
     /// A peer's `who` names the account behind its key. The latest one counts (04 §6.4).
-    pub(crate) fn who_came(&mut self, id: PeerId, payload: Value, now: Millis) {
+    pub(crate) fn on_who(&mut self, id: PeerId, payload: Value, now: Millis) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         if peer.rates.whos.free_at() > now {
-            self.count(Count::Limited("who_rate"));
+            self.record(Metric::Limited("who_rate"));
             return;
         }
         peer.rates.whos.take(now);
-        // What it says next may depend on the answer.
+        // Its next message may depend on the result.
         peer.answering = true;
         let session = peer.did;
         self.effects.push(Effect::CheckWho {
@@ -189,64 +188,61 @@ impl Engine {
         });
     }
 
-    /// What a `who` showed.
     pub(crate) fn who_checked(&mut self, id: PeerId, shown: Option<Did>) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
         peer.answering = false;
-        peer.shown = shown;
+        peer.account = shown;
         if shown.is_none() {
             self.effects
-                .push(Effect::Count(Count::Limited("invalid_who")));
+                .push(Effect::Metric(Metric::Limited("invalid_who")));
         }
         if let Some(presence) = &mut peer.presence {
-            presence.said_who = true;
-            self.to_look_at.insert(id);
+            presence.has_sent_who = true;
+            self.pending_access_checks.insert(id);
         }
-        self.to_pump.insert(id);
+        self.to_poll.insert(id);
     }
 
-    /// Once the replay is done: follows up the commit that waited for it, and looks at every
-    /// peer if something happened that what they may be sent depends on.
+    /// Once the replay is done, completes the commit that waited for it and runs pending access
+    /// checks.
     pub(crate) fn catch_up(&mut self, now: Millis) {
         if !self.judge.is_settled() {
             return;
         }
         if let Some(job) = self.to_follow_up.take() {
-            self.landed(job, now);
+            self.finish_commit(job, now);
         }
-        // What isn't committed yet counts once it is.
-        if !self.judge.is_ahead() {
-            self.look(now);
+        // Uncommitted changes do not affect access.
+        if !self.judge.has_uncommitted() {
+            self.check_access(now);
         }
     }
 
-    /// Notes which messages changed access: their senders hear what becomes of all of it,
-    /// whatever they may be sent after (04 §6.3).
-    pub(crate) fn note_who_changes_access(&mut self, stored: &[Candidate]) {
-        for candidate in stored.iter().filter(|it| it.vetted.event.is_some()) {
+    /// Records which batches changed access. Their senders get every acknowledgement for them, even
+    /// after losing access (04 §6.3).
+    pub(crate) fn record_access_changes(&mut self, stored: &[Candidate]) {
+        for candidate in stored.iter().filter(|it| it.validated.event.is_some()) {
             if let Some(peer) = self.peers.get_mut(&candidate.peer) {
-                peer.changed_access = candidate.take;
+                peer.changed_access = candidate.batch;
             }
         }
     }
 
-    /// Whether whoever sent a version is told that it is stored.
-    pub(crate) fn may_hear_of(&self, candidate: &Candidate) -> bool {
+    pub(crate) fn may_acknowledge(&self, candidate: &Candidate) -> bool {
         self.peers.get(&candidate.peer).is_some_and(|peer| {
-            peer.is_open() || (candidate.take.is_some() && candidate.take == peer.changed_access)
+            peer.is_open() || (candidate.batch.is_some() && candidate.batch == peer.changed_access)
         })
     }
 
-    /// Has everyone looked at: the access history is another.
-    pub(crate) fn must_look_at_everyone(&mut self) {
-        self.to_look_at.extend(self.peers.keys());
+    pub(crate) fn invalidate_access(&mut self) {
+        self.pending_access_checks.extend(self.peers.keys());
     }
 
-    /// Works out anew what each peer that is to be looked at may be sent, and follows it.
-    pub(crate) fn look(&mut self, now: Millis) {
-        let ids = std::mem::take(&mut self.to_look_at);
+    /// Runs the pending access checks and applies their results.
+    pub(crate) fn check_access(&mut self, now: Millis) {
+        let ids = std::mem::take(&mut self.pending_access_checks);
         let Some(read_key) = self.read_key else {
             return;
         };
@@ -266,14 +262,17 @@ impl Engine {
                 continue;
             }
             // A former member cannot escape by sending another `who`.
-            let account = self.barred.account(&peer.did, members.judge).or(peer.shown);
+            let account = self
+                .barred
+                .account(&peer.did, members.judge)
+                .or(peer.account);
             let view = peer_state::Peer {
                 session: peer.did,
-                admitted_on: presence.admitted_on,
+                read_key: presence.admitted_on,
                 admitted_at_ms: presence.admitted_at,
                 who: account
-                    .map(Shown::Account)
-                    .or(presence.said_who.then_some(Shown::Nothing)),
+                    .map(PeerIdentity::Account)
+                    .or(presence.has_sent_who.then_some(PeerIdentity::Anonymous)),
             };
             let state = peer_state(&mut members, &view, now);
             if state != before {
@@ -282,23 +281,23 @@ impl Engine {
                 if state == PeerState::Silent {
                     presence.disconnect_at =
                         Some((now + DISCONNECT_DELAY, now + MAX_DISCONNECT_DELAY));
-                    self.barred.0.put(peer.did, view.account(), 1);
+                    self.barred.0.insert(peer.did, view.account(), 1);
                 }
                 self.is_wake_stale = true;
-                self.became(id, state, now);
+                self.apply_access(id, state, now);
             }
         }
     }
 
-    fn became(&mut self, id: PeerId, state: PeerState, now: Millis) {
+    fn apply_access(&mut self, id: PeerId, state: PeerState, now: Millis) {
         if state == PeerState::Open {
-            self.say_hello(id, false, now);
-            self.to_pump.insert(id);
+            self.send_hello(id, false, now);
+            self.to_poll.insert(id);
             return;
         }
         self.stop_files_with(id);
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.fall_silent();
+            peer.cancel_transfers();
         }
         if state == PeerState::Gone {
             let code = Close::NotAReader.code();

@@ -9,7 +9,7 @@ const MINUTE: Millis = 60_000;
 
 /// A rate limit was exceeded.
 #[derive(Debug)]
-pub(crate) struct Over {
+pub(crate) struct Throttled {
     /// The limit's metric label.
     pub(crate) limit: &'static str,
     /// When the next request is allowed.

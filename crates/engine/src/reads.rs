@@ -1,4 +1,4 @@
-//! Reading from the store for somebody, and again where that failed.
+//! Store reads and their retries.
 
 use minca_record::content_id::ContentId;
 use minca_sync::message::Want;
@@ -6,13 +6,13 @@ use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::event::{Effect, JobId, Millis, PeerId, StoreFailure};
-use crate::item_sets::SetKey;
-use crate::rows::{Found, Wanted};
+use crate::item_cache::SetKey;
+use crate::rows::{RowQuery, RowSet};
 
 /// The purpose of a store read.
 #[derive(Debug)]
-pub(crate) enum ReadFor {
-    /// Rows that candidates name.
+pub(crate) enum ReadPurpose {
+    /// Rows that candidates refer to.
     Judging,
     /// Waiting versions that are due for another attempt.
     Retry { ids: Vec<ContentId> },
@@ -25,97 +25,106 @@ pub(crate) enum ReadFor {
     },
     /// Some of a collection's items.
     Items { key: SetKey },
-    /// Versions a peer asked for.
+    /// Versions that a peer requested.
     Want { peer: PeerId, want: Want },
     /// The records of versions a peer lacks.
     Grouping { peer: PeerId, ids: Vec<ContentId> },
     /// Versions a peer lacks.
     Offer { peer: PeerId, ids: Vec<ContentId> },
-    /// How many bytes of versions there are.
-    Bytes,
+    /// The total size of the stored versions.
+    Usage,
 }
 
-impl ReadFor {
-    /// Whom it is for, if for one peer.
+impl ReadPurpose {
+    /// The peer that the read serves, if it is only one.
     pub(crate) fn peer(&self) -> Option<PeerId> {
         match self {
-            ReadFor::Judging
-            | ReadFor::Retry { .. }
-            | ReadFor::Dependencies { .. }
-            | ReadFor::Runs { .. }
-            | ReadFor::Items { .. }
-            | ReadFor::Bytes => None,
-            ReadFor::Want { peer, .. }
-            | ReadFor::Grouping { peer, .. }
-            | ReadFor::Offer { peer, .. } => Some(*peer),
+            ReadPurpose::Judging
+            | ReadPurpose::Retry { .. }
+            | ReadPurpose::Dependencies { .. }
+            | ReadPurpose::Runs { .. }
+            | ReadPurpose::Items { .. }
+            | ReadPurpose::Usage => None,
+            ReadPurpose::Want { peer, .. }
+            | ReadPurpose::Grouping { peer, .. }
+            | ReadPurpose::Offer { peer, .. } => Some(*peer),
         }
     }
 }
 
 impl Engine {
-    /// Handles the result of an [`Effect::Read`].
-    pub(crate) fn found(&mut self, job: JobId, found: Result<Found, StoreFailure>, now: Millis) {
+    /// Handles the result of an [`Effect::ReadRows`].
+    pub(crate) fn on_rows_read(
+        &mut self,
+        job: JobId,
+        on_rows_read: Result<RowSet, StoreFailure>,
+        now: Millis,
+    ) {
         let Some(read) = self.reads.remove(&job) else {
             return;
         };
-        let Some(found) = self.worked(found, now) else {
+        let Some(found) = self.check_read(on_rows_read, now) else {
             match read {
-                ReadFor::Judging => self.intake.read_done(job, None),
-                read => self.put_off(read),
+                ReadPurpose::Judging => self.pipeline.finish_read(job, None),
+                read => self.postpone(read),
             }
             return;
         };
         match read {
-            ReadFor::Judging => self.intake.read_done(job, Some(found)),
-            ReadFor::Grouping { peer, ids } => self.group_offers(peer, ids, &found),
-            ReadFor::Retry { ids } => self.retry_waiting(&ids, &found, now),
-            ReadFor::Dependencies { .. } => {
+            ReadPurpose::Judging => self.pipeline.finish_read(job, Some(found)),
+            ReadPurpose::Grouping { peer, ids } => self.group_offers(peer, ids, &found),
+            ReadPurpose::Retry { ids } => self.retry_waiting(&ids, &found, now),
+            ReadPurpose::Dependencies { .. } => {
                 for id in found.versions.into_keys() {
                     self.waiting.resolve(id);
                 }
             }
-            ReadFor::Runs { .. }
-            | ReadFor::Items { .. }
-            | ReadFor::Want { .. }
-            | ReadFor::Offer { .. }
-            | ReadFor::Bytes => {}
+            ReadPurpose::Runs { .. }
+            | ReadPurpose::Items { .. }
+            | ReadPurpose::Want { .. }
+            | ReadPurpose::Offer { .. }
+            | ReadPurpose::Usage => {}
         }
     }
 
-    /// What a read gave; after a failure nothing is read for a while.
-    pub(crate) fn worked<T>(&mut self, answer: Result<T, StoreFailure>, now: Millis) -> Option<T> {
+    /// Unwraps the result of a read, and starts the backoff if it failed.
+    pub(crate) fn check_read<T>(
+        &mut self,
+        answer: Result<T, StoreFailure>,
+        now: Millis,
+    ) -> Option<T> {
         match answer {
             Ok(value) => {
-                self.reading.worked();
+                self.read_backoff.record_success();
                 Some(value)
             }
-            Err(StoreFailure::Lost) => {
+            Err(StoreFailure::NotOwner) => {
                 self.effects.push(Effect::Abandon);
                 None
             }
-            Err(StoreFailure::Unavailable | StoreFailure::DoesNotFit) => {
-                self.reading.failed(now);
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
+                self.read_backoff.record_failure(now);
                 None
             }
         }
     }
 
-    /// Has something read; later, while nothing is read because that failed.
-    pub(crate) fn read(&mut self, read: ReadFor) {
-        if !self.reading.is_over() {
-            self.put_off(read);
+    /// Starts a read, or postpones it during the backoff.
+    pub(crate) fn read(&mut self, read: ReadPurpose) {
+        if !self.read_backoff.is_ready() {
+            self.postpone(read);
             return;
         }
         let job = self.next_job();
-        let Some(effect) = self.effect_of(job, &read) else {
+        let Some(effect) = self.read_effect(job, &read) else {
             return;
         };
         self.reads.insert(job, read);
         self.effects.push(effect);
     }
 
-    /// Has a read wait until the store is tried again, if anybody still needs it.
-    pub(crate) fn put_off(&mut self, read: ReadFor) {
+    /// Postpones a read until the backoff ends, unless its peer has left.
+    pub(crate) fn postpone(&mut self, read: ReadPurpose) {
         let is_gone = |peer| !self.peers.contains_key(&peer);
         if read.peer().is_some_and(is_gone) {
             return;
@@ -123,46 +132,48 @@ impl Engine {
         self.failed_reads.push(read);
     }
 
-    fn effect_of(&mut self, job: JobId, read: &ReadFor) -> Option<Effect> {
+    fn read_effect(&mut self, job: JobId, read: &ReadPurpose) -> Option<Effect> {
         let versions = |peer, ids: &[ContentId], max_bytes| Effect::ReadVersions {
             job,
-            party: self.party(peer),
+            principal: self.principal(peer),
             peer,
             ids: ids.to_vec(),
             max_bytes,
         };
         match read {
-            ReadFor::Judging => None,
-            ReadFor::Runs { collections, depth } => Some(Effect::ReadRuns {
+            ReadPurpose::Judging => None,
+            ReadPurpose::Runs { collections, depth } => Some(Effect::ReadRuns {
                 job,
                 collections: collections.clone(),
                 depth: *depth,
             }),
-            ReadFor::Items { key } => Some(Effect::ReadItems {
+            ReadPurpose::Items { key } => Some(Effect::ReadItems {
                 job,
                 collection: key.0.clone(),
                 depth: key.1,
-                spans: self.item_sets.load(key, job),
+                spans: self.item_sets.start_load(key, job),
             }),
-            ReadFor::Want { peer, want } => {
-                Some(versions(*peer, &want.ids, self.config.answer_bytes))
+            ReadPurpose::Want { peer, want } => {
+                Some(versions(*peer, &want.ids, self.config.response_bytes))
             }
-            ReadFor::Retry { ids } => Some(Effect::Read {
+            ReadPurpose::Retry { ids } => Some(Effect::ReadRows {
                 job,
-                wanted: Wanted {
+                query: RowQuery {
                     waiting: ids.clone(),
-                    ..Wanted::default()
+                    ..RowQuery::default()
                 },
             }),
-            ReadFor::Grouping { ids, .. } | ReadFor::Dependencies { ids } => Some(Effect::Read {
-                job,
-                wanted: Wanted {
-                    versions: ids.clone(),
-                    ..Wanted::default()
-                },
-            }),
-            ReadFor::Offer { peer, ids } => Some(versions(*peer, ids, self.config.offer_bytes)),
-            ReadFor::Bytes => Some(Effect::ReadBytes { job }),
+            ReadPurpose::Grouping { ids, .. } | ReadPurpose::Dependencies { ids } => {
+                Some(Effect::ReadRows {
+                    job,
+                    query: RowQuery {
+                        versions: ids.clone(),
+                        ..RowQuery::default()
+                    },
+                })
+            }
+            ReadPurpose::Offer { peer, ids } => Some(versions(*peer, ids, self.config.offer_bytes)),
+            ReadPurpose::Usage => Some(Effect::ReadUsage { job }),
         }
     }
 }

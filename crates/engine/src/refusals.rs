@@ -1,6 +1,6 @@
-//! What was refused from whom, so that it is not asked of that peer again.
+//! A cache of refused versions, so that they are not requested from the same peer again.
 //!
-//! Never by id alone: a stranger's mangled copy has the genuine version's id
+//! The key includes the peer, because a stranger's corrupted copy has the id of the genuine version
 //! (02 §9.5).
 
 use std::collections::{HashMap, VecDeque};
@@ -9,32 +9,32 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use crate::Engine;
-use crate::event::Count;
+use crate::event::Metric;
 
-/// A bounded memory of (peer, id); the oldest is forgotten first.
+/// Evicts the oldest entry first.
 #[derive(Debug)]
 pub(crate) struct Refusals {
-    most: usize,
+    capacity: usize,
     order: VecDeque<(Did, ContentId)>,
     known: HashMap<(Did, ContentId), &'static str>,
 }
 
 impl Refusals {
-    pub(crate) fn new(most: usize) -> Refusals {
+    pub(crate) fn new(capacity: usize) -> Refusals {
         Refusals {
-            most,
+            capacity,
             order: VecDeque::new(),
             known: HashMap::new(),
         }
     }
 
-    /// Remembers one more. True where there was no room, and an older one was forgotten for it.
-    pub(crate) fn remember(&mut self, peer: Did, id: ContentId, reason: &'static str) -> bool {
-        if self.most == 0 || self.known.insert((peer, id), reason).is_some() {
+    /// Returns whether an older entry was evicted.
+    pub(crate) fn insert(&mut self, peer: Did, id: ContentId, reason: &'static str) -> bool {
+        if self.capacity == 0 || self.known.insert((peer, id), reason).is_some() {
             return false;
         }
         self.order.push_back((peer, id));
-        if self.order.len() <= self.most {
+        if self.order.len() <= self.capacity {
             return false;
         }
         let oldest = self.order.pop_front();
@@ -45,7 +45,7 @@ impl Refusals {
         self.order.len()
     }
 
-    pub(crate) fn knows(&self, peer: Did, id: ContentId) -> bool {
+    pub(crate) fn contains(&self, peer: Did, id: ContentId) -> bool {
         self.known.contains_key(&(peer, id))
     }
 
@@ -55,11 +55,10 @@ impl Refusals {
 }
 
 impl Engine {
-    /// Remembers that a version was refused from a peer.
-    pub(crate) fn remember_refused(&mut self, peer: Did, id: ContentId, reason: &'static str) {
+    pub(crate) fn cache_refusal(&mut self, peer: Did, id: ContentId, reason: &'static str) {
         self.waiting.note_refusal(id, reason);
-        if self.refusals.remember(peer, id, reason) {
-            self.count(Count::Limited("refusals"));
+        if self.refusals.insert(peer, id, reason) {
+            self.record(Metric::Limited("refusals"));
         }
     }
 }

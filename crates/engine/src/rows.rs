@@ -1,15 +1,15 @@
-//! What goes between an engine and the store: whole steps, never SQL.
+//! The data exchanged between the engine and the store.
 //!
-//! A version is kept in three pieces (`minca_record::version::Parts`): the
-//! envelope without its note, the note (kept once per space by the store), and
-//! the body, which goes when the version is superseded.
+//! A version is stored in three pieces (`minca_record::version::Parts`): the envelope, the note,
+//! which the store deduplicates per space, and the body, which is dropped when the version is
+//! superseded.
 
 use std::collections::{BTreeSet, HashMap};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{CHUNK, NamedFile};
-use minca_record::placement::{Form, Placed};
+use minca_record::files::{CHUNK_SIZE, FileRef};
+use minca_record::placement::{PlacedVersion, VersionForm};
 use minca_sync::item::Item;
 use minca_sync::shallow::{Sums, is_always_shallow};
 
@@ -20,19 +20,19 @@ pub use crate::waiting::{WaitingRow, WaitingWrites};
 pub struct VersionRow {
     /// The version's id; its digest is the item id (05 §2).
     pub id: ContentId,
-    /// The collection it is in (02 §4.6: never with a lone surrogate).
+    /// Its collection, which never contains a lone surrogate (02 §4.6).
     pub collection: String,
     /// The item timestamp in seconds (02 §11).
     pub timestamp: u64,
     /// The record key (02 §4.1).
     pub key: String,
-    /// Its place in the record's chain.
+    /// Its position in the record's chain.
     pub seq: u64,
     /// The chain's first version; `None` exactly when `seq` is 0.
     pub genesis: Option<ContentId>,
-    /// The account it speaks for (01 §7.5): the note's issuer, or its author.
+    /// The account it was written for (01 §7.5): the note's issuer, or else its author.
     pub root: Did,
-    /// Its writer asked for it to be kept whole once superseded.
+    /// Whether it stays whole after it is superseded.
     pub retain: bool,
     /// It deletes the record. A delete has no body and counts as whole.
     pub deleted: bool,
@@ -45,15 +45,15 @@ pub struct VersionRow {
 }
 
 impl VersionRow {
-    /// Whether this is no stub: a delete, or a version with its body (02 Terms).
+    /// Whether it is a delete or has its body (02 Terms).
     pub fn is_whole(&self) -> bool {
         self.deleted || self.body.is_some()
     }
 
-    /// What the version counts for in a space's bytes: envelope, note and body.
+    /// The bytes counted as usage: envelope, note and body.
     pub fn stored_bytes(&self) -> u64 {
-        let length = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);
-        (self.envelope.len() + length(&self.proof) + length(&self.body)) as u64
+        let len = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);
+        (self.envelope.len() + len(&self.proof) + len(&self.body)) as u64
     }
 
     /// Whether it is in the shallow set even without a body (05 §5.1).
@@ -63,13 +63,13 @@ impl VersionRow {
 
     /// Its contribution to its collection's sums.
     pub fn sums(&self) -> Sums {
-        Sums::of_version(
+        Sums::for_version(
             self.id.digest(),
             self.body.is_some() || self.is_always_shallow(),
         )
     }
 
-    /// The version's place in sync's order (05 §2).
+    /// Its reconciliation item (05 §2).
     pub fn item(&self) -> Item {
         Item {
             timestamp: self.timestamp,
@@ -77,9 +77,9 @@ impl VersionRow {
         }
     }
 
-    /// What later versions are checked against (02 §4.7) and placed by.
-    pub fn held(&self) -> HeldVersion {
-        HeldVersion {
+    /// The metadata needed to judge (02 §4.7) and place later versions.
+    pub fn meta(&self) -> VersionMeta {
+        VersionMeta {
             id: self.id,
             collection: self.collection.clone(),
             key: self.key.clone(),
@@ -93,39 +93,39 @@ impl VersionRow {
     }
 }
 
-/// What judging and placing need to know of a held version.
+/// The metadata of a stored version that judging and placing need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldVersion {
+pub struct VersionMeta {
     /// The version's id.
     pub id: ContentId,
-    /// The collection it is in.
+    /// Its collection.
     pub collection: String,
     /// Its record key.
     pub key: String,
-    /// Its place in the record's chain.
+    /// Its position in the record's chain.
     pub seq: u64,
     /// The chain's first version; `None` exactly when `seq` is 0.
     pub genesis: Option<ContentId>,
-    /// The account it speaks for; of a chain's first version, the record's creator
-    /// as `byCreator` asks for it (02 §4.1).
+    /// The account it was written for. In a first version, this is the creator that `byCreator`
+    /// refers to (02 §4.1).
     pub root: Did,
-    /// It is kept whole once superseded.
+    /// Whether it stays whole after it is superseded.
     pub retain: bool,
     /// It deletes the record.
     pub deleted: bool,
-    /// Kept whole, not as a stub. A delete always counts as whole.
+    /// Whether it is stored whole instead of as a stub. A delete is always whole.
     pub whole: bool,
 }
 
-impl HeldVersion {
+impl VersionMeta {
     /// Whether it is in the shallow set even without a body (05 §5.1).
     pub fn is_always_shallow(&self) -> bool {
         is_always_shallow(&self.key, self.seq, self.retain, self.deleted)
     }
 
-    /// What a later version is checked against (02 §4.7).
-    pub fn chain_place(&self) -> minca_record::version::Held {
-        minca_record::version::Held {
+    /// The input for checking that a later version follows this one (02 §4.7).
+    pub fn chain_position(&self) -> minca_record::version::ChainEntry {
+        minca_record::version::ChainEntry {
             id: self.id,
             key: self.key.as_str().into(),
             collection: self.collection.as_str().into(),
@@ -134,14 +134,18 @@ impl HeldVersion {
         }
     }
 
-    /// What placing needs to know of it (05 §10.1).
-    pub fn placed(&self) -> Placed {
-        Placed {
+    /// The input for placement (05 §10.1).
+    pub fn placed(&self) -> PlacedVersion {
+        PlacedVersion {
             id: self.id,
             seq: self.seq,
             retain: self.retain,
             deleted: self.deleted,
-            form: if self.whole { Form::Whole } else { Form::Stub },
+            form: if self.whole {
+                VersionForm::Whole
+            } else {
+                VersionForm::Stub
+            },
         }
     }
 }
@@ -153,24 +157,25 @@ pub struct RecordRow {
     pub key: String,
     /// The current version, possibly a delete (`r/`).
     pub current: ContentId,
-    /// The first version kept apart once the record was edited (`g/`).
+    /// The first version, once the record has been edited (`g/`).
     pub first: Option<ContentId>,
 }
 
-/// What a batch of versions names, asked for in one read.
+/// The rows to fetch in one read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RowQuery {
     /// Versions by id.
     pub versions: Vec<ContentId>,
-    /// Record keys; their current version comes back among the versions too.
+    /// Records by key. The result also includes their current versions.
     pub records: Vec<String>,
-    /// Versions whose body is wanted, where it is held.
+    /// Versions whose bodies are needed.
     pub bodies: Vec<ContentId>,
     /// Waiting versions to read.
     pub waiting: Vec<ContentId>,
 }
 
-impl Wanted {
+impl RowQuery {
+    /// Whether the query requests nothing.
     pub fn is_empty(&self) -> bool {
         self.versions.is_empty()
             && self.records.is_empty()
@@ -179,111 +184,110 @@ impl Wanted {
     }
 }
 
-/// The answer to [`Wanted`]: what is there; what isn't is absent.
+/// The result of a [`RowQuery`]. Rows that do not exist are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
-    pub versions: HashMap<ContentId, HeldVersion>,
+pub struct RowSet {
+    /// Version metadata by id.
+    pub versions: HashMap<ContentId, VersionMeta>,
+    /// Records by key.
     pub records: HashMap<String, RecordRow>,
-    /// Canonical JSON of the bodies asked for.
+    /// Canonical JSON of the requested bodies.
     pub bodies: HashMap<ContentId, Vec<u8>>,
     /// Canonical JSON of the requested waiting versions.
     pub waiting: HashMap<ContentId, Vec<u8>>,
 }
 
-/// The files that a version kept whole names.
+/// The files that a whole version names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionFiles {
     /// The version.
     pub version: ContentId,
-    /// At most 16, no id twice.
-    pub files: Vec<NamedFile>,
+    /// At most 16, with distinct ids.
+    pub files: Vec<FileRef>,
 }
 
-/// A file that versions kept whole name, and that isn't held whole yet.
+/// A file that is named by a whole version and is not completely stored yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileToFetch {
+pub struct PendingFile {
     /// Its id and its size, as the versions name it.
-    pub named: NamedFile,
-    /// Since when it has been wanted, in seconds since 1970 by the database's clock.
-    pub since: u64,
-    /// Which of its parts of 20 chunks are in the bucket, in order.
-    pub parts: Vec<u32>,
+    pub named: FileRef,
+    /// When it became pending, in Unix seconds by the database's clock.
+    pub wanted_since: u64,
+    /// The indices of its parts that are in the bucket, ascending.
+    pub stored_parts: Vec<u32>,
 }
 
-/// Bytes of each part of a file but its last, by which it is put in the bucket: 20 chunks, 5 MiB, the
-/// least that every vendor takes.
-pub const FILE_PART: u64 = 20 * CHUNK;
+/// The size of every upload part but the last: 20 chunks, or 5 MiB, the minimum that all providers
+/// accept.
+pub const FILE_PART_BYTES: u64 = 20 * CHUNK_SIZE;
 
-/// Bytes of one part of a file, by its index.
-pub fn part_bytes(file: &NamedFile, part: u32) -> u64 {
-    let start = u64::from(part) * FILE_PART;
-    file.size.saturating_sub(start).min(FILE_PART)
+/// The size in bytes of the part with index `part`.
+pub fn part_bytes(file: &FileRef, part: u32) -> u64 {
+    let start = u64::from(part) * FILE_PART_BYTES;
+    file.size.saturating_sub(start).min(FILE_PART_BYTES)
 }
 
-impl FileToFetch {
-    /// Bytes that it takes beyond those which [count](FilesToFetch::kept_bytes) already.
-    pub fn lacks_room_for(&self) -> u64 {
-        let parts = self.parts.iter();
+impl PendingFile {
+    /// The bytes that it will add to [`PendingFiles::stored_bytes`].
+    pub fn remaining_bytes(&self) -> u64 {
+        let parts = self.stored_parts.iter();
         let parts: u64 = parts.map(|part| part_bytes(&self.named, *part)).sum();
-        self.named.with_list().saturating_sub(parts)
+        self.named.size_with_list().saturating_sub(parts)
     }
 }
 
-/// Files of a space to be fetched, wanted last first.
+/// A page of a space's pending files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FilesToFetch {
-    /// Some of them.
-    pub files: Vec<FileToFetch>,
-    /// Bytes of the files that the space has already, with their chunk lists, and of the parts that
-    /// are in the bucket of others.
-    pub kept_bytes: u64,
+pub struct PendingFiles {
+    /// Most recently wanted first.
+    pub files: Vec<PendingFile>,
+    /// The space's file usage: complete files with their chunk lists, and uploaded parts of others.
+    pub stored_bytes: u64,
 }
 
-/// What one commit writes for one space: whole, or not at all.
+/// The writes of one atomic commit to one space.
 ///
-/// The store adds to and takes from the collection's sum, the run's sum and the
-/// space's bytes in the same transaction. A batch names a version in at most one
-/// of `keep`, `fill` and `drop_bodies`.
+/// The store updates the collection sums, run sums and usage in the same transaction. A version
+/// appears in at most one of `inserts`, `add_bodies` and `drop_bodies`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// Versions not held before, whole or as stubs.
-    pub keep: Vec<VersionRow>,
-    /// Those of them that came from the bucket while the space is read back: they are there as
-    /// they are here, or with a body that isn't kept, in a segment that is yet to be noted.
+    /// New versions, whole or as stubs.
+    pub inserts: Vec<VersionRow>,
+    /// The inserts that a restore read from the bucket, which need no backup. Their segment has yet
+    /// to be recorded, and may also hold a body that is not kept here.
     pub in_bucket: BTreeSet<ContentId>,
-    /// Bodies of versions held as stubs until now.
-    pub fill: Vec<(ContentId, Vec<u8>)>,
-    /// Versions held whole until now whose body goes (05 §10.1 "demote").
+    /// Bodies for versions stored as stubs.
+    pub add_bodies: Vec<(ContentId, Vec<u8>)>,
+    /// Whole versions to demote to stubs (05 §10.1).
     pub drop_bodies: Vec<ContentId>,
     /// The new heads of every record the batch touches.
     pub records: Vec<RecordRow>,
     /// Changes to the waiting versions, which count toward no sum or usage counter.
     pub waiting: WaitingWrites,
-    /// The files to be kept for versions that the batch keeps whole or fills (05 §16.6).
-    /// With a version's body goes what it names: the store knows what that was.
+    /// The files to fetch for versions that become whole (05 §16.6). The store drops a version's
+    /// file references with its body.
     pub files: Vec<VersionFiles>,
-    /// Versions that the batch keeps whole or fills and that name files which aren't to be kept,
-    /// since they don't stand. The store gives them to be judged again, for as long as they have
-    /// their bodies.
+    /// Versions that become whole and name files, but do not stand. The store lists them for
+    /// judging again as long as they have their bodies.
     pub withheld: Vec<ContentId>,
-    /// The files to be kept for versions that stand now and were `withheld` by a batch before. One
-    /// that isn't withheld any more is passed over.
+    /// The files to fetch for previously `withheld` versions that now stand. Versions that are no
+    /// longer withheld are ignored.
     pub released: Vec<VersionFiles>,
-    /// The key readers of the private space prove from now on (04 §6.3), where the
-    /// batch's access changes make it another.
+    /// The new read key of a private space, if the batch's access changes replace it (04 §6.3).
     pub read_key: Option<Did>,
 }
 
 impl Batch {
     /// The stored versions that gain (`true`) or lose (`false`) their body.
     pub fn body_changes(&self) -> impl Iterator<Item = (&ContentId, bool)> {
-        let filled = self.fill.iter().map(|(id, _)| (id, true));
+        let filled = self.add_bodies.iter().map(|(id, _)| (id, true));
         filled.chain(self.drop_bodies.iter().map(|id| (id, false)))
     }
 
+    /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.keep.is_empty()
-            && self.fill.is_empty()
+        self.inserts.is_empty()
+            && self.add_bodies.is_empty()
             && self.waiting.is_empty()
             && self.drop_bodies.is_empty()
             && self.records.is_empty()
@@ -294,7 +298,7 @@ impl Batch {
     }
 }
 
-/// A version as the store gives it back, its pieces still apart.
+/// A version as the store returns it, in the pieces described at [`VersionRow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredVersion {
     pub id: ContentId,
@@ -306,68 +310,69 @@ pub struct StoredVersion {
 }
 
 impl StoredVersion {
-    /// The bytes of its pieces, as [`VersionRow::stored_bytes`] counts them.
+    /// Its size, as [`VersionRow::stored_bytes`] counts it.
     pub fn stored_bytes(&self) -> usize {
-        let length = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);
-        self.envelope.len() + length(&self.proof) + length(&self.body)
+        let len = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);
+        self.envelope.len() + len(&self.proof) + len(&self.body)
     }
 }
 
-/// What a space in use needs at first touch, read in one round trip.
+/// The state needed to open a space, read in one round trip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedSpace {
     /// Canonical JSON of the constitution (03 §1.1).
     pub constitution: Vec<u8>,
-    /// Whether it is yet to be read back from the bucket: what is here may be a part of it.
-    pub is_lost: bool,
-    /// Whether any file of the space is to be fetched.
-    pub wants_files: bool,
+    /// Whether the space must be restored from the bucket. The stored data may be incomplete.
+    pub needs_restore: bool,
+    /// Whether the space has files to fetch.
+    pub has_pending_files: bool,
     /// Count and sum of every collection with at least one version.
     pub sums: Vec<(String, Sums)>,
     /// The versions of the twelve access collections (02 §6.4), whole.
     pub access: Vec<StoredVersion>,
     /// The versions that wait for a dependency, in no particular order.
     pub waiting: Vec<WaitingRow>,
-    /// What the host takes in of it.
-    pub terms: Terms,
+    /// Which versions and files the host accepts.
+    pub policy: IngestPolicy,
 }
 
-/// What a host takes in of a space, for whom it holds it.
+/// Which data a host accepts for a space. It follows from the space's references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Terms {
-    /// It is an account's own carry space: who writes there must be let write about the account
-    /// itself (08 §10.1).
+pub struct IngestPolicy {
+    /// Whether it is an account's carry space, whose writers need permission for the account itself
+    /// (08 §10.1).
     pub is_carry_space: bool,
-    /// Which versions it takes in.
-    pub takes: Takes,
+    /// Which versions and files are accepted.
+    pub mode: IngestMode,
 }
 
-impl Terms {
-    /// Whether a space on other terms is held alike, however much there is of it.
-    pub fn are_like(&self, other: &Terms) -> bool {
-        let is_alike = std::mem::discriminant(&self.takes) == std::mem::discriminant(&other.takes);
-        self.is_carry_space == other.is_carry_space && is_alike
+impl IngestPolicy {
+    /// Whether two policies are equal apart from their byte counts.
+    pub fn is_same_kind(&self, other: &IngestPolicy) -> bool {
+        let is_same_mode =
+            std::mem::discriminant(&self.mode) == std::mem::discriminant(&other.mode);
+        self.is_carry_space == other.is_carry_space && is_same_mode
     }
 }
 
-/// Which versions a host takes in of a space.
+/// Which versions and files a host accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Takes {
-    /// All.
+pub enum IngestMode {
+    /// Everything.
     #[default]
     All,
-    /// All, but of the files they name only those are fetched that were begun: whoever has it carried
-    /// takes all they may (08 §17.1).
-    AllButFiles,
-    /// Those of `sys.*` collections, and it tells peers that it holds no others: of a carry space held
-    /// for nothing else no more is needed (08 §10.1).
-    System {
-        /// No more than access changes and deletes once it has so many bytes of versions.
-        most_bytes: u64,
-        /// How many it has.
-        bytes: u64,
+    /// All versions, but only files that are already partly stored. The subscribers are at their
+    /// quota (08 §17.1).
+    NoNewFiles,
+    /// Only `sys.*` collections, and hellos say so. Used for a carry space with no other reference
+    /// (08 §10.1).
+    SystemOnly {
+        /// From this usage on, only access changes and deletes are accepted.
+        max_bytes: u64,
+        /// The size of the stored versions.
+        used_bytes: u64,
     },
-    /// Those of `sys.*` collections, deletes and stubs. Others are passed over without a word, and served
-    /// as ever: whoever has it carried takes far more room than they may (08 §17.1).
+    /// Only `sys.*` collections, deletes and stubs. Other versions are silently discarded, and
+    /// stored data is still served. The subscribers are far over their quota (08 §17.1).
     Frozen,
 }

@@ -10,8 +10,8 @@ use minca_sync::message::{MAX_IDS, RequestId, write_want};
 use crate::Engine;
 use crate::config::EngineConfig;
 use crate::event::{Millis, PeerId};
-use crate::intake::claimed_id;
-use crate::noted::Noted;
+use crate::id_set::IdSet;
+use crate::pipeline::claimed_id;
 
 /// Missing dependencies remembered per peer. Reconciliation finds any others.
 const MAX_DEPENDENCIES: usize = 1_000;
@@ -47,7 +47,7 @@ pub(crate) struct WantQueue {
     in_flight: Vec<Want>,
     expired: VecDeque<Want>,
     /// All ids queued or in flight.
-    noted: Noted,
+    ids: IdSet,
     /// Ids that the peer's waiting versions lacked on arrival, oldest first.
     dependencies: VecDeque<ContentId>,
     /// Ids per `want`. Doubles with each complete answer of at most 1 MiB.
@@ -61,7 +61,7 @@ impl WantQueue {
             next_position: 0,
             in_flight: Vec::new(),
             expired: VecDeque::new(),
-            noted: Noted::default(),
+            ids: IdSet::default(),
             dependencies: VecDeque::new(),
             batch_size,
         }
@@ -72,16 +72,16 @@ impl WantQueue {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.noted.is_empty()
+        self.ids.is_empty()
     }
 
-    pub(crate) fn noted(&self) -> &Noted {
-        &self.noted
+    pub(crate) fn ids(&self) -> &IdSet {
+        &self.ids
     }
 
     /// Queues an id unless it is queued or in flight.
     pub(crate) fn push(&mut self, id: ContentId, collection: &str) {
-        if self.noted.insert(id, collection) {
+        if self.ids.insert(id, collection) {
             self.queue.insert(self.next_position, id);
             self.next_position += 1;
         }
@@ -118,7 +118,7 @@ impl WantQueue {
     pub(crate) fn expire(&mut self, before: Millis) {
         for want in self.in_flight.extract_if(.., |want| want.since <= before) {
             for (_, id) in &want.ids {
-                self.noted.remove(id);
+                self.ids.remove(id);
             }
             // Answers come in order, so the oldest requests are the ones to keep.
             if self.expired.len() < MAX_EXPIRED {
@@ -155,7 +155,7 @@ impl WantQueue {
             self.batch_size = self.batch_size.max(2 * covered).min(MAX_IDS);
         }
         for (position, id) in want.ids.into_iter().skip(covered) {
-            if self.noted.insert(id, &want.collection) {
+            if self.ids.insert(id, &want.collection) {
                 self.queue.insert(position, id);
             }
         }
@@ -163,13 +163,13 @@ impl WantQueue {
     }
 
     fn take(&mut self, request: RequestId) -> Option<Want> {
-        let is_it = |want: &Want| want.id == request;
-        let Some(index) = self.in_flight.iter().position(is_it) else {
-            return self.expired.remove(self.expired.iter().position(is_it)?);
+        let is_match = |want: &Want| want.id == request;
+        let Some(index) = self.in_flight.iter().position(is_match) else {
+            return self.expired.remove(self.expired.iter().position(is_match)?);
         };
         let want = self.in_flight.remove(index);
         for (_, id) in &want.ids {
-            self.noted.remove(id);
+            self.ids.remove(id);
         }
         Some(want)
     }
@@ -177,16 +177,16 @@ impl WantQueue {
     fn can_send(&self, config: &EngineConfig) -> bool {
         !self.queue.is_empty()
             && self.in_flight.len() < config.wants_in_flight
-            && self.noted.len() - self.queue.len() < config.ids_in_flight
+            && self.ids.len() - self.queue.len() < config.ids_in_flight
     }
 
     /// Moves the leading ids of one collection into a new `want`.
     fn next_want(&mut self, id: RequestId, max_ids: usize, now: Millis) -> Option<Vec<ContentId>> {
-        let collection = Arc::clone(self.noted.collection(self.queue.values().next()?)?);
+        let collection = Arc::clone(self.ids.collection(self.queue.values().next()?)?);
         let mut ids = Vec::new();
         while ids.len() < self.batch_size.min(max_ids)
             && let Some(first) = self.queue.first_entry()
-            && self.noted.collection(first.get()) == Some(&collection)
+            && self.ids.collection(first.get()) == Some(&collection)
         {
             ids.push(first.remove_entry());
         }
@@ -206,7 +206,7 @@ impl Engine {
     pub(crate) fn send_wants(&mut self, id: PeerId, now: Millis) {
         self.queue_dependencies(id);
         while self.peers.get(&id).is_some_and(|peer| {
-            peer.wants.can_send(&self.config) && peer.unsent <= self.config.unsent_bytes
+            peer.wants.can_send(&self.config) && peer.backlog <= self.config.max_backlog_bytes
         }) {
             let (request, max_ids) = (self.next_request(), self.config.ids_per_request);
             let peer = self.peers.get_mut(&id);
@@ -223,13 +223,13 @@ impl Engine {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        if self.intake.takes_of(id) > 0 || !peer.sessions.is_empty() {
+        if self.pipeline.batch_count(id) > 0 || !peer.sessions.is_empty() {
             return;
         }
-        while peer.wants.noted.len() < DEPENDENCIES_IN_FLIGHT
+        while peer.wants.ids.len() < DEPENDENCIES_IN_FLIGHT
             && let Some(dependency) = peer.wants.dependencies.pop_front()
         {
-            if self.waiting.needs(&dependency) && !self.refusals.knows(peer.did, dependency) {
+            if self.waiting.needs(&dependency) && !self.refusals.contains(peer.did, dependency) {
                 // The collection of an id in `seen` is unknown, and a `want` does not name one.
                 peer.wants.push(dependency, "");
             }

@@ -22,7 +22,7 @@ async fn main() {
     match arguments.next().as_deref() {
         Some("clients") => {
             let address = arguments.next().unwrap().parse().unwrap();
-            hold_clients(address, arguments.next().unwrap().parse().unwrap()).await;
+            run_idle_clients(address, arguments.next().unwrap().parse().unwrap()).await;
         }
         sockets => measure(sockets.map_or(2000, |text| text.parse().unwrap())).await,
     }
@@ -33,27 +33,32 @@ async fn measure(sockets: usize) {
         let limits = &mut config.limits;
         limits.sockets_per_address = usize::MAX;
         limits.http_connections_per_address = usize::MAX;
-        limits.new_per_address.burst = u32::MAX;
+        limits.connection_rate_per_address.burst = u32::MAX;
     })
     .await;
-    let (_, nothing) = tokio::sync::mpsc::channel(1);
-    let mut received = std::mem::replace(&mut host.worker.received, nothing);
+    let (_, placeholder) = tokio::sync::mpsc::channel(1);
+    let mut received = std::mem::replace(&mut host.worker.received, placeholder);
     tokio::spawn(async move { while received.recv().await.is_some() {} });
     // Warm up threads and caches.
-    drop(clients(&host, 50).await);
+    drop(spawn_clients(&host, 50).await);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let before = resident_kib();
-    let held = clients(&host, sockets).await;
+    let client_process = spawn_clients(&host, sockets).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(host.sockets("open") as usize, sockets);
-    let each = (resident_kib() - before) / sockets as f64;
-    drop(held);
-    println!("idle admitted socket: {each:.1} KiB of {sockets} sockets (bar {MAX_KIB} KiB)");
-    assert!(each <= MAX_KIB, "over the bar");
+    let kib_per_socket = (resident_kib() - before) / sockets as f64;
+    drop(client_process);
+    println!(
+        "idle admitted socket: {kib_per_socket:.1} KiB of {sockets} sockets (limit {MAX_KIB} KiB)"
+    );
+    assert!(
+        kib_per_socket <= MAX_KIB,
+        "memory per socket exceeds the limit"
+    );
 }
 
 /// Spawns a process whose sockets each send one message and then idle.
-async fn clients(host: &Host, sockets: usize) -> Child {
+async fn spawn_clients(host: &Host, sockets: usize) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["clients", &host.address.to_string(), &sockets.to_string()])
         .stdout(Stdio::piped())
@@ -65,14 +70,14 @@ async fn clients(host: &Host, sockets: usize) -> Child {
     child
 }
 
-async fn hold_clients(address: std::net::SocketAddr, sockets: usize) {
+async fn run_idle_clients(address: std::net::SocketAddr, sockets: usize) {
     let space = public_space();
-    let mut held = Vec::new();
+    let mut idle_clients = Vec::new();
     for n in 0..sockets {
         let mut client = Client::upgrade(address, &format!("/peer?space={space}")).await;
         client.log_in(&space, (n % 200) as u8 + 2, None).await;
         client.send(FIN | BINARY, &[7; 10_000]).await;
-        held.push(client);
+        idle_clients.push(client);
     }
     println!("ready");
     std::future::pending::<()>().await;

@@ -19,7 +19,7 @@ pub struct HostIdentity {
 
 impl HostIdentity {
     /// Derives the DID from the key.
-    pub fn of(signing_key: SigningKey) -> Self {
+    pub fn new(signing_key: SigningKey) -> Self {
         Self {
             did: signing_key.did(),
             signing_key,
@@ -60,13 +60,13 @@ pub struct Limits {
     pub sockets: usize,
     /// Maximum pending handshakes; above it the oldest is closed with `4008`. Held handshakes and
     /// redials after a handover are not counted.
-    pub unadmitted: usize,
+    pub pending_handshakes: usize,
     /// Maximum open sockets per address. Further upgrades get `429`.
     pub sockets_per_address: usize,
     /// Maximum pending handshakes per address. Further upgrades get `429`.
-    pub unadmitted_per_address: usize,
+    pub pending_handshakes_per_address: usize,
     /// Rate limit on upgrades per address, enforced with `429`.
-    pub new_per_address: Rate,
+    pub connection_rate_per_address: Rate,
     /// Rate limit on bytes per socket, enforced by backpressure.
     pub read_bytes: Rate,
     /// Rate limit on messages and control frames per socket, enforced by backpressure.
@@ -77,7 +77,7 @@ pub struct Limits {
     /// one closes with `1009`.
     pub message: usize,
     /// Minimum sustained rate, in bytes per second, at which a peer must read its output. See
-    /// [`Timeouts::stalled`].
+    /// [`Timeouts::send`].
     pub min_send_rate: u32,
     /// Budget in bytes for buffered messages. Above it, reading pauses, upgrades get `503`, and the
     /// address with the most incomplete or unread messages loses sockets.
@@ -109,10 +109,10 @@ pub struct Timeouts {
     pub ping: Duration,
     /// Timeout for receiving one message, extended by one second per 64 KiB received; then the
     /// socket is dropped.
-    pub arrival: Duration,
+    pub receive: Duration,
     /// Timeout for a peer to read its output; then the socket is dropped. Every
     /// [`Limits::min_send_rate`] bytes read restore one second, up to the full timeout.
-    pub stalled: Duration,
+    pub send: Duration,
     /// Timeout for the peer's close frame.
     pub close: Duration,
     /// Timeout for a graceful shutdown.
@@ -127,10 +127,10 @@ impl Default for Limits {
             http_connections: 4096,
             http_connections_per_address: 256,
             sockets: 20_000,
-            unadmitted: 4096,
+            pending_handshakes: 4096,
             sockets_per_address: 2048,
-            unadmitted_per_address: 256,
-            new_per_address: Rate {
+            pending_handshakes_per_address: 256,
+            connection_rate_per_address: Rate {
                 per_second: 50,
                 burst: 256,
             },
@@ -163,8 +163,8 @@ impl Default for Timeouts {
             hold: Duration::from_secs(60),
             grace: Duration::from_secs(2),
             ping: Duration::from_secs(20),
-            arrival: Duration::from_secs(120),
-            stalled: Duration::from_secs(60),
+            receive: Duration::from_secs(120),
+            send: Duration::from_secs(60),
             close: Duration::from_secs(5),
             drain: Duration::from_secs(10),
             retry_after: Duration::from_secs(30),

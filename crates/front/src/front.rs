@@ -28,7 +28,7 @@ pub struct Front;
 pub struct FrontHandle {
     shared: Arc<Shared>,
     connections: TaskTracker,
-    /// Listeners and background tasks, none of which ends by itself.
+    /// Listeners and background tasks. None of them exits unless it fails.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -128,7 +128,8 @@ async fn accept<L>(
     L: Listener<Addr = SocketAddr>,
 {
     let rejector = Rejector::new(shared.timeouts.retry_after);
-    // A response would cost a TLS handshake, which the limits exist to prevent, so TLS just closes.
+    // With TLS, rejected connections are just closed. A response would need a TLS handshake, which
+    // is the cost that the limits prevent.
     let rejector = tls.is_none().then_some(rejector);
     loop {
         let (io, from) = listener.accept().await;

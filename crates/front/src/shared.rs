@@ -95,18 +95,22 @@ impl Shared {
 
     /// Advances to `phase`, unless it has already passed.
     pub(crate) fn enter(&self, phase: Phase) {
-        self.phase.send_if_modified(|now| {
-            let later = phase > *now;
-            if later {
-                *now = phase;
+        self.phase.send_if_modified(|current| {
+            let is_later = phase > *current;
+            if is_later {
+                *current = phase;
             }
-            later
+            is_later
         });
     }
 
     /// Waits until that phase, or a later one, has begun.
     pub(crate) async fn reached(&self, phase: Phase) {
         // Cannot fail, because `self` owns the sender.
-        let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
+        let _ = self
+            .phase
+            .subscribe()
+            .wait_for(|current| *current >= phase)
+            .await;
     }
 }

@@ -10,8 +10,8 @@ mod support;
 use std::process::{ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use member::hosts::call::HostClient;
-use member::hosts::trying::Trial;
+use member::hosts::api::HostClient;
+use member::hosts::trial::Trial;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
@@ -67,7 +67,7 @@ async fn main() -> ExitCode {
     let deviation = |shares: &[f64]| {
         shares
             .iter()
-            .map(|it| (it - 25.0).abs())
+            .map(|share| (share - 25.0).abs())
             .fold(0.0, f64::max)
     };
     report(
@@ -233,7 +233,7 @@ struct Cost {
 
 async fn cost(count: usize, rate: u32) -> Cost {
     let (mut cluster, fronts, workers) = start(count).await;
-    let postgres = cluster.postgres().id();
+    let postgres = cluster.postgres().pid();
     let sample = async || {
         let mut writes = Vec::new();
         for &id in &workers {
@@ -270,7 +270,7 @@ async fn cost(count: usize, rate: u32) -> Cost {
     let shares = |values: &[f64]| {
         values
             .iter()
-            .map(|it| 100.0 * it / sum(values))
+            .map(|value| 100.0 * value / sum(values))
             .collect::<Vec<_>>()
     };
     let [writes, cpu @ ..] = deltas;
@@ -299,7 +299,9 @@ fn cpu_micros(pid: u32) -> f64 {
             let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
             // From the third field of proc_pid_stat(5).
             let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-            let times = fields[11..15].iter().map(|it| it.parse::<f64>().unwrap());
+            let times = fields[11..15]
+                .iter()
+                .map(|ticks| ticks.parse::<f64>().unwrap());
             (entry.file_name() == *pid || fields[1] == pid).then(|| times.sum::<f64>())
         });
     ticks.sum::<f64>() * 1e4
@@ -309,13 +311,13 @@ async fn idle_socket_kib() -> f64 {
     let (cluster, fronts, workers) = start(3).await;
     let account = Account::new(&mut SystemRandomness).unwrap();
     let spaces: Vec<_> = (0..SPACES)
-        .map(|_| devices::found(&account, Visibility::Public))
+        .map(|_| devices::create_space(&account, Visibility::Public))
         .collect();
     let front = &cluster[fronts[0]];
     let client =
         HostClient::new(&hosting::device::origin(&format!("http://{}", front.address())).unwrap());
     let (host, timeout) = (client.describe().await.unwrap(), Duration::from_secs(120));
-    Trial::begin(client, &host, &front.url(), &account, &spaces, timeout)
+    Trial::start(client, &host, &front.url(), &account, &spaces, timeout)
         .await
         .unwrap();
 

@@ -1,8 +1,8 @@
-//! How long a live push takes to reach the other peers of a space: 1,000 of them, 99 of 100
-//! within 100 ms.
+//! Measures the latency of a live push to 1,000 other peers in a space. The target is a p99 of 100
+//! ms.
 //!
-//! `cargo bench -p holdfast --bench fan_out [PEERS]`. The host is the binary in a process of
-//! its own, the devices are here, on the same machine.
+//! `cargo bench -p holdfast --bench fan_out [PEERS]`. The host runs in a separate process on the
+//! same machine as the devices.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -11,40 +11,40 @@ mod support;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use clock::UnixTime;
 use holdfast::load::schedule::Schedule;
 use holdfast::load::signing::{Kind, ScriptPlan};
-use member::clock::UnixTime;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
-use member::raw::{RawSocket, What};
+use member::raw::{RawSocket, SocketEvent};
 use minca_record::content_id::ContentId;
 use minca_sync::envelope::Envelope;
 use minca_sync::frame::Frame;
 use minca_sync::message::Message;
-use support::{devices, processor_time};
+use support::{cpu_time, devices};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const PEERS: usize = 1_000;
-const BAR: Duration = Duration::from_millis(100);
-/// Slow enough that a push is everywhere before the next.
+const TARGET: Duration = Duration::from_millis(100);
+/// Slow enough for each push to reach every peer before the next is sent.
 const PUSHES: Schedule = Schedule {
     rate: 5,
     batch_size: 1,
     seconds: 20,
 };
-/// After so long without a word, nothing more comes.
-const QUIET: Duration = Duration::from_secs(10);
+/// A listener gives up after this long without a message.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let given = std::env::args().skip(1).find(|text| text != "--bench");
-    let peers: usize = given.map_or(PEERS, |text| text.parse().unwrap());
+    let argument = std::env::args().skip(1).find(|text| text != "--bench");
+    let peers: usize = argument.map_or(PEERS, |text| text.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
-    let space = devices::hold_a_space(folder.path(), &founder);
+    let space = devices::host_public_space(folder.path(), &founder);
     let id = space.id().to_string();
-    let (host, address) = devices::serve_many(folder.path());
+    let (host, address) = devices::serve_unlimited(folder.path());
     let plan = ScriptPlan {
         space,
         kind: Kind::Live,
@@ -65,7 +65,7 @@ async fn main() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
 
-    let before = processor_time(&host.process);
+    let before = cpu_time(&host.process);
     let start = Instant::now();
     let mut sent = HashMap::new();
     for signed in &script.messages {
@@ -73,31 +73,39 @@ async fn main() {
         sent.insert(signed.ids[0], start + signed.due);
         pusher.send_binary(&signed.message).await.unwrap();
     }
-    // All of it before any is looked into, which would take time from who still listens.
-    let heard = listening.join_all().await;
-    let mut took = Vec::new();
+    // Parse only after all listeners have finished, so that parsing does not delay them.
+    let received = listening.join_all().await;
+    let mut latencies = Vec::new();
     let mut first: HashMap<ContentId, Duration> = HashMap::new();
-    for (at, message) in heard.into_iter().flatten() {
-        let id = pushed(&message);
-        let after = at - sent[&id];
-        took.push(after);
-        let first = first.entry(id).or_insert(after);
-        *first = after.min(*first);
+    for (at, message) in received.into_iter().flatten() {
+        let id = pushed_id(&message);
+        let latency = at - sent[&id];
+        latencies.push(latency);
+        let first = first.entry(id).or_insert(latency);
+        *first = latency.min(*first);
     }
-    // Committed by then, which is up to the disk.
+    // The first delivery follows the commit, so it reflects disk latency.
     let mut first: Vec<Duration> = first.into_values().collect();
     first.sort_unstable();
-    let each = (processor_time(&host.process) - before) / took.len() as u32;
+    let cpu_per_delivery = (cpu_time(&host.process) - before) / latencies.len() as u32;
 
-    assert_eq!(took.len(), peers * script.messages.len(), "some never came");
-    took.sort_unstable();
-    let at = |share: f64| took[((took.len() - 1) as f64 * share) as usize];
-    let verdict = if at(0.99) <= BAR { "met" } else { "MISSED" };
+    assert_eq!(
+        latencies.len(),
+        peers * script.messages.len(),
+        "some pushes were not delivered"
+    );
+    latencies.sort_unstable();
+    let percentile = |quantile: f64| latencies[((latencies.len() - 1) as f64 * quantile) as usize];
+    let verdict = if percentile(0.99) <= TARGET {
+        "met"
+    } else {
+        "MISSED"
+    };
     println!(
-        "a push to {peers} peers: p50 {:.1?}, p99 {:.1?}, last {:.1?}; the host computes {each:.1?} for each",
-        at(0.5),
-        at(0.99),
-        at(1.0),
+        "a push to {peers} peers: p50 {:.1?}, p99 {:.1?}, last {:.1?}; the host computes {cpu_per_delivery:.1?} for each",
+        percentile(0.5),
+        percentile(0.99),
+        percentile(1.0),
     );
     println!(
         "  at the first of them: p50 {:.1?}, last {:.1?}",
@@ -105,31 +113,33 @@ async fn main() {
         first[first.len() - 1]
     );
     println!(
-        "  p99 is {:.2} of the bar, {BAR:?}: {verdict}",
-        at(0.99).as_secs_f64() / BAR.as_secs_f64()
+        "  p99 is {:.2} of the bar, {TARGET:?}: {verdict}",
+        percentile(0.99).as_secs_f64() / TARGET.as_secs_f64()
     );
 }
 
-/// Hears so many pushes. They are looked into afterwards: here that would take time from others.
+/// Receives `count` pushes with their arrival times. Parsing them here would delay other listeners.
 async fn listen(mut socket: RawSocket, count: usize) -> Vec<(Instant, Vec<u8>)> {
-    let mut heard = Vec::with_capacity(count);
-    while heard.len() < count {
-        let Some(next) = socket.hear(QUIET).await else {
+    let mut received = Vec::with_capacity(count);
+    while received.len() < count {
+        let Some(next) = socket.recv(IDLE_TIMEOUT).await else {
             break;
         };
-        if let What::Binary(message) = next.what
-            && message.windows(13).any(|it| it == b"\"push-update\"")
+        if let SocketEvent::Binary(message) = next.event
+            && message
+                .windows(13)
+                .any(|window| window == b"\"push-update\"")
         {
-            heard.push((Instant::now(), message));
+            received.push((Instant::now(), message));
         }
     }
-    heard
+    received
 }
 
-/// The version that a message pushes.
-fn pushed(message: &[u8]) -> ContentId {
-    let envelope = Envelope::read(Frame::Binary(message)).unwrap().unwrap();
-    let Ok(Message::PushUpdate(push)) = Message::read(envelope.payload) else {
+/// The id of the version in a push message.
+fn pushed_id(message: &[u8]) -> ContentId {
+    let envelope = Envelope::parse(Frame::Binary(message)).unwrap().unwrap();
+    let Ok(Message::PushUpdate(push)) = Message::from_json(envelope.payload) else {
         panic!("expected a push");
     };
     ContentId::parse(push.version.get("id").unwrap().as_str().unwrap()).unwrap()

@@ -1,8 +1,8 @@
-//! What an idle admitted socket costs a whole host, all in: at most 25 KiB of
-//! resident memory, at 2,000 sockets over 20 spaces.
+//! Measures the host's total resident memory per idle admitted socket, with 2,000 sockets over 20
+//! spaces. The target is 25 KiB.
 //!
-//! `cargo bench -p holdfast --bench idle_sockets [SOCKETS]`. The host is the binary
-//! in a process of its own; the devices are here.
+//! `cargo bench -p holdfast --bench idle_sockets [SOCKETS]`. The host runs in a separate process
+//! from the devices.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -16,7 +16,7 @@ use member::randomness::SystemRandomness;
 use member::raw::RawSocket;
 use support::{devices, resident_kib};
 
-const BAR_KIB: f64 = 25.0;
+const TARGET_KIB: f64 = 25.0;
 const SPACES: usize = 20;
 
 #[tokio::main]
@@ -27,41 +27,44 @@ async fn main() {
     let founder = Account::new(&mut SystemRandomness).unwrap();
     let spaces: Vec<String> = (0..SPACES)
         .map(|_| {
-            devices::hold_a_space(folder.path(), &founder)
+            devices::host_public_space(folder.path(), &founder)
                 .id()
                 .to_string()
         })
         .collect();
-    let (host, address) = devices::serve_many(folder.path());
+    let (host, address) = devices::serve_unlimited(folder.path());
 
-    // Threads, caches and open spaces are there before it counts.
+    // Warm up threads, caches and open spaces before taking the baseline.
     let warm = admit(address, &founder, &spaces, SPACES).await;
     settle().await;
     let before = resident_kib(&host.process);
-    let held = admit(address, &founder, &spaces, sockets).await;
+    let admitted = admit(address, &founder, &spaces, sockets).await;
     settle().await;
-    let each = (resident_kib(&host.process) - before) / sockets as f64;
+    let kib_per_socket = (resident_kib(&host.process) - before) / sockets as f64;
     println!(
-        "idle admitted socket, whole host: {each:.1} KiB of {sockets} sockets (bar {BAR_KIB} KiB, {:.2} of it)",
-        each / BAR_KIB
+        "idle admitted socket, whole host: {kib_per_socket:.1} KiB of {sockets} sockets (bar {TARGET_KIB} KiB, {:.2} of it)",
+        kib_per_socket / TARGET_KIB
     );
-    drop((warm, held, host));
-    assert!(each <= BAR_KIB, "over the bar");
+    drop((warm, admitted, host));
+    assert!(
+        kib_per_socket <= TARGET_KIB,
+        "memory per socket exceeds the target"
+    );
 }
 
-/// Sockets of devices of their own, admitted and greeted.
+/// Opens `count` admitted sockets, each for a new device.
 async fn admit(
     address: SocketAddr,
     account: &Account,
     spaces: &[String],
     count: usize,
 ) -> Vec<RawSocket> {
-    let mut held = Vec::with_capacity(count);
+    let mut admitted = Vec::with_capacity(count);
     for n in 0..count {
         let device = account.new_device(&mut SystemRandomness).unwrap();
-        held.push(devices::admit(address, &device, &spaces[n % spaces.len()]).await);
+        admitted.push(devices::admit(address, &device, &spaces[n % spaces.len()]).await);
     }
-    held
+    admitted
 }
 
 async fn settle() {

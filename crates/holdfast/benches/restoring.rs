@@ -1,8 +1,8 @@
-//! How long a host takes that lost its database and has its bucket: until it serves the first
-//! space, and until it has all 10,000, of 20 records each.
+//! Measures a restore from the bucket after the database is lost: the time until the first space is
+//! served, and until all 10,000 spaces of 20 records are restored.
 //!
-//! `cargo bench -p holdfast --bench restoring [SPACES]`. The host is the binary in a process of
-//! its own, over a folder.
+//! `cargo bench -p holdfast --bench restoring [SPACES]`. The host runs in a separate process with a
+//! folder bucket.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -12,63 +12,67 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use member::raw::http;
-use support::small::{METRICS, RECORDS, enter, fill_many, say_hello};
+use support::small::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
 use support::{devices, holdfast, verdict};
 
 const SPACES: usize = 10_000;
-const FIRST: Duration = Duration::from_secs(5);
-const ALL: Duration = Duration::from_secs(300);
+const FIRST_SPACE_TARGET: Duration = Duration::from_secs(5);
+const ALL_SPACES_TARGET: Duration = Duration::from_secs(300);
 
 #[tokio::main]
 async fn main() {
-    let given = std::env::args().skip(1).find(|text| text != "--bench");
-    let spaces: usize = given.map_or(SPACES, |text| text.parse().unwrap());
+    let argument = std::env::args().skip(1).find(|text| text != "--bench");
+    let spaces: usize = argument.map_or(SPACES, |text| text.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let small = fill_many(folder.path(), spaces).await;
-    lose_the_database(folder.path());
+    let small_spaces = populate_spaces(folder.path(), spaces).await;
+    delete_database(folder.path());
 
-    let began = Instant::now();
+    let started_at = Instant::now();
     assert!(
         holdfast(folder.path(), &["restore"])
             .status()
             .unwrap()
             .success()
     );
-    let (_host, address) = devices::serve_many_at(folder.path(), METRICS);
-    // The first to be written is the last that anybody reads back unasked.
-    let mut socket = enter(address, &small[0]).await;
-    say_hello(&mut socket, &small[0]).await;
-    tell("the first space is served", began.elapsed(), FIRST);
-    while restored().await < spaces {
+    let (_host, address) = devices::serve_unlimited_at(folder.path(), METRICS_ADDRESS);
+    // The background restore reaches the oldest space last.
+    let mut socket = connect(address, &small_spaces[0]).await;
+    exchange_hellos(&mut socket, &small_spaces[0]).await;
+    report(
+        "the first space is served",
+        started_at.elapsed(),
+        FIRST_SPACE_TARGET,
+    );
+    while restored_count().await < spaces {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let what = format!("{spaces} spaces of {RECORDS} records are back");
-    tell(&what, began.elapsed(), ALL);
+    let label = format!("{spaces} spaces of {RECORDS} records are back");
+    report(&label, started_at.elapsed(), ALL_SPACES_TARGET);
 }
 
-fn tell(what: &str, took: Duration, bar: Duration) {
-    let ratio = took.as_secs_f64() / bar.as_secs_f64();
+fn report(label: &str, elapsed: Duration, target: Duration) {
+    let ratio = elapsed.as_secs_f64() / target.as_secs_f64();
     let verdict = verdict(ratio);
-    println!("{what} after {took:.1?}, {ratio:.2} of the bar, {bar:?}: {verdict}");
+    println!("{label} after {elapsed:.1?}, {ratio:.2} of the bar, {target:?}: {verdict}");
 }
 
-fn lose_the_database(folder: &Path) {
-    let mut is_lost = false;
+fn delete_database(folder: &Path) {
+    let mut was_deleted = false;
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.to_str().unwrap().contains(".sqlite") {
             std::fs::remove_file(path).unwrap();
-            is_lost = true;
+            was_deleted = true;
         }
     }
-    assert!(is_lost, "there was a database");
+    assert!(was_deleted, "no database file was found");
 }
 
-/// How many spaces were read back, by the host's metrics.
-async fn restored() -> usize {
+/// The number of restored spaces, according to the host's metrics.
+async fn restored_count() -> usize {
     let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-    let answer = http(METRICS, request, Duration::from_secs(10)).await;
-    let metrics = String::from_utf8(answer.unwrap().body).unwrap();
+    let response = http(METRICS_ADDRESS, request, Duration::from_secs(10)).await;
+    let metrics = String::from_utf8(response.unwrap().body).unwrap();
     let mut lines = metrics.lines();
     let count = lines.find_map(|line| line.strip_prefix("minca_host_spaces_restored_total "));
     count.unwrap().parse().unwrap()

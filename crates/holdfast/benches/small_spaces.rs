@@ -1,8 +1,8 @@
-//! What a small space in use costs a host, its peer's socket included: 5,000 private spaces of
-//! 20 records, with one device each.
+//! Measures the host's memory per small open space, including its peer's socket: 5,000 private
+//! spaces with 20 records and one device each.
 //!
-//! `cargo bench -p holdfast --bench small_spaces [SPACES]`. The host is the binary in a process
-//! of its own; the devices are here.
+//! `cargo bench -p holdfast --bench small_spaces [SPACES]`. The host runs in a separate process
+//! from the devices.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -10,40 +10,40 @@ mod support;
 
 use std::time::Duration;
 
-use support::small::{METRICS, RECORDS, enter, fill_many, say_hello};
+use support::small::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
 use support::{devices, resident_kib, verdict};
 
 const SPACES: usize = 5_000;
-const BAR_KIB: f64 = 40.0;
-/// Open before it counts, so that threads and caches are there.
-const WARM: usize = 50;
-/// After so long a host is done with those who came.
-const SETTLED: Duration = Duration::from_secs(5);
+const TARGET_KIB: f64 = 40.0;
+/// Spaces opened before the baseline is taken, to warm up threads and caches.
+const WARM_UP_SPACES: usize = 50;
+/// Time for the host to finish handling new connections.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() {
-    let given = std::env::args().skip(1).find(|text| text != "--bench");
-    let spaces: usize = given.map_or(SPACES, |text| text.parse().unwrap());
+    let argument = std::env::args().skip(1).find(|text| text != "--bench");
+    let spaces: usize = argument.map_or(SPACES, |text| text.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let small = fill_many(folder.path(), spaces + WARM).await;
+    let small_spaces = populate_spaces(folder.path(), spaces + WARM_UP_SPACES).await;
 
-    let (host, address) = devices::serve_many_at(folder.path(), METRICS);
-    let mut held = Vec::new();
+    let (host, address) = devices::serve_unlimited_at(folder.path(), METRICS_ADDRESS);
+    let mut sockets = Vec::new();
     let mut before = 0.0;
-    for (number, small) in small.iter().enumerate() {
-        if number == WARM {
-            tokio::time::sleep(SETTLED).await;
+    for (number, space) in small_spaces.iter().enumerate() {
+        if number == WARM_UP_SPACES {
+            tokio::time::sleep(SETTLE_TIME).await;
             before = resident_kib(&host.process);
         }
-        let mut socket = enter(address, small).await;
-        say_hello(&mut socket, small).await;
-        held.push(socket);
+        let mut socket = connect(address, space).await;
+        exchange_hellos(&mut socket, space).await;
+        sockets.push(socket);
     }
-    tokio::time::sleep(SETTLED).await;
-    let each = (resident_kib(&host.process) - before) / spaces as f64;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let kib_per_space = (resident_kib(&host.process) - before) / spaces as f64;
     println!(
-        "a private space of {RECORDS} records with one peer, of {spaces}: {each:.1} KiB, {:.2} of the bar, {BAR_KIB} KiB: {}",
-        each / BAR_KIB,
-        verdict(each / BAR_KIB)
+        "a private space of {RECORDS} records with one peer, of {spaces}: {kib_per_space:.1} KiB, {:.2} of the bar, {TARGET_KIB} KiB: {}",
+        kib_per_space / TARGET_KIB,
+        verdict(kib_per_space / TARGET_KIB)
     );
 }

@@ -93,7 +93,7 @@ impl AdminClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, CallError> {
-        serde_json::from_slice(&self.send(method, path, body).await?).map_err(failed)
+        serde_json::from_slice(&self.send(method, path, body).await?).map_err(request_failed)
     }
 
     /// Sends a request and returns the response body.
@@ -108,11 +108,13 @@ impl AdminClient {
     ) -> Result<Vec<u8>, CallError> {
         let (url, token) = self.url_and_token()?;
         // HTTP_PROXY must never receive the token.
-        let client = outbound::client_builder(&[]).map_err(failed)?.no_proxy();
+        let client = outbound::client_builder(&[])
+            .map_err(request_failed)?
+            .no_proxy();
         let client = client
             .connect_timeout(CONNECT_TIMEOUT)
             .build()
-            .map_err(failed)?;
+            .map_err(request_failed)?;
         let timeout = if method.is_safe() {
             QUERY_TIMEOUT
         } else {
@@ -129,12 +131,12 @@ impl AdminClient {
             .await
             .map_err(|error| match error.is_connect() {
                 true => self.not_listening(format!("{url}: {}", outbound::describe(&error))),
-                false => failed(error),
+                false => request_failed(error),
             })?;
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
         let too_long =
             || CallError::Failed(format!("the response exceeds {MAX_RESPONSE_BYTES} bytes"));
-        let body = body.map_err(failed)?.ok_or_else(too_long)?;
+        let body = body.map_err(request_failed)?.ok_or_else(too_long)?;
         match response.status() {
             status if status.is_success() => Ok(body),
             StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(url)),
@@ -189,6 +191,6 @@ fn read(path: PathBuf) -> Result<String, CallError> {
     }
 }
 
-fn failed(error: impl Error + 'static) -> CallError {
+fn request_failed(error: impl Error + 'static) -> CallError {
     CallError::Failed(outbound::describe(&error))
 }

@@ -1,4 +1,4 @@
-//! `holdfast bucket check`: whether a bucket does what a host relies on.
+//! `holdfast bucket check`: tests that the bucket supports every operation the host relies on.
 
 use std::io::{self, Write};
 
@@ -7,34 +7,34 @@ use bucket::{Check, CheckError};
 use serde_json::json;
 
 use crate::config::Config;
-use crate::open_bucket::BesideHost;
+use crate::open_bucket::CommandBucket;
 
-/// Tries out the bucket that the settings name, and tells each outcome as it comes: for
-/// people, or as one JSON object a line. True if the bucket can be relied on.
+/// Runs the checks on the configured bucket and prints each result as it completes, as text or as
+/// one JSON object per line. Returns whether all checks passed.
 ///
 /// # Errors
-/// There is no bucket to try, or nowhere to tell it.
+/// The bucket cannot be opened, or `out` cannot be written.
 pub async fn run(config: &Config, as_json: bool, out: &mut impl Write) -> Result<bool> {
-    let opened = BesideHost::open(config)
+    let opened = CommandBucket::open(config)
         .await
         .context("cannot open the bucket")?;
-    let mut is_good = true;
-    let mut written = Ok(());
+    let mut all_passed = true;
+    let mut write_result = Ok(());
     opened
         .bucket
         .check(|check, outcome| {
-            is_good &= outcome.is_ok();
-            if written.is_ok() {
-                written = tell(check, outcome, as_json, out);
+            all_passed &= outcome.is_ok();
+            if write_result.is_ok() {
+                write_result = print_outcome(check, outcome, as_json, out);
             }
         })
         .await;
     opened.close().await;
-    written.context("cannot write to standard output")?;
-    Ok(is_good)
+    write_result.context("cannot write to standard output")?;
+    Ok(all_passed)
 }
 
-fn tell(
+fn print_outcome(
     check: Check,
     outcome: &Result<(), CheckError>,
     as_json: bool,
@@ -44,8 +44,8 @@ fn tell(
         (Ok(()), true) => writeln!(out, "{}", json!({ "check": check.name(), "passed": true })),
         (Err(error), true) => {
             let error = error.to_string();
-            let told = json!({ "check": check.name(), "passed": false, "error": error });
-            writeln!(out, "{told}")
+            let line = json!({ "check": check.name(), "passed": false, "error": error });
+            writeln!(out, "{line}")
         }
         (Ok(()), false) => writeln!(out, "passed  {check}"),
         (Err(error), false) => writeln!(out, "FAILED  {check}\n        {error}"),

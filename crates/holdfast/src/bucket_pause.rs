@@ -7,7 +7,7 @@ use hyper::Method;
 use store::Control;
 
 use crate::admin_client::CallError;
-use crate::carry::{client, open_existing_database};
+use crate::carry::{admin_client, open_existing_database};
 use crate::config::Config;
 
 /// Pauses or resumes bucket maintenance on all current and future workers. Returns whether a host
@@ -21,7 +21,7 @@ pub async fn set(config: &Config, is_paused: bool) -> Result<bool> {
     } else {
         Method::DELETE
     };
-    match client(config)
+    match admin_client(config)
         .send(method, "/admin/bucket/pause", Vec::new())
         .await
     {

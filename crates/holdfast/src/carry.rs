@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use hyper::Method;
 use minca_record::content_id::ContentId;
-use store::{Control, ControlError, Holder, Lease, Scope, Shard, TakeLease};
+use store::{AcquireOutcome, Control, ControlError, Holder, Lease, Scope, Shard};
 
 use crate::admin::{CarriedView, CarryRequest};
 use crate::admin_client::{AdminClient, CallError};
@@ -19,7 +19,7 @@ use crate::ownership::{self, Purpose};
 use crate::space_file;
 
 /// Spaces read per query.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Hosts a space, or changes its read key.
 ///
@@ -33,22 +33,22 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
         read_key: read_key.map(str::to_owned),
     };
     let body = serde_json::to_vec(&request)?;
-    match client(config)
+    match admin_client(config)
         .call::<CarriedView>(Method::POST, "/admin/spaces", body)
         .await
     {
-        Ok(carried) => Ok(carried),
+        Ok(hosted) => Ok(hosted),
         Err(CallError::NoHost(_)) => {
             let database = open_for_change(config).await?;
             let store = database.store().control();
-            let mut carried = store.add_space(&space).await?;
-            if read_key.is_some() && carried.read_key != space.read_key {
+            let mut hosted = store.add_space(&space).await?;
+            if read_key.is_some() && hosted.read_key != space.read_key {
                 // The first call keeps the key of a space that was hosted for subscriptions only.
-                carried = store.add_space(&space).await?;
+                hosted = store.add_space(&space).await?;
             }
             wait_for_owner(&database, space.space).await?;
             database.close().await;
-            Ok(CarriedView::from(&carried))
+            Ok(CarriedView::from(&hosted))
         }
         Err(error) => Err(error.into()),
     }
@@ -59,35 +59,35 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
 /// # Errors
 /// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn list(config: &Config) -> Result<Vec<CarriedView>> {
-    let mut carried: Vec<CarriedView> = Vec::new();
+    let mut hosted: Vec<CarriedView> = Vec::new();
     loop {
-        let path = match carried.last() {
+        let path = match hosted.last() {
             Some(last) => format!("/admin/spaces?after={}", last.space),
             None => "/admin/spaces".to_owned(),
         };
-        match client(config)
+        match admin_client(config)
             .call::<Vec<CarriedView>>(Method::GET, &path, Vec::new())
             .await
         {
-            Ok(page) if page.is_empty() => return Ok(carried),
-            Ok(page) => carried.extend(page),
-            Err(CallError::NoHost(_)) => return list_stored(config).await,
+            Ok(page) if page.is_empty() => return Ok(hosted),
+            Ok(page) => hosted.extend(page),
+            Err(CallError::NoHost(_)) => return list_from_database(config).await,
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-async fn list_stored(config: &Config) -> Result<Vec<CarriedView>> {
+async fn list_from_database(config: &Config) -> Result<Vec<CarriedView>> {
     let database = open_existing_database(config).await?;
-    let mut carried = Vec::new();
+    let mut hosted = Vec::new();
     let mut after = None;
     loop {
-        let page = database.store().carried(after, PAGE).await?;
+        let page = database.store().hosted_spaces(after, PAGE_SIZE).await?;
         after = page.last().map(|space| space.space);
-        carried.extend(page.iter().map(CarriedView::from));
-        if page.len() < PAGE {
+        hosted.extend(page.iter().map(CarriedView::from));
+        if page.len() < PAGE_SIZE {
             database.close().await;
-            return Ok(carried);
+            return Ok(hosted);
         }
     }
 }
@@ -98,7 +98,7 @@ async fn list_stored(config: &Config) -> Result<Vec<CarriedView>> {
 /// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
     let id = ContentId::parse(space).context("invalid space id")?;
-    match client(config)
+    match admin_client(config)
         .send(
             Method::DELETE,
             &format!("/admin/spaces/{id}?delete={delete}"),
@@ -118,12 +118,12 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
             if !has_owner
                 && database
                     .store()
-                    .unlisted(&id)
+                    .pending_metadata_backup(&id)
                     .await?
-                    .is_some_and(|it| !it.is_held)
+                    .is_some_and(|pending| !pending.is_referenced)
             {
                 // Otherwise a restore before the next start would host the space again.
-                open_bucket(config).await?.delete_carried(&id).await?;
+                open_bucket(config).await?.delete_metadata(&id).await?;
             }
             database.close().await;
             if !was_hosted {
@@ -135,7 +135,7 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
     }
 }
 
-pub(crate) fn client(config: &Config) -> AdminClient {
+pub(crate) fn admin_client(config: &Config) -> AdminClient {
     AdminClient::from_config(config)
 }
 
@@ -188,27 +188,27 @@ pub(crate) async fn wait_for_owner(database: &Database, space: ContentId) -> Res
     Err(ControlError::Pending.into())
 }
 
-/// This process, as a holder of leases.
+/// Generates a random lease holder id for this process.
 pub(crate) fn new_holder() -> Result<Holder> {
     let mut holder = [0; 16];
     getrandom::fill(&mut holder)?;
     Ok(Holder(holder))
 }
 
-/// Takes the lease of a shard, which no host that runs may hold.
-pub(crate) async fn take_lease(
+/// Acquires a shard's lease. Fails if a running process keeps renewing it.
+pub(crate) async fn acquire_lease(
     config: &Config,
     database: &Database,
     shard: Shard,
     holder: Holder,
 ) -> Result<Lease> {
-    let lasts = config.lease_ttl;
-    // One that was killed left its lease behind, which runs out; one that runs renews it.
+    let ttl = config.lease_ttl;
+    // A killed process's lease expires before the second attempt. A running process renews it.
     for _ in 0..2 {
-        let taken = database.store().take_lease(shard, holder, lasts).await?;
-        match taken {
-            TakeLease::Taken(lease) => return Ok(lease),
-            TakeLease::HeldByOther { runs_out_in } => tokio::time::sleep(runs_out_in).await,
+        let outcome = database.store().acquire_lease(shard, holder, ttl).await?;
+        match outcome {
+            AcquireOutcome::Acquired(lease) => return Ok(lease),
+            AcquireOutcome::HeldByOther { expires_in } => tokio::time::sleep(expires_in).await,
         }
     }
     bail!("another process holds the lease of the shard; stop it and retry")

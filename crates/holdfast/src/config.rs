@@ -39,7 +39,7 @@ pub use hosting::{HostingConfig, HostingConfigError};
 pub use keys::nearest_flag;
 pub use limits::LimitsConfig;
 pub use load::{ConfigArgs, Loaded, Source};
-pub use resources::{LimitReport, Resources, TooFewDescriptors, raise_descriptor_limit};
+pub use resources::{DescriptorLimitError, LimitReport, Resources, raise_descriptor_limit};
 pub use settings::{Config, LogConfig, LogFormat, ProxyConfig};
 pub use store::{StoreConfig, StoreConfigError};
 pub use sync::SyncConfig;

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use backon::{ExponentialBuilder, Retryable};
 use store::postgres::{Migrated, migrate};
 use store::{
-    AuditTrail, HostingStore, OpenError, PoolMetrics, PostgresStore, RecoveryStore, SqliteReader,
+    AuditStore, HostingStore, OpenError, PoolMetrics, PostgresStore, RecoveryStore, SqliteReader,
     SqliteStore, Store, StoreMetrics, lock_folder,
 };
 
 use crate::config::{Config, StoreConfigError};
 use crate::data_folder::{self, DataFolderError};
 
-/// Why the database can't be used. Each says what to do.
+/// Why the database cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
-    /// The data folder can't be used, or the database in it.
+    /// The data folder, or the SQLite database in it, cannot be opened.
     #[error("{}: {source}", folder.display())]
     Folder {
         folder: PathBuf,
@@ -28,16 +28,16 @@ pub enum DatabaseError {
     /// The data folder failed its start-up checks.
     #[error(transparent)]
     DataFolder(#[from] DataFolderError),
-    /// The settings name no database.
+    /// The database settings are invalid.
     #[error(transparent)]
     Settings(#[from] StoreConfigError),
-    /// The Postgres database can't be used.
+    /// The Postgres database cannot be opened or migrated.
     #[error("{0}")]
     Postgres(#[from] store::postgres::OpenError),
-    /// The Postgres database is not of this program's schema.
+    /// The Postgres schema is older than this release requires.
     #[error("{0}; run `holdfast migrate` to upgrade it")]
     Schema(store::postgres::OpenError),
-    /// There is nothing to migrate.
+    /// A migration was requested, but Postgres is not configured.
     #[error(
         "nothing to migrate: neither `store.url` nor `store.url-file` is set, and SQLite is \
          migrated automatically at start-up"
@@ -45,17 +45,17 @@ pub enum DatabaseError {
     NoPostgres,
 }
 
-/// An open database, and the data folder with it.
+/// An open database, together with the lock on the data folder.
 pub struct Database {
     store: Arc<dyn Store>,
-    /// The same.
+    /// This and the next two fields are the same object as `store`.
     hosting: Arc<dyn HostingStore>,
-    audit: Arc<dyn AuditTrail>,
+    audit: Arc<dyn AuditStore>,
     recovery: Arc<dyn RecoveryStore>,
     /// Whether other processes may write to it.
     is_shared: bool,
-    /// Locked for as long as it is open. SQLite's store has the lock itself.
-    folder: Option<File>,
+    /// Held until the database is closed. `None` for SQLite, whose store owns the lock.
+    folder_lock: Option<File>,
 }
 
 impl Database {
@@ -73,16 +73,16 @@ impl Database {
         metrics: Option<PoolMetrics>,
     ) -> Result<Database, DatabaseError> {
         data_folder::check(config)?;
-        let in_folder = |source| in_folder(config, source);
+        let to_error = |source| folder_error(config, source);
         let Some(options) = config.postgres()? else {
-            let store = SqliteStore::open(&config.data).await.map_err(in_folder)?;
-            return Ok(Database::of(store, None, false));
+            let store = SqliteStore::open(&config.data).await.map_err(to_error)?;
+            return Ok(Database::from_store(store, None, false));
         };
-        let folder = (!config.is_stateless()).then(|| lock_folder(&config.data));
-        let folder = folder.transpose().map_err(in_folder)?;
+        let folder_lock = (!config.is_stateless()).then(|| lock_folder(&config.data));
+        let folder_lock = folder_lock.transpose().map_err(to_error)?;
         let options = options.with_metrics(metrics);
         let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
-        Ok(Database::of(store, folder, true))
+        Ok(Database::from_store(store, folder_lock, true))
     }
 
     /// Opens the configured database without locking the data folder. SQLite gives a read-only
@@ -90,14 +90,14 @@ impl Database {
     ///
     /// # Errors
     /// [`DatabaseError`].
-    pub async fn open_beside(config: &Config) -> Result<Database, DatabaseError> {
+    pub async fn open_unlocked(config: &Config) -> Result<Database, DatabaseError> {
         let Some(options) = config.postgres()? else {
             let reader = SqliteReader::open(&config.data).await;
-            let reader = reader.map_err(|source| in_folder(config, source))?;
-            return Ok(Database::of(reader.into_store(), None, false));
+            let reader = reader.map_err(|source| folder_error(config, source))?;
+            return Ok(Database::from_store(reader.into_store(), None, false));
         };
         let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
-        Ok(Database::of(store, None, true))
+        Ok(Database::from_store(store, None, true))
     }
 
     /// Records every operation in `metrics`.
@@ -105,45 +105,45 @@ impl Database {
         Database {
             store: metrics.instrument::<dyn Store>(self.store),
             hosting: metrics.instrument::<dyn HostingStore>(self.hosting),
-            audit: metrics.instrument::<dyn AuditTrail>(self.audit),
+            audit: metrics.instrument::<dyn AuditStore>(self.audit),
             recovery: metrics.instrument::<dyn RecoveryStore>(self.recovery),
             ..self
         }
     }
 
-    fn of(
-        store: impl Store + HostingStore + AuditTrail + RecoveryStore,
-        folder: Option<File>,
+    fn from_store(
+        store: impl Store + HostingStore + AuditStore + RecoveryStore,
+        folder_lock: Option<File>,
         is_shared: bool,
     ) -> Database {
         let store = Arc::new(store);
         Database {
             hosting: Arc::clone(&store) as Arc<dyn HostingStore>,
-            audit: Arc::clone(&store) as Arc<dyn AuditTrail>,
+            audit: Arc::clone(&store) as Arc<dyn AuditStore>,
             recovery: Arc::clone(&store) as Arc<dyn RecoveryStore>,
             store,
             is_shared,
-            folder,
+            folder_lock,
         }
     }
 
-    /// The database.
+    /// The store for spaces, leases and cluster state.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.store
     }
 
-    /// The subscriptions in it.
+    /// The store for subscriptions.
     pub fn hosting(&self) -> &Arc<dyn HostingStore> {
         &self.hosting
     }
 
-    /// Whether other processes may write to it.
+    /// Whether other processes may write to the database.
     pub fn is_shared(&self) -> bool {
         self.is_shared
     }
 
-    /// The operator's calls.
-    pub fn audit(&self) -> &Arc<dyn AuditTrail> {
+    /// The audit log of operator actions.
+    pub fn audit(&self) -> &Arc<dyn AuditStore> {
         &self.audit
     }
 
@@ -160,17 +160,18 @@ impl Database {
     /// Closes the database and unlocks the data folder.
     pub async fn close(self) {
         self.store.close().await;
-        drop(self.folder);
+        drop(self.folder_lock);
     }
 }
 
-/// Brings the schema of the Postgres database that the settings name up to date. An empty
-/// one is divided into `shards`, or [`store::postgres::DEFAULT_SHARDS`]; any other must have `shards` of
-/// them, if that is said.
+/// Migrates the configured Postgres database to the current schema.
+///
+/// A new database gets `shards` shards, or [`store::postgres::DEFAULT_SHARDS`]. For an existing
+/// database, `shards` must match its shard count if given.
 ///
 /// # Errors
 /// [`DatabaseError`].
-pub async fn bring_up_to_date(
+pub async fn migrate_schema(
     config: &Config,
     shards: Option<u32>,
 ) -> Result<Migrated, DatabaseError> {
@@ -210,7 +211,7 @@ pub async fn wait_for<T, F: Future<Output = Result<T, DatabaseError>>>(
         .await
 }
 
-fn in_folder(config: &Config, source: OpenError) -> DatabaseError {
+fn folder_error(config: &Config, source: OpenError) -> DatabaseError {
     let folder = config.data.clone();
     DatabaseError::Folder { folder, source }
 }

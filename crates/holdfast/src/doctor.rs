@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use crate::admin_client::AdminClient;
 use crate::config::{Config, Environment, LimitReport, Loaded, Resources};
 use crate::database::Database;
-use crate::open_bucket::BesideHost;
+use crate::open_bucket::CommandBucket;
 use crate::ownership::{Ownership, Purpose};
 use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
 use crate::{admin_access, data_folder, host_key};
@@ -41,7 +41,7 @@ impl Report<'_> {
         let (status, text) = match result {
             Ok(Finding::Ok(text)) => ("ok", text),
             Ok(Finding::Warn(text)) => ("warn", text),
-            Err(error) => ("fail", member::commands::told(&error)),
+            Err(error) => ("fail", member::commands::format_error(&error)),
         };
         writeln!(
             self.out,
@@ -78,12 +78,13 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
         has_failure: false,
     };
     let matches = matches.clone();
-    let loaded = bounded(async move { Ok(Loaded::load(&matches, &Environment::of_process())?) });
+    let loaded =
+        with_timeout(async move { Ok(Loaded::load(&matches, &Environment::from_process())?) });
     let mut loaded = match loaded.await {
         Ok(loaded) => {
-            report.line("configuration", configuration(&loaded))?;
-            report.line("ports", ports(&loaded.config).await)?;
-            storage(&mut report, Arc::new(loaded.config.clone())).await?;
+            report.line("configuration", check_configuration(&loaded))?;
+            report.line("ports", check_ports(&loaded.config).await)?;
+            check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
             loaded
         }
         Err(error) => {
@@ -114,7 +115,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
 }
 
 /// Runs a check on its own thread, so that the timeout also covers a blocked system call.
-async fn bounded<T: Send + 'static>(
+async fn with_timeout<T: Send + 'static>(
     check: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let task = tokio::task::spawn_blocking(|| Handle::current().block_on(check));
@@ -123,11 +124,11 @@ async fn bounded<T: Send + 'static>(
     })??
 }
 
-async fn storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()> {
+async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()> {
     let (folder, database, bucket) = tokio::join!(
-        bounded(folder(Arc::clone(&config))),
-        bounded(Box::pin(database(Arc::clone(&config)))),
-        bounded(Box::pin(bucket(Arc::clone(&config)))),
+        with_timeout(check_data_folder(Arc::clone(&config))),
+        with_timeout(Box::pin(check_database(Arc::clone(&config)))),
+        with_timeout(Box::pin(check_bucket(Arc::clone(&config)))),
     );
     report.line("data folder", folder)?;
     let database = report.line_with("database", database)?;
@@ -141,20 +142,20 @@ async fn storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()>
     match both_work {
         true => report.line(
             "consistency",
-            bounded(Arc::clone(&parts).consistency()).await,
+            with_timeout(Arc::clone(&parts).consistency()).await,
         )?,
         false => report.skip("consistency")?,
     }
-    report.line("key", bounded(Arc::clone(&parts).key(both_work)).await)?;
-    report.line("clock", bounded(Arc::clone(&parts).clock()).await)?;
-    report.line("cluster", bounded(Arc::clone(&parts).cluster()).await)?;
+    report.line("key", with_timeout(Arc::clone(&parts).key(both_work)).await)?;
+    report.line("clock", with_timeout(Arc::clone(&parts).clock()).await)?;
+    report.line("cluster", with_timeout(Arc::clone(&parts).cluster()).await)?;
     if let Some(parts) = Arc::into_inner(parts) {
         let _ = tokio::time::timeout(TIMEOUT, parts.close()).await;
     }
     Ok(())
 }
 
-fn configuration(loaded: &Loaded) -> Result<Finding> {
+fn check_configuration(loaded: &Loaded) -> Result<Finding> {
     loaded.config.hosting()?;
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
@@ -170,7 +171,7 @@ fn configuration(loaded: &Loaded) -> Result<Finding> {
     })
 }
 
-async fn ports(config: &Config) -> Result<Finding> {
+async fn check_ports(config: &Config) -> Result<Finding> {
     let mut bound = Vec::new();
     let mut addresses = vec![config.metrics_listen, config.admin_listen];
     addresses.extend(config.role.has_front().then_some(config.listen));
@@ -199,7 +200,7 @@ async fn is_running(config: &Config) -> bool {
     matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_)))
 }
 
-async fn folder(config: Arc<Config>) -> Result<Finding> {
+async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
     if config.is_stateless() {
         return Ok(Finding::Ok(
             "not used: this process writes no files".to_owned(),
@@ -228,15 +229,15 @@ async fn folder(config: Arc<Config>) -> Result<Finding> {
     }
 }
 
-async fn database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
+async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
     if !config.uses_postgres() && !config.data.join(store::DATABASE_FILE).try_exists()? {
         return Ok((
             Finding::Ok("SQLite; the first start creates it".to_owned()),
             None,
         ));
     }
-    let database = Database::open_beside(&config).await?;
-    database.store().carried(None, 1).await?;
+    let database = Database::open_unlocked(&config).await?;
+    database.store().hosted_spaces(None, 1).await?;
     let text = format!(
         "{} is reachable and its schema is supported",
         config.store_kind()
@@ -244,7 +245,7 @@ async fn database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
     Ok((Finding::Ok(text), Some(database)))
 }
 
-async fn bucket(config: Arc<Config>) -> Result<(Finding, Option<BesideHost>)> {
+async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBucket>)> {
     if config.remote_bucket()?.is_none() {
         let folder = config.bucket_folder();
         data_folder::check_writable(&folder)?;
@@ -258,7 +259,7 @@ async fn bucket(config: Arc<Config>) -> Result<(Finding, Option<BesideHost>)> {
             ));
         }
     }
-    let opened = BesideHost::open(&config).await?;
+    let opened = CommandBucket::open(&config).await?;
     if let Err(error) = opened.bucket.probe().await {
         opened.close().await;
         return Err(error.into());
@@ -273,7 +274,7 @@ async fn bucket(config: Arc<Config>) -> Result<(Finding, Option<BesideHost>)> {
 struct Storage {
     config: Arc<Config>,
     database: Option<Database>,
-    bucket: Option<BesideHost>,
+    bucket: Option<CommandBucket>,
 }
 
 impl Storage {
@@ -292,7 +293,7 @@ impl Storage {
                 .checkpoint_status(&**database.recovery())
                 .await?;
             // `database` may be a snapshot from before a running host's latest checkpoint.
-            let current = Database::open_beside(&self.config).await?;
+            let current = Database::open_unlocked(&self.config).await?;
             let watermark = current.recovery().watermark().await;
             current.close().await;
             if status.with_watermark(watermark?).needs_recovery() {
@@ -306,12 +307,12 @@ impl Storage {
 
     async fn key(self: Arc<Self>, storage_works: bool) -> Result<Finding> {
         // The consistency check reports this error.
-        let kept = self.ownership().await.unwrap_or_default().kept_data();
+        let existing = self.ownership().await.unwrap_or_default().existing_data();
         let file = self.config.host_key_file();
         if self.config.is_stateless() {
-            host_key::did_in(&file)?;
+            host_key::read_did(&file)?;
         }
-        let (key, path) = (host_key::open(&file, &kept)?, file.display());
+        let (key, path) = (host_key::open(&file, &existing)?, file.display());
         Ok(match (key, host_key::exposure_warning(&file)) {
             (_, Some(warning)) => Finding::Warn(warning),
             (Some(_), None) => Finding::Ok(format!("{path} is valid")),
@@ -325,7 +326,7 @@ impl Storage {
     }
 
     async fn clock(self: Arc<Self>) -> Result<Finding> {
-        let now = crate::clock::seconds_since_1970();
+        let now = clock::unix_seconds();
         let Some(database) = &self.database else {
             return Ok(Finding::Ok("no database to compare with".to_owned()));
         };
@@ -341,7 +342,11 @@ impl Storage {
 
     /// A front-end must reach every worker. Workers do not connect to each other.
     async fn cluster(self: Arc<Self>) -> Result<Finding> {
-        let Some(database) = self.database.as_ref().filter(|it| it.is_shared()) else {
+        let Some(database) = self
+            .database
+            .as_ref()
+            .filter(|database| database.is_shared())
+        else {
             return Ok(Finding::Ok("no shared database to check".to_owned()));
         };
         let workers = database.store().cluster_snapshot().await?.workers;

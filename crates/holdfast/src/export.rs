@@ -1,4 +1,4 @@
-//! `holdfast export`: spaces in a file, to take them elsewhere.
+//! `holdfast export`: writes spaces to an archive that another host can import.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
@@ -6,15 +6,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use bucket::{ArchiveWriter, Archived, ArchivedFiles};
+use bucket::{ArchiveWriter, ExportStats, FileExportStats};
+use clock::unix_seconds;
 use minca_record::content_id::ContentId;
 use store::{PostgresReader, SpaceReader, SqliteReader};
 
-use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
-use crate::open_bucket::BesideHost;
+use crate::open_bucket::CommandBucket;
 
-/// Read and write for the owner, nothing for anyone else.
+/// Only the owner may read or write the archive.
 const FILE_MODE: u32 = 0o600;
 
 /// Arguments of `holdfast export`.
@@ -34,28 +34,28 @@ pub struct ExportArgs {
 }
 
 impl ExportArgs {
-    /// Whether the spaces go to standard output, which then is for nothing else.
+    /// Whether the archive goes to standard output, which must then carry nothing else.
     pub fn is_to_stdout(&self) -> bool {
         self.to.as_os_str() == "-"
     }
 }
 
-/// What was written of a space.
+/// A summary of one exported space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exported {
-    /// Its id.
+    /// The space's id.
     pub space: ContentId,
-    /// Its versions.
-    pub versions: Archived,
-    /// Its files.
-    pub files: ArchivedFiles,
+    /// The versions written.
+    pub versions: ExportStats,
+    /// The files written.
+    pub files: FileExportStats,
 }
 
-/// Writes spaces into a file, or to `stdout`; says what of each.
+/// Exports the spaces to a file or to `stdout`, and returns a summary of each.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator. What was written by then is known not to
-/// be whole.
+/// A space is not hosted or still needs a restore, or the database, the bucket or the output
+/// failed. A partly written archive is recognizably incomplete.
 pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Result<Vec<Exported>> {
     let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
     let mut spaces: Vec<ContentId> = spaces
@@ -63,12 +63,12 @@ pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Resu
         .context("invalid space id")?;
     spaces.sort_unstable();
     spaces.dedup();
-    // Before there is a file: most mistakes are found here.
+    // Validate first, so that most mistakes leave no file behind.
     for space in &spaces {
-        let held = open(config).await?.held(space).await?;
-        match held {
+        let hosted = open_reader(config).await?.space_status(space).await?;
+        match hosted {
             None => bail!("space {space} is not hosted here"),
-            Some(held) if held.is_lost => {
+            Some(hosted) if hosted.needs_restore => {
                 bail!(
                     "space {space} has not been restored from the bucket yet; run the host and \
                      retry when the restore has finished"
@@ -78,8 +78,8 @@ pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Resu
         }
     }
     if args.is_to_stdout() {
-        let (written, _) = write(&spaces, config, BufWriter::new(stdout)).await?;
-        return Ok(written);
+        let (exported, _) = write_archive(&spaces, config, BufWriter::new(stdout)).await?;
+        return Ok(exported);
     }
     let file = OpenOptions::new()
         .write(true)
@@ -87,49 +87,50 @@ pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Resu
         .mode(FILE_MODE)
         .open(&args.to)
         .with_context(|| args.to.display().to_string())?;
-    let (written, out) = write(&spaces, config, BufWriter::new(file)).await?;
+    let (exported, out) = write_archive(&spaces, config, BufWriter::new(file)).await?;
     let file = out.into_inner()?;
     file.sync_all()?;
-    Ok(written)
+    Ok(exported)
 }
 
-async fn write<W: Write>(
+async fn write_archive<W: Write>(
     spaces: &[ContentId],
     config: &Config,
     out: W,
 ) -> Result<(Vec<Exported>, W)> {
-    let mut archive = ArchiveWriter::new(out, seconds_since_1970());
-    let mut written = Vec::with_capacity(spaces.len());
+    let mut archive = ArchiveWriter::new(out, unix_seconds());
+    let mut exported = Vec::with_capacity(spaces.len());
     for space in spaces {
-        // Anew for each: what one holds up at the database lasts as long as one space.
-        let mut reader = open(config).await?;
-        let held = reader.held(space).await?;
-        let held = held.with_context(|| format!("space {space} was removed during the export"))?;
+        // Reopened for each space, so that no database snapshot is held for the whole export.
+        let mut reader = open_reader(config).await?;
+        let hosted = reader.space_status(space).await?;
+        let hosted =
+            hosted.with_context(|| format!("space {space} was removed during the export"))?;
         let mut writer = [0; 16];
         getrandom::fill(&mut writer)?;
         let versions = reader.all_versions(space).await?;
-        let versions = archive.add(&held.row, writer, versions).await?;
-        // Else the bucket isn't asked.
-        let files = match archive.names_files() {
+        let versions = archive.add_space(&hosted.row, writer, versions).await?;
+        // The bucket is opened only if the space has files.
+        let files = match archive.has_file_references() {
             true => {
-                let beside = BesideHost::open(config).await?;
-                let added = archive.add_files(&beside.bucket, space, writer).await;
-                beside.close().await;
+                let opened = CommandBucket::open(config).await?;
+                let added = archive.add_files(&opened.bucket, space, writer).await;
+                opened.close().await;
                 added?
             }
-            false => ArchivedFiles::default(),
+            false => FileExportStats::default(),
         };
-        written.push(Exported {
+        exported.push(Exported {
             space: *space,
             versions,
             files,
         });
     }
-    Ok((written, archive.finish()?))
+    Ok((exported, archive.finish()?))
 }
 
-/// The database that the settings name, beside whoever has it open.
-async fn open(config: &Config) -> Result<Box<dyn SpaceReader>> {
+/// Opens a reader on the configured database without locking it.
+async fn open_reader(config: &Config) -> Result<Box<dyn SpaceReader>> {
     Ok(match config.postgres()? {
         Some(options) => Box::new(PostgresReader::open(&options).await?),
         None => {

@@ -1,8 +1,7 @@
 //! The host key: created once, stored in a file, never silently replaced (08 §2.3).
 //!
-//! A new key is a new host to every device, so a key that has gone missing
-//! beside data is an error to be put right by hand, and so is a key that is not
-//! the one the data was kept under.
+//! Devices treat a new key as a different host. A missing key for existing data, or a key that does
+//! not match the data, is therefore an error that the operator must fix.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
@@ -19,120 +18,123 @@ use rustix::process::{getegid, geteuid, getgroups};
 use crate::data_folder::{AccessError, check_access, check_writable};
 use crate::private_file;
 
-/// The name under which a store keeps the host's DID among its facts.
+/// The key of the host fact that records the host's DID in the database.
 pub const HOST_DID_FACT: &str = "host-did";
 
-/// Bytes of the seed.
 const SEED_BYTES: usize = 32;
 
-/// No file we write is longer; more is not read.
-const MOST_FILE_BYTES: u64 = 256;
+/// Read limit for the key file. A valid file is much shorter.
+const MAX_FILE_BYTES: u64 = 256;
 
-/// What is known of the data beside the key, before the key is opened.
+/// The existing data that the host key is checked against.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeptData {
-    /// Whether the database or the bucket holds anything at all.
-    pub is_any: bool,
-    /// The DID the database was kept under ([`HOST_DID_FACT`]), if it has one.
+pub struct ExistingData {
+    /// Whether the database or the bucket contains any data.
+    pub has_data: bool,
+    /// The host DID recorded with the data ([`HOST_DID_FACT`]), if any.
     pub did: Option<String>,
 }
 
-/// Why there is no host key to serve with. None says anything of the key itself.
+/// Why the host key cannot be used. Messages never contain key material.
 #[derive(Debug, thiserror::Error)]
 pub enum HostKeyError {
-    /// There is data and no key.
+    /// The key file is missing although the host has data.
     #[error(
         "the host key file {} is missing, but the database or bucket has data that belongs to \
          it. Restore the file from your backup: devices would treat a new key as a different \
          host. To start a new host instead, use an empty database and bucket", path.display()
     )]
-    MissingBesideData {
-        /// Where the key should be.
+    MissingWithData {
+        /// The key file.
         path: PathBuf,
     },
-    /// There is no key, and none was to be made.
+    /// The key file is missing and the operation does not create it.
     #[error("the host key file {} does not exist: for a new host, run `holdfast key --create` once \
          and give every process that file; otherwise restore it from your backup", path.display())]
     Missing {
-        /// Where the key should be.
+        /// The key file.
         path: PathBuf,
     },
-    /// The key is not the one the database was kept under.
+    /// The data belongs to a different key.
     #[error(
         "the host key in {} is not the one that the database or bucket belongs to: check `host-key`, \
          `data` and the store and bucket settings", path.display()
     )]
     OtherHost {
-        /// Where the key is.
+        /// The key file.
         path: PathBuf,
     },
-    /// Others could read or replace the key.
+    /// Other users could read or replace the key.
     #[error(
         "the host key file {} has mode {mode:04o}, which gives other users access: run `chmod 600` on \
          it, or mount it as a read-only secret", path.display()
     )]
     Permissions {
-        /// Where the key is.
+        /// The key file.
         path: PathBuf,
-        /// The permission bits it has.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// What has the key's name is no regular file.
+    /// The path is not a regular file.
     #[error("the host key {} is not a regular file", path.display())]
-    NoFile {
-        /// Where the key should be.
+    NotAFile {
+        /// The key file.
         path: PathBuf,
     },
-    /// The file doesn't hold a seed.
+    /// The file does not contain a valid seed.
     #[error(
         "the host key file {} is malformed: expected one line of 43 base64url characters (a \
          32-byte seed)", path.display()
     )]
-    Contents {
-        /// Where the key is.
+    Malformed {
+        /// The key file.
         path: PathBuf,
     },
     /// This process may not read or create the file.
     #[error("host key: {0}")]
     Access(#[from] AccessError),
-    /// The file can't be read or made.
+    /// The file cannot be read or created.
     #[error("cannot access the host key file {}: {source}", path.display())]
     Io {
-        /// Where the key is, or was to be.
+        /// The key file.
         path: PathBuf,
-        /// What the system said.
+        /// The cause.
         #[source]
         source: io::Error,
     },
 }
 
-/// Opens the host key, and makes it where there is neither a key nor data.
+/// Opens the host key, or creates it from the random `new_seed` if there is neither a key nor data.
+/// Also returns which of the two happened.
 ///
-/// `fresh` is the seed of a key to be made: 32 random bytes. The answer says
-/// whether it was used.
-pub fn open_or_make(
+/// # Errors
+/// [`HostKeyError`].
+pub fn open_or_create(
     path: &Path,
-    kept: &KeptData,
-    fresh: &[u8; SEED_BYTES],
-) -> Result<(SigningKey, Made), HostKeyError> {
-    if let Some(key) = open(path, kept)? {
-        return Ok((key, Made::Before));
+    existing: &ExistingData,
+    new_seed: &[u8; SEED_BYTES],
+) -> Result<(SigningKey, KeyOrigin), HostKeyError> {
+    if let Some(key) = open(path, existing)? {
+        return Ok((key, KeyOrigin::Existing));
     }
-    write(path, fresh)?;
+    write(path, new_seed)?;
     // Some volumes ignore the requested mode. Fail now rather than at the next start.
     read(path)?;
-    Ok((key_of(fresh), Made::Now))
+    Ok((derive_key(new_seed), KeyOrigin::Created))
 }
 
 /// Opens the host key without creating it. `None` means that a new host can create it.
-pub(crate) fn open(path: &Path, kept: &KeptData) -> Result<Option<SigningKey>, HostKeyError> {
+pub(crate) fn open(
+    path: &Path,
+    existing: &ExistingData,
+) -> Result<Option<SigningKey>, HostKeyError> {
     match read(path)? {
         Some(seed) => {
-            let key = key_of(&seed);
-            check_did(path, &key, kept)?;
+            let key = derive_key(&seed);
+            check_did(path, &key, existing)?;
             Ok(Some(key))
         }
-        None if kept.is_any || kept.did.is_some() => Err(HostKeyError::MissingBesideData {
+        None if existing.has_data || existing.did.is_some() => Err(HostKeyError::MissingWithData {
             path: path.to_owned(),
         }),
         None => {
@@ -164,14 +166,14 @@ fn foreign_access(metadata: &Metadata) -> u32 {
     }
 }
 
-/// The DID of an existing host key.
-pub fn did_in(path: &Path) -> Result<Did, HostKeyError> {
-    Ok(key_of(&read_existing(path)?).did())
+/// Reads the DID of an existing host key.
+pub fn read_did(path: &Path) -> Result<Did, HostKeyError> {
+    Ok(derive_key(&read_existing(path)?).did())
 }
 
 /// The secret that encrypts the host's documents in the bucket (08 §14.2).
-pub fn bucket_secret_in(path: &Path) -> Result<BucketSecret, HostKeyError> {
-    Ok(BucketSecret::of_host(&read_existing(path)?))
+pub fn read_bucket_secret(path: &Path) -> Result<BucketSecret, HostKeyError> {
+    Ok(BucketSecret::from_host_seed(&read_existing(path)?))
 }
 
 /// A secret that all processes of the host share, independent for each `label`.
@@ -185,22 +187,22 @@ fn read_existing(path: &Path) -> Result<[u8; SEED_BYTES], HostKeyError> {
     })
 }
 
-/// When the key was made.
+/// Whether the host key was created or already existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Made {
-    /// Just now: this host is new.
-    Now,
-    /// When the host was first served.
-    Before,
+pub enum KeyOrigin {
+    /// The key was just created, so this host is new.
+    Created,
+    /// The key was loaded from its file.
+    Existing,
 }
 
-/// The host key of a seed (08 §2.3).
-fn key_of(seed: &[u8; SEED_BYTES]) -> SigningKey {
+/// Derives the host key from its seed (08 §2.3).
+fn derive_key(seed: &[u8; SEED_BYTES]) -> SigningKey {
     derive::identity_key(seed)
 }
 
-fn check_did(path: &Path, key: &SigningKey, kept: &KeptData) -> Result<(), HostKeyError> {
-    match &kept.did {
+fn check_did(path: &Path, key: &SigningKey, existing: &ExistingData) -> Result<(), HostKeyError> {
+    match &existing.did {
         Some(did) if *did != key.did().to_string() => Err(HostKeyError::OtherHost {
             path: path.to_owned(),
         }),
@@ -208,23 +210,23 @@ fn check_did(path: &Path, key: &SigningKey, kept: &KeptData) -> Result<(), HostK
     }
 }
 
-/// The seed in the file, `None` if there is no file.
+/// Reads the seed. `None` if the file does not exist.
 fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
-    let failed = |source| HostKeyError::Io {
+    let io_error = |source| HostKeyError::Io {
         path: path.to_owned(),
         source,
     };
     check_access(path, Access::READ_OK)?;
-    // A link to the file is the operator's own choice: how secrets are mounted.
+    // Follows symlinks, because secrets are commonly mounted through them.
     let metadata = match std::fs::metadata(path) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound && !is_dangling(path) => {
             return Ok(None);
         }
-        Err(error) => return Err(failed(error)),
+        Err(error) => return Err(io_error(error)),
     };
     if !metadata.is_file() {
-        return Err(HostKeyError::NoFile {
+        return Err(HostKeyError::NotAFile {
             path: path.to_owned(),
         });
     }
@@ -243,20 +245,20 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         });
     }
     let mut text = String::new();
-    let file = File::open(path).map_err(failed)?;
-    let read = file.take(MOST_FILE_BYTES).read_to_string(&mut text);
+    let file = File::open(path).map_err(io_error)?;
+    let read = file.take(MAX_FILE_BYTES).read_to_string(&mut text);
     match read {
-        Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(failed(error)),
+        Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(io_error(error)),
         _ => {}
     }
     let seed = base64url::decode_exact::<SEED_BYTES>(text.trim());
-    let seed = seed.map_err(|_| HostKeyError::Contents {
+    let seed = seed.map_err(|_| HostKeyError::Malformed {
         path: path.to_owned(),
     })?;
     Ok(Some(seed))
 }
 
-/// A link to nothing is a key that is not mounted, not one that is yet to be made.
+/// A dangling symlink means that the key is not mounted, so a new one must not be created.
 fn is_dangling(path: &Path) -> bool {
     std::fs::symlink_metadata(path).is_ok()
 }

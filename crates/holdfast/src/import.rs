@@ -7,17 +7,17 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use bucket::{Archive, Bucket, Taken};
+use bucket::{ArchiveReader, Bucket, ImportStats};
+use clock::unix_seconds;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 
 use crate::admin::{CarriedView, CarryRequest};
 use crate::admin_client::CallError;
-use crate::carry::{client, has_owner, open_for_change, wait_for_owner};
-use crate::clock::seconds_since_1970;
+use crate::carry::{admin_client, has_owner, open_for_change, wait_for_owner};
 use crate::config::{Config, ConfigArgs};
 use crate::database::Database;
-use crate::open_bucket::{BesideHost, open_bucket};
+use crate::open_bucket::{CommandBucket, open_bucket};
 
 /// The arguments of `holdfast import`.
 #[derive(Clone, Debug, clap::Args)]
@@ -35,13 +35,13 @@ pub struct ImportArgs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Imported {
     /// The amount uploaded for each space.
-    pub spaces: Vec<(ContentId, Taken)>,
+    pub spaces: Vec<(ContentId, ImportStats)>,
     /// Whether a running host is restoring the spaces now.
     pub is_running: bool,
 }
 
 /// An archive that passed its integrity check.
-type Opened = Archive<BufReader<File>>;
+type CheckedArchive = ArchiveReader<BufReader<File>>;
 
 /// Hosts the archive's spaces and merges their versions with any that are already stored.
 /// An interrupted import can be repeated.
@@ -57,25 +57,25 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
             in_file()
         );
     }
-    let mut archive = Archive::check(BufReader::new(opened)).with_context(in_file)?;
-    let running = client(config)
+    let mut archive = ArchiveReader::open(BufReader::new(opened)).with_context(in_file)?;
+    let running = admin_client(config)
         .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
         .await;
     match running {
         Ok(_) => {
-            let beside = BesideHost::open(config).await?;
-            let taken = put(&mut archive, &beside.bucket).await;
-            beside.close().await;
-            let spaces = taken?;
+            let command_bucket = CommandBucket::open(config).await?;
+            let uploaded = upload(&mut archive, &command_bucket.bucket).await;
+            command_bucket.close().await;
+            let spaces = uploaded?;
             for archived in archive.spaces() {
-                let space = archived.constitution.as_handed_around().canonical();
+                let space = archived.constitution.to_object_with_id().canonical();
                 let request = CarryRequest {
                     space: String::from_utf8(space)?,
                     read_key: None,
                 };
                 let body = serde_json::to_vec(&request)?;
-                let asked = client(config).send(Method::POST, "/admin/import", body);
-                asked.await?;
+                let response = admin_client(config).send(Method::POST, "/admin/import", body);
+                response.await?;
             }
             let is_running = true;
             Ok(Imported { spaces, is_running })
@@ -94,13 +94,13 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
 async fn import_directly(
     config: &Config,
     database: &Database,
-    archive: &mut Opened,
+    archive: &mut CheckedArchive,
 ) -> Result<Imported> {
-    let spaces = put(archive, &open_bucket(config).await?).await?;
+    let spaces = upload(archive, &open_bucket(config).await?).await?;
     let (store, mut is_running) = (database.store().control(), false);
     for archived in archive.spaces() {
-        let space = archived.to_hold();
-        let is_scheduled = store.import_space(&space, seconds_since_1970()).await?;
+        let space = archived.to_new_space();
+        let is_scheduled = store.import_space(&space, unix_seconds()).await?;
         if !is_scheduled && has_owner(database, space.space).await? {
             bail!(store::ControlError::Restoring);
         }
@@ -109,9 +109,12 @@ async fn import_directly(
     Ok(Imported { spaces, is_running })
 }
 
-async fn put(archive: &mut Opened, bucket: &Bucket) -> Result<Vec<(ContentId, Taken)>> {
+async fn upload(
+    archive: &mut CheckedArchive,
+    bucket: &Bucket,
+) -> Result<Vec<(ContentId, ImportStats)>> {
     let mut writer = [0; 16];
     getrandom::fill(&mut writer)?;
-    let taken = archive.put(bucket, writer, seconds_since_1970()).await?;
-    Ok(taken.into_iter().collect())
+    let uploaded = archive.import(bucket, writer, unix_seconds()).await?;
+    Ok(uploaded.into_iter().collect())
 }

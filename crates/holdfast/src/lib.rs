@@ -1,5 +1,5 @@
-//! The parts of the binary: configuration, host key, logs, metrics, the host as a
-//! whole, what its operator asks of it.
+//! The library behind the `holdfast` binary: configuration, start-up of the server roles, telemetry
+//! and the operator's commands.
 
 pub mod admin;
 pub mod admin_access;
@@ -8,7 +8,6 @@ pub mod bucket_check;
 pub mod bucket_pause;
 mod bucket_writer;
 pub mod carry;
-mod clock;
 pub mod config;
 pub mod data_folder;
 pub mod database;

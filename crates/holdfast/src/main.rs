@@ -29,7 +29,7 @@ fn main() -> ExitCode {
             let _ = writeln!(
                 std::io::stderr(),
                 "holdfast: {}",
-                member::commands::told(&error)
+                member::commands::format_error(&error)
             );
             ExitCode::FAILURE
         }
@@ -52,7 +52,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             Ok(ExitCode::from(u8::from(!is_healthy?)))
         }
         Command::Health(args) => {
-            say(&runtime.block_on(holdfast::health::run(&args))?)?;
+            print_output(&runtime.block_on(holdfast::health::run(&args))?)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Carry(command) => runtime.block_on(carry_command(command, innermost)),
@@ -62,7 +62,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Config(ConfigCommand::Check(_)) => {
-            say(&settings(innermost)?.describe())?;
+            print_output(&settings(innermost)?.describe())?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Bucket(command) => {
@@ -70,7 +70,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             runtime.block_on(bucket_command(command, &config))
         }
         Command::AdminToken(_) => {
-            say(&format!(
+            print_output(&format!(
                 "{}\n",
                 holdfast::admin_access::token(&settings(innermost)?.config)?
             ))?;
@@ -81,10 +81,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             if args.create {
                 let mut seed = [0; 32];
                 getrandom::fill(&mut seed)?;
-                host_key::open_or_make(&file, &host_key::KeptData::default(), &seed)?;
+                host_key::open_or_create(&file, &host_key::ExistingData::default(), &seed)?;
             }
-            let did = host_key::did_in(&file)?;
-            say(&format!("{did}\n"))?;
+            let did = host_key::read_did(&file)?;
+            print_output(&format!("{did}\n"))?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Migrate(args) => runtime.block_on(migrate(&settings(innermost)?, &args)),
@@ -93,10 +93,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         }
         Command::Verify(args) => {
             let config = settings(innermost)?.config;
-            let mut notes = std::io::stderr();
-            let report = runtime.block_on(verify::run(&args, &config, &mut notes))?;
-            say(&report.told(args.json)?)?;
-            Ok(match report.is_good() {
+            let mut progress = std::io::stderr();
+            let report = runtime.block_on(verify::run(&args, &config, &mut progress))?;
+            print_output(&report.render(args.json)?)?;
+            Ok(match report.is_consistent() {
                 true => ExitCode::SUCCESS,
                 false => ExitCode::FAILURE,
             })
@@ -109,16 +109,16 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         }
         Command::Explain(args) => {
             let config = settings(innermost)?.config;
-            let said = runtime.block_on(explain::run(&args, &config))?;
-            if let Some(note) = said.note {
-                // Beside what was asked for, which may be read by a program.
-                let _ = writeln!(std::io::stderr(), "holdfast: {note}");
+            let output = runtime.block_on(explain::run(&args, &config))?;
+            if let Some(warning) = output.warning {
+                // Keep standard output clean for programs that parse it.
+                let _ = writeln!(std::io::stderr(), "holdfast: {warning}");
             }
-            say(&said.told)?;
+            print_output(&output.text)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Replay(args) => {
-            say(&replay::run(&args)?)?;
+            print_output(&replay::run(&args)?)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Try(args) => runtime.block_on(try_out::run(args, &settings(innermost)?)),
@@ -135,7 +135,7 @@ fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
 }
 
 fn settings(matches: &ArgMatches) -> Result<Loaded> {
-    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
+    let mut loaded = Loaded::load(matches, &Environment::from_process())?;
     // The reports matter only to `serve` and `doctor`.
     let _ = loaded.fit(Resources::detect());
     Ok(loaded)
@@ -143,31 +143,31 @@ fn settings(matches: &ArgMatches) -> Result<Loaded> {
 
 async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
     let restored = restore::run(&loaded.config, all).await?;
-    say(&format!(
+    print_output(&format!(
         "Found {} in the bucket; {} scheduled for restore.\n",
         count(restored.listed, "space"),
-        restored.lost
+        restored.scheduled
     ))?;
     if restored.subscriptions > 0 {
-        say(&format!(
+        print_output(&format!(
             "Found {} in the bucket; {} restored.\n",
             count(restored.subscriptions, "subscription"),
-            restored.lost_subscriptions
+            restored.restored_subscriptions
         ))?;
     }
     if restored.released > 0 {
         let spaces = count(restored.released, "space");
-        say(&format!(
+        print_output(&format!(
             "Stopped hosting {spaces} removed after the database's backup.\n"
         ))?;
     }
     if restored.deleting > 0 {
         let spaces = count(restored.deleting, "space");
-        say(&format!(
+        print_output(&format!(
             "The interrupted deletion of {spaces} will resume.\n"
         ))?;
     }
-    say(
+    print_output(
         "Start the host (`holdfast serve`). It serves immediately and restores spaces in the \
          background, requested ones first.\n",
     )?;
@@ -183,30 +183,30 @@ async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
 
 async fn export_command(args: &export::ExportArgs, loaded: &Loaded) -> Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
-    for written in export::run(args, &loaded.config, std::io::stdout()).await? {
-        let (versions, files) = (written.versions, written.files);
-        let mut told = format!(
+    for exported in export::run(args, &loaded.config, std::io::stdout()).await? {
+        let (versions, files) = (exported.versions, exported.files);
+        let mut summary = format!(
             "{}  {} in {}, {} bytes",
-            written.space,
+            exported.space,
             count(versions.versions, "version"),
             count(versions.segments, "segment"),
             versions.bytes
         );
         if files.files > 0 {
-            told += &format!("; {}, {} bytes", count(files.files, "file"), files.bytes);
+            summary += &format!("; {}, {} bytes", count(files.files, "file"), files.bytes);
         }
-        if files.damaged > 0 {
-            told += &format!("; {} damaged in the bucket", count(files.damaged, "file"));
+        if files.corrupt > 0 {
+            summary += &format!("; {} damaged in the bucket", count(files.corrupt, "file"));
             code = ExitCode::FAILURE;
         }
         if files.missing > 0 {
-            told += &format!("; {} missing from the bucket", count(files.missing, "file"));
+            summary += &format!("; {} missing from the bucket", count(files.missing, "file"));
         }
-        told.push('\n');
+        summary.push('\n');
         match args.is_to_stdout() {
-            // Nobody may be listening.
-            true => drop(std::io::stderr().write_all(told.as_bytes())),
-            false => say(&told)?,
+            // Standard error may be closed.
+            true => drop(std::io::stderr().write_all(summary.as_bytes())),
+            false => print_output(&summary)?,
         }
     }
     Ok(code)
@@ -214,32 +214,32 @@ async fn export_command(args: &export::ExportArgs, loaded: &Loaded) -> Result<Ex
 
 async fn import_command(args: &import::ImportArgs, loaded: &Loaded) -> Result<ExitCode> {
     let imported = import::run(&loaded.config, &args.file).await?;
-    for (space, taken) in &imported.spaces {
-        let refused = match taken.refused {
+    for (space, uploaded) in &imported.spaces {
+        let refused = match uploaded.refused {
             0 => String::new(),
             refused => format!(", {refused} skipped (damaged or from another space)"),
         };
-        let files = match (taken.files, taken.refused_files) {
+        let files = match (uploaded.files, uploaded.refused_files) {
             (0, 0) => String::new(),
             (files, 0) => format!("; {}", count(files, "file")),
             (files, damaged) => format!("; {}, {damaged} skipped (damaged)", count(files, "file")),
         };
-        say(&format!(
+        print_output(&format!(
             "{space}  {}{refused}{files}\n",
-            count(taken.versions, "version")
+            count(uploaded.versions, "version")
         ))?;
     }
-    say(match imported.is_running {
+    print_output(match imported.is_running {
         true => "The host is importing the spaces; `holdfast carry list` shows its progress.\n",
         false => "Start the host (`holdfast serve`) to finish the import.\n",
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Migrates, and says from where to where.
+/// Migrates the schema and prints the old and new versions.
 async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
     let migrated = database::wait_for(
-        || database::bring_up_to_date(&loaded.config, args.shards),
+        || database::migrate_schema(&loaded.config, args.shards),
         args.wait,
         |cause| {
             drop(writeln!(
@@ -249,7 +249,7 @@ async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
         },
     )
     .await?;
-    say(&format!(
+    print_output(&format!(
         "The schema is at version {} (before: {}).\nShards: {}.\n",
         migrated.to, migrated.from, migrated.shards
     ))?;
@@ -259,26 +259,26 @@ async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
 async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitCode> {
     match command {
         BucketCommand::Check { json, .. } => {
-            let is_good = bucket_check::run(config, json, &mut std::io::stdout()).await?;
-            return Ok(match is_good {
+            let all_passed = bucket_check::run(config, json, &mut std::io::stdout()).await?;
+            return Ok(match all_passed {
                 true => ExitCode::SUCCESS,
                 false => ExitCode::FAILURE,
             });
         }
         BucketCommand::Pause(_) => {
             if !bucket_pause::set(config, true).await? {
-                say(NOT_RUNNING)?;
+                print_output(NOT_RUNNING)?;
             }
-            say(
+            print_output(
                 "Compaction, deletion and scrubbing are paused until `holdfast bucket \
                  resume`.\n",
             )?;
         }
         BucketCommand::Resume(_) => {
             if !bucket_pause::set(config, false).await? {
-                say(NOT_RUNNING)?;
+                print_output(NOT_RUNNING)?;
             }
-            say("Compaction, deletion and scrubbing are resumed.\n")?;
+            print_output("Compaction, deletion and scrubbing are resumed.\n")?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -290,25 +290,25 @@ async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<Ex
     let config = settings(matches)?.config;
     match command {
         CarryCommand::Add { file, read_key, .. } => {
-            let carried = carry::add(&config, &file, read_key.as_deref()).await?;
-            say(&format!("Hosting {}\n", line_of(&carried)))?;
+            let hosted = carry::add(&config, &file, read_key.as_deref()).await?;
+            print_output(&format!("Hosting {}\n", format_space(&hosted)))?;
         }
         CarryCommand::List(_) => {
-            let held = carry::list(&config).await?;
-            if held.is_empty() {
-                // Not on standard output: there is nothing in the list.
+            let spaces = carry::list(&config).await?;
+            if spaces.is_empty() {
+                // Use standard error, so that an empty list prints nothing on standard output.
                 let _ = writeln!(
                     std::io::stderr(),
                     "No spaces are hosted. Add one with `holdfast carry add`."
                 );
             }
-            for carried in held {
-                say(&format!("{}\n", line_of(&carried)))?;
+            for hosted in spaces {
+                print_output(&format!("{}\n", format_space(&hosted)))?;
             }
         }
         CarryCommand::Remove { space, delete, .. } => {
             carry::remove(&config, &space, delete).await?;
-            say(match delete {
+            print_output(match delete {
                 true => "Space removed. Its data is being deleted.\n",
                 false => "Space removed. Its data is kept.\n",
             })?;
@@ -326,29 +326,29 @@ async fn load_command(args: load::LoadArgs) -> Result<ExitCode> {
         interrupt.notify_one();
         signals.recv().await;
     };
-    let (mut out, mut notes) = (std::io::stdout(), std::io::stderr());
-    let is_good = tokio::select! {
-        result = load::run(args, interrupt.notified(), &mut out, &mut notes) => result?,
+    let (mut out, mut progress) = (std::io::stdout(), std::io::stderr());
+    let succeeded = tokio::select! {
+        result = load::run(args, interrupt.notified(), &mut out, &mut progress) => result?,
         () = abort => false,
     };
-    Ok(match is_good {
+    Ok(match succeeded {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
 }
 
-fn line_of(carried: &CarriedView) -> String {
+fn format_space(hosted: &CarriedView) -> String {
     format!(
         "{}  {}  {}  {} bytes",
-        carried.space,
-        carried.visibility,
-        count(carried.versions, "version"),
-        carried.bytes
+        hosted.space,
+        hosted.visibility,
+        count(hosted.versions, "version"),
+        hosted.bytes
     )
 }
 
-/// Prints what a command was asked for.
-fn say(text: &str) -> Result<()> {
+/// Writes a command's result to standard output.
+fn print_output(text: &str) -> Result<()> {
     std::io::stdout()
         .write_all(text.as_bytes())
         .context("cannot write to standard output")

@@ -1,4 +1,4 @@
-//! Metrics and health on a port of their own, which only the operator reaches (08 §21).
+//! HTTP servers for the operator's ports: metrics and health probes (08 §21), and the admin API.
 
 use std::collections::VecDeque;
 use std::future::{self, Future, IntoFuture};
@@ -25,32 +25,30 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
-/// How long requests under way may take to finish once the port is to stop: what the
-/// bucket still lacks is written only after that.
-const LAST_REQUESTS: Duration = Duration::from_secs(5);
+/// How long in-flight requests may delay shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Open connections on the metrics port. One more evicts the oldest, so idle connections can
 /// neither exhaust descriptors nor lock a probe out.
 const MAX_CONNECTIONS: usize = 24;
 const EVICTION_GRACE: Duration = Duration::from_millis(2);
 
-/// What the host still waits for, in words for the operator.
+/// A human-readable reason why the host is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotReady(pub String);
 
-/// Says whether the host can take traffic. Called for every request, on a thread
-/// that serves sockets: it must not block, so it tells what others found out.
+/// Reports whether the host can accept traffic. It runs on a runtime thread for every probe, so it
+/// must return cached state and never block.
 pub type ReadyCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 
-/// Routes that come to be once the host has started, while the port is served before: until then
-/// they are answered 503.
+/// Routes that are installed after their port starts serving. Until then, every request gets 503.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LateRoutes(Arc<OnceLock<Router>>);
+pub(crate) struct DeferredRoutes(Arc<OnceLock<Router>>);
 
-impl LateRoutes {
+impl DeferredRoutes {
     /// Installs the routes.
     pub(crate) fn set(&self, routes: Router) {
-        // Once there, they stay.
+        // Only the first call has an effect.
         let _ = self.0.set(routes);
     }
 
@@ -63,11 +61,11 @@ impl LateRoutes {
     }
 }
 
-/// Serves routes until `stop` comes to an end. Requests under way are finished then, but none holds the
-/// stop up for more than a few seconds.
+/// Serves `routes` until `stop` completes, then gives in-flight requests up to [`SHUTDOWN_GRACE`]
+/// to finish.
 ///
 /// # Errors
-/// The port's.
+/// The listener failed.
 pub(crate) async fn serve_until(
     listener: TcpListener,
     routes: Router,
@@ -78,46 +76,46 @@ pub(crate) async fn serve_until(
         stop.await;
         let _ = stopping.send(());
     });
-    let out_of_patience = async {
+    let grace_expired = async {
         match stopped.await {
-            Ok(()) => sleep(LAST_REQUESTS).await,
-            // It ended of itself.
+            Ok(()) => sleep(SHUTDOWN_GRACE).await,
+            // The server exited without a stop signal.
             Err(_) => future::pending().await,
         }
     };
     tokio::select! {
-        served = serving.into_future() => served,
-        () = out_of_patience => Ok(()),
+        result = serving.into_future() => result,
+        () = grace_expired => Ok(()),
     }
 }
 
-/// Answers `/metrics` (Prometheus' text format), `/live` (200 as long as the
-/// process answers at all) and `/ready` (200, or 503 and what it waits for).
+/// Serves `/metrics` (Prometheus text format), `/live` (always 200) and `/ready` (200, or 503 with
+/// the reason).
 #[derive(Debug)]
 pub struct MetricsServer {
     listener: TcpListener,
 }
 
 #[derive(Clone)]
-struct Served {
+struct ServerState {
     registry: watch::Receiver<Registry>,
     ready: ReadyCheck,
 }
 
 impl MetricsServer {
-    /// Takes the port.
+    /// Binds the port.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         Ok(Self {
             listener: TcpListener::bind(address).await?,
         })
     }
 
-    /// The address it listens on, with the port that was taken where 0 was asked for.
+    /// The bound address, including the port that was assigned if 0 was requested.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Serves until `stop` comes to an end.
+    /// Serves until `stop` completes.
     pub async fn serve(
         self,
         registry: watch::Receiver<Registry>,
@@ -128,7 +126,7 @@ impl MetricsServer {
             .route("/metrics", get(metrics))
             .route("/live", get(async || "live\n"))
             .route("/ready", get(readiness))
-            .with_state(Served { registry, ready });
+            .with_state(ServerState { registry, ready });
         let mut listener = front::tcp(self.listener);
         let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
         let mut stop = std::pin::pin!(stop);
@@ -153,8 +151,8 @@ impl MetricsServer {
     }
 }
 
-async fn metrics(State(served): State<Served>) -> Response {
-    match TextEncoder::new().encode_to_string(&served.registry.borrow().gather()) {
+async fn metrics(State(state): State<ServerState>) -> Response {
+    match TextEncoder::new().encode_to_string(&state.registry.borrow().gather()) {
         Ok(text) => ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response(),
         Err(error) => {
             tracing::error!(%error, "the metrics can't be written as text");
@@ -163,9 +161,11 @@ async fn metrics(State(served): State<Served>) -> Response {
     }
 }
 
-async fn readiness(State(served): State<Served>) -> Response {
-    match (served.ready)() {
+async fn readiness(State(state): State<ServerState>) -> Response {
+    match (state.ready)() {
         Ok(()) => "ready\n".into_response(),
-        Err(NotReady(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+        Err(NotReady(reason)) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+        }
     }
 }

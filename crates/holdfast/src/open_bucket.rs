@@ -1,4 +1,4 @@
-//! Opening the bucket that the settings name.
+//! Opens the configured bucket, either for the host or for a command that runs alongside it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,40 +11,40 @@ use crate::bucket_writer::{self, BUCKET_WRITER_FILE};
 use crate::config::{BucketConfigError, Config};
 use crate::data_folder::{AccessError, check_writable};
 
-/// Why there is no bucket to use.
+/// Why the bucket cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenBucketError {
-    /// The settings name none.
+    /// The bucket settings are invalid.
     #[error(transparent)]
     Config(#[from] BucketConfigError),
-    /// The one they name can't be asked.
+    /// The object storage client cannot be created.
     #[error(transparent)]
     Remote(#[from] OpenError),
     /// The folder is not writable.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// The folder can't be used.
+    /// The folder cannot be opened.
     #[error(transparent)]
     Folder(#[from] OpenFolderError),
-    /// The folder can't be a bucket.
+    /// The folder cannot be used as a bucket.
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// The data folder's name as a writer of the bucket can't be kept.
+    /// The data folder's writer name cannot be read or stored.
     #[error("cannot read or write {}: {source}", path.display())]
     Writer {
-        /// The name's file.
+        /// The file that stores the name.
         path: PathBuf,
-        /// What the system said.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The system gave no random bytes.
+    /// The system random number generator failed.
     #[error("the system random number generator failed: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 
-/// The bucket, for whoever has the data folder: two programs must not write a bucket's
-/// folder under one name.
+/// Opens the bucket under the data folder's writer name. The caller must hold the data folder's
+/// lock, because two processes must not write to a folder bucket under the same name.
 ///
 /// # Errors
 /// [`OpenBucketError`].
@@ -53,7 +53,7 @@ pub async fn open_bucket(config: &Config) -> Result<Bucket, OpenBucketError> {
         return Ok(remote.open()?);
     }
     check_writable(&config.bucket_folder())?;
-    let writer = bucket_writer::open_or_make(&config.data, &random()?).map_err(|source| {
+    let writer = bucket_writer::open_or_create(&config.data, &random()?).map_err(|source| {
         let path = config.data.join(BUCKET_WRITER_FILE);
         OpenBucketError::Writer { path, source }
     })?;
@@ -61,35 +61,35 @@ pub async fn open_bucket(config: &Config) -> Result<Bucket, OpenBucketError> {
     Ok(Bucket::in_folder(Arc::new(folder))?)
 }
 
-/// The bucket, for a command that runs beside the host, or without one.
-pub struct BesideHost {
+/// The bucket, opened for a command. Safe to use while the host is running.
+pub struct CommandBucket {
     /// The bucket.
     pub bucket: Bucket,
-    /// Where it is a folder, that, open under a name of the command's own.
+    /// For a folder bucket, the store opened under a temporary writer name.
     folder: Option<FolderStore>,
 }
 
-impl BesideHost {
-    /// Opens it.
+impl CommandBucket {
+    /// Opens the configured bucket.
     ///
     /// # Errors
     /// [`OpenBucketError`].
-    pub async fn open(config: &Config) -> Result<BesideHost, OpenBucketError> {
+    pub async fn open(config: &Config) -> Result<CommandBucket, OpenBucketError> {
         if let Some(remote) = config.remote_bucket()? {
-            return Ok(BesideHost {
+            return Ok(CommandBucket {
                 bucket: remote.open()?,
                 folder: None,
             });
         }
         let writer = format!("command-{}", hex::encode(&random()?));
         let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
-        Ok(BesideHost {
+        Ok(CommandBucket {
             bucket: Bucket::new(Arc::new(folder.clone()), "")?,
             folder: Some(folder),
         })
     }
 
-    /// Leaves nothing of the command's own behind.
+    /// Removes the command's temporary files from a folder bucket.
     pub async fn close(self) {
         if let Some(folder) = self.folder {
             folder.retire().await;

@@ -11,12 +11,12 @@ use minca_record::hex;
 use minca_record::signing::SigningKey;
 use serde::Deserialize;
 use serde_json::json;
-use store::{Holder, Shard, TakeLease};
+use store::{AcquireOutcome, Holder, Shard};
 
 use crate::config::Config;
 use crate::data_folder;
 use crate::database::{Database, DatabaseError};
-use crate::host_key::{self, HOST_DID_FACT, KeptData, Made};
+use crate::host_key::{self, ExistingData, HOST_DID_FACT, KeyOrigin};
 use crate::roles::{HostError, random};
 
 const DATABASE_ID_FACT: &str = "database-id";
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a database and a bucket must not be used together.
 #[derive(Debug, thiserror::Error)]
-pub enum Mismatch {
+pub enum OwnershipError {
     /// The bucket's owner record names another database.
     #[error(
         "the bucket belongs to a {owner} database other than the configured {configured} one: check \
@@ -99,26 +99,29 @@ impl Ownership {
         let mut found = Self::default();
         // Reads in the opposite order of a concurrent claim's writes.
         if let Some(database) = database {
-            found.did = database.store().host_fact(HOST_DID_FACT).await?;
+            found.did = database.store().host_property(HOST_DID_FACT).await?;
         }
         if let Some(bucket) = bucket {
             let record = bucket.get_owner().await?;
             let record = record.map(|bytes| serde_json::from_slice(&bytes));
-            found.record = record.transpose().map_err(|_| Mismatch::DamagedRecord)?;
+            found.record = record
+                .transpose()
+                .map_err(|_| OwnershipError::DamagedRecord)?;
             found.bucket_has_data = !bucket.is_empty().await?;
         }
         if let Some(store) = database.map(Database::store) {
-            found.database_id = store.host_fact(DATABASE_ID_FACT).await?;
-            found.has_spaces = !store.carried(None, 1).await?.is_empty();
+            found.database_id = store.host_property(DATABASE_ID_FACT).await?;
+            found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
         }
         if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
-            && let Some(listed) = bucket.carried_spaces().next().await.transpose()?
+            && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
         {
             // The bucket may still list a space that the database knows and no longer hosts.
             found.lists_unknown_space = match database {
-                // One that a host has run on was rolled back, and start-up recovers it.
+                // A database that a host has already run on was rolled back, and start-up recovers
+                // it.
                 Some(database) if database.recovery().watermark().await?.checkpoint > 0 => false,
-                Some(database) => database.hosting().why_held(&listed).await?.is_none(),
+                Some(database) => database.hosting().references(&listed).await?.is_none(),
                 None => true,
             };
         }
@@ -126,18 +129,18 @@ impl Ownership {
     }
 
     /// Checks that the database and the bucket may be used together for `purpose`.
-    pub(crate) fn check(&self, config: &Config, purpose: Purpose) -> Result<(), Mismatch> {
+    pub(crate) fn check(&self, config: &Config, purpose: Purpose) -> Result<(), OwnershipError> {
         let configured = config.store_kind();
         let mut needs_restore = self.lists_unknown_space;
         if let Some(record) = self.record.as_ref().filter(|_| !self.is_claimed()) {
             if record.store != configured || self.did.is_some() {
                 let owner = record.store.clone();
-                return Err(Mismatch::OtherDatabase { owner, configured });
+                return Err(OwnershipError::OtherDatabase { owner, configured });
             }
             needs_restore |= self.bucket_has_data;
         }
         if needs_restore && purpose == Purpose::Serve {
-            return Err(Mismatch::EmptyDatabase);
+            return Err(OwnershipError::EmptyDatabase);
         }
         // Even without spaces, another process may be serving a shared database.
         let is_in_use = self.has_spaces || (config.uses_postgres() && self.did.is_some());
@@ -147,16 +150,16 @@ impl Ownership {
             && !self.bucket_has_data
             && purpose != Purpose::Verify
         {
-            return Err(Mismatch::EmptyBucket);
+            return Err(OwnershipError::EmptyBucket);
         }
         Ok(())
     }
 
     /// The evidence that the host key is checked against.
-    pub(crate) fn kept_data(&self) -> KeptData {
+    pub(crate) fn existing_data(&self) -> ExistingData {
         let in_bucket = self.record.as_ref().map(|record| &record.host);
-        KeptData {
-            is_any: self.has_spaces || self.bucket_has_data,
+        ExistingData {
+            has_data: self.has_spaces || self.bucket_has_data,
             did: self.did.as_ref().or(in_bucket).cloned(),
         }
     }
@@ -179,12 +182,12 @@ pub(crate) async fn claim(
     database: &Database,
     bucket: &Bucket,
     purpose: Purpose,
-) -> Result<(SigningKey, Made), HostError> {
+) -> Result<(SigningKey, KeyOrigin), HostError> {
     let (store, holder) = (database.store(), Holder(random()?));
     let ttl = config.lease_ttl;
     // The first shard's lease serializes first starts, so that one key and one bucket win.
-    while database.is_shared() && store.host_fact(HOST_DID_FACT).await?.is_none() {
-        if let TakeLease::Taken(lease) = store.take_lease(Shard(0), holder, ttl).await? {
+    while database.is_shared() && store.host_property(HOST_DID_FACT).await?.is_none() {
+        if let AcquireOutcome::Acquired(lease) = store.acquire_lease(Shard(0), holder, ttl).await? {
             let claimed = check_and_record(config, database, bucket, purpose).await;
             store.release_lease(&lease).await?;
             return claimed;
@@ -199,15 +202,15 @@ async fn check_and_record(
     database: &Database,
     bucket: &Bucket,
     purpose: Purpose,
-) -> Result<(SigningKey, Made), HostError> {
+) -> Result<(SigningKey, KeyOrigin), HostError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, purpose)?;
     let key_file = config.host_key_file();
     if config.is_stateless() {
         // A key created here would be lost with the container.
-        host_key::did_in(&key_file)?;
+        host_key::read_did(&key_file)?;
     }
-    let (key, made) = host_key::open_or_make(&key_file, &found.kept_data(), &random()?)?;
+    let (key, origin) = host_key::open_or_create(&key_file, &found.existing_data(), &random()?)?;
     if let Some(warning) = host_key::exposure_warning(&key_file) {
         tracing::warn!("{warning}");
     }
@@ -217,13 +220,13 @@ async fn check_and_record(
             Some(record) if purpose == Purpose::Restart => record.database.clone(),
             _ => hex::encode(&random::<16>()?),
         };
-        let id = store.keep_host_fact(DATABASE_ID_FACT, &id).await?;
+        let id = store.init_host_property(DATABASE_ID_FACT, &id).await?;
         let record = json!({ "v": 1, "store": config.store_kind(), "database": id, "host": did });
         bucket.put_owner(record.to_string()).await?;
     }
-    if store.keep_host_fact(HOST_DID_FACT, &did).await? != did {
+    if store.init_host_property(HOST_DID_FACT, &did).await? != did {
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
     }
     data_folder::record_store(config).map_err(DatabaseError::from)?;
-    Ok((key, made))
+    Ok((key, origin))
 }

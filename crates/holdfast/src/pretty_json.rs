@@ -1,10 +1,10 @@
-//! JSON for people's eyes: a line for each member and element, in canonical order.
+//! Formats protocol JSON values, either indented or on one line. Members are in canonical order.
 
 use minca_record::json::{Text, Value};
 
 const INDENT: &str = "  ";
 
-/// The value over several lines, and a line break at the end.
+/// Formats a value with one line per member or element, and a trailing newline.
 pub fn pretty(value: &Value) -> String {
     let mut out = String::new();
     write(value, 0, &mut out);
@@ -12,14 +12,14 @@ pub fn pretty(value: &Value) -> String {
     out
 }
 
-/// The canonical form on one line, and a line break at the end.
+/// Formats a value in canonical form, with a trailing newline.
 pub fn compact(value: &Value) -> String {
     let mut out = canonical(value);
     out.push('\n');
     out
 }
 
-/// As deep as the value, which whoever read or built it bounded.
+/// Recursion is bounded by the value's depth, which its parser or builder limits.
 fn write(value: &Value, depth: usize, out: &mut String) {
     match value {
         Value::Array(elements) if !elements.is_empty() => {
@@ -41,8 +41,8 @@ fn write_lines<'a>(
     out: &mut String,
 ) {
     out.push(open);
-    for (place, (name, value)) in lines.enumerate() {
-        if place > 0 {
+    for (index, (name, value)) in lines.enumerate() {
+        if index > 0 {
             out.push(',');
         }
         begin_line(depth + 1, out);
@@ -71,18 +71,21 @@ fn canonical(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_record::json::{MESSAGE_DEPTH, read};
+    use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 
     #[test]
-    fn members_and_elements_have_lines_of_their_own_and_empty_ones_none() {
+    fn pretty_output_indents_non_empty_containers_and_round_trips() {
         let text = r#"{"b":[1,{"x":null}],"a":{},"c":[],"\ud800":"\n"}"#;
-        let value = read(text.as_bytes(), MESSAGE_DEPTH).unwrap();
+        let value = from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
         let pretty = pretty(&value);
         let expected = "{\n  \"a\": {},\n  \"b\": [\n    1,\n    {\n      \"x\": null\n    }\n  ],\n  \"c\": [],\n  \"\\ud800\": \"\\n\"\n}\n";
         assert_eq!(pretty, expected);
-        assert_eq!(read(pretty.as_bytes(), MESSAGE_DEPTH).unwrap(), value);
         assert_eq!(
-            read(compact(&value).as_bytes(), MESSAGE_DEPTH).unwrap(),
+            from_slice(pretty.as_bytes(), MAX_MESSAGE_DEPTH).unwrap(),
+            value
+        );
+        assert_eq!(
+            from_slice(compact(&value).as_bytes(), MAX_MESSAGE_DEPTH).unwrap(),
             value
         );
     }

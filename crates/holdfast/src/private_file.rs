@@ -1,31 +1,30 @@
-//! Small files that only their owner may read, there whole or not at all.
+//! Atomically writes small files that only their owner can read.
 
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use store::{make_folder, sync_folder};
+use store::{create_folder, sync_folder};
 
-/// Read and write for the owner, nothing for anyone else.
 const FILE_MODE: u32 = 0o600;
 
-/// Writes a file over whatever has its name, and makes its folder if need be. It is
-/// on the disk when this returns, and was nobody else's to read at any time.
+/// Atomically creates or replaces a file, creating its folder if necessary. The file is durable on
+/// return and is never readable by other users.
 ///
 /// # Errors
-/// The system's.
+/// Any I/O error.
 pub(crate) fn write(path: &Path, contents: &[u8]) -> io::Result<()> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
-    make_folder(folder)?;
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".tmp");
-    let unfinished = PathBuf::from(unfinished);
-    // One that was left may be open to others, or a link.
-    match std::fs::remove_file(&unfinished) {
+    create_folder(folder)?;
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".tmp");
+    let temp_path = PathBuf::from(temp_path);
+    // A leftover temporary file may have loose permissions or be a symlink.
+    match std::fs::remove_file(&temp_path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
@@ -34,10 +33,10 @@ pub(crate) fn write(path: &Path, contents: &[u8]) -> io::Result<()> {
         .write(true)
         .create_new(true)
         .mode(FILE_MODE)
-        .open(&unfinished)?;
+        .open(&temp_path)?;
     file.write_all(contents)?;
     file.sync_all()?;
-    std::fs::rename(&unfinished, path)?;
+    std::fs::rename(&temp_path, path)?;
     sync_folder(folder)
 }
 
@@ -49,17 +48,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_left_unfinished_lends_the_file_no_mode() {
+    fn a_stale_temporary_file_does_not_affect_the_mode() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("secret");
-        let left = folder.path().join("secret.tmp");
-        std::fs::write(&left, "left").unwrap();
-        std::fs::set_permissions(&left, Permissions::from_mode(0o666)).unwrap();
+        let stale = folder.path().join("secret.tmp");
+        std::fs::write(&stale, "left").unwrap();
+        std::fs::set_permissions(&stale, Permissions::from_mode(0o666)).unwrap();
         write(&path, b"new").unwrap();
         write(&path, b"newer").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"newer");
         let mode = path.metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o7777, 0o600);
-        assert!(!left.exists());
+        assert!(!stale.exists());
     }
 }

@@ -1,5 +1,5 @@
-//! `holdfast replay`: what this program makes of an access history written down as a
-//! case, so that anyone can hold it against another implementation.
+//! `holdfast replay`: replays an access history test case, so that the result can be compared with
+//! another implementation's.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use minca_record::json::{self, Object, Value};
 use crate::plural::count;
 use crate::pretty_json::{compact, pretty};
 
-/// The largest case that is read, in bytes: some 100,000 events. What is read takes a
-/// few times as much memory.
-const MOST_BYTES: u64 = 64 << 20;
+/// Maximum size of a case in bytes, enough for about 100,000 events. Parsing needs a few times as
+/// much memory.
+const MAX_CASE_BYTES: u64 = 64 << 20;
 
 /// Arguments of `holdfast replay`.
 #[derive(Clone, Debug, clap::Args)]
@@ -31,65 +31,64 @@ pub struct ReplayArgs {
     pub check: bool,
 }
 
-/// Why a case can't be replayed, or comes to something else than it expects.
+/// Why a case cannot be replayed, or does not produce its expected result.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// It can't be read.
+    /// The case cannot be read.
     #[error("cannot read the case: {0}")]
     Io(#[from] std::io::Error),
-    /// What is wrong with what was named.
-    #[error("{file}: {why}")]
-    In {
+    /// Another error, with the name of the file that caused it.
+    #[error("{file}: {cause}")]
+    InFile {
         /// The file, or `-`.
         file: String,
         /// The cause.
-        why: Box<ReplayError>,
+        cause: Box<ReplayError>,
     },
-    /// It is too long.
-    #[error("the case exceeds {MOST_BYTES} bytes")]
+    /// The case exceeds the size limit.
+    #[error("the case exceeds {MAX_CASE_BYTES} bytes")]
     TooLong,
-    /// It is no JSON.
+    /// The case is not valid JSON.
     #[error("the case is not valid JSON: {0}")]
-    NoJson(#[from] json::ReadError),
-    /// It is no case.
+    InvalidJson(#[from] json::JsonError),
+    /// The JSON is not a valid case.
     #[error(transparent)]
-    NoCase(#[from] CaseError),
-    /// There is nothing to compare with.
+    InvalidCase(#[from] CaseError),
+    /// The case has no `expect` object to compare with.
     #[error("--check needs an `expect` object in the case")]
     NoExpectation,
-    /// Something else came than was expected.
-    #[error("{}", words(.0))]
+    /// The result differs from the case's `expect`.
+    #[error("{}", format_differences(.0))]
     Differs(Vec<Difference>),
 }
 
-fn words(differences: &[Difference]) -> String {
-    let mut words = format!(
+fn format_differences(differences: &[Difference]) -> String {
+    let mut text = format!(
         "the result differs from the case's `expect` in {}",
         count(differences.len() as u64, "place"),
     );
     for difference in differences {
-        words.push_str(&format!("\n  {difference}"));
+        text.push_str(&format!("\n  {difference}"));
     }
-    words
+    text
 }
 
-/// Reads the case, replays it, and says what is to be printed.
+/// Reads and replays the case, and returns the text to print.
 ///
 /// # Errors
-/// [`ReplayError`]; with `--check`, [`ReplayError::Differs`] where what came isn't what
-/// the case expects.
+/// [`ReplayError`]. With `--check`, [`ReplayError::Differs`] if the result is not the expected one.
 pub fn run(args: &ReplayArgs) -> Result<String, ReplayError> {
-    printed(args).map_err(|why| match why {
-        // It names places of the case, and more than one.
-        ReplayError::Differs(_) => why,
-        why => ReplayError::In {
+    replay_file(args).map_err(|error| match error {
+        // This multi-line message gives its own locations within the case.
+        ReplayError::Differs(_) => error,
+        error => ReplayError::InFile {
             file: args.case.display().to_string(),
-            why: Box::new(why),
+            cause: Box::new(error),
         },
     })
 }
 
-fn printed(args: &ReplayArgs) -> Result<String, ReplayError> {
+fn replay_file(args: &ReplayArgs) -> Result<String, ReplayError> {
     let bytes = read(&args.case)?;
     if args.check {
         check(&bytes)?;
@@ -102,20 +101,21 @@ fn printed(args: &ReplayArgs) -> Result<String, ReplayError> {
     })
 }
 
-/// What a replay of the case comes to, as cases have it as `expect`.
+/// Replays a case and returns the result in the format of its `expect` field.
 ///
 /// # Errors
-/// What makes the bytes no case.
+/// The bytes are not a valid case.
 pub fn replay(bytes: &[u8]) -> Result<Object, ReplayError> {
-    Ok(case(bytes)?.outcome())
+    Ok(parse_case(bytes)?.outcome())
 }
 
-/// Holds a replay of the case against what the case expects.
+/// Replays a case and compares the result with its `expect` field.
 ///
 /// # Errors
-/// What makes the bytes no case, or [`ReplayError::Differs`].
+/// The bytes are not a valid case, `expect` is missing, or the result differs
+/// ([`ReplayError::Differs`]).
 pub fn check(bytes: &[u8]) -> Result<(), ReplayError> {
-    let case = case(bytes)?;
+    let case = parse_case(bytes)?;
     let expected = case.expect.as_ref().ok_or(ReplayError::NoExpectation)?;
     let differences = differences(expected, &case.outcome());
     match differences.is_empty() {
@@ -124,8 +124,11 @@ pub fn check(bytes: &[u8]) -> Result<(), ReplayError> {
     }
 }
 
-fn case(bytes: &[u8]) -> Result<Case, ReplayError> {
-    Ok(Case::read(json::read(bytes, json::MESSAGE_DEPTH)?)?)
+fn parse_case(bytes: &[u8]) -> Result<Case, ReplayError> {
+    Ok(Case::from_json(json::from_slice(
+        bytes,
+        json::MAX_MESSAGE_DEPTH,
+    )?)?)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, ReplayError> {
@@ -135,10 +138,10 @@ fn read(path: &Path) -> Result<Vec<u8>, ReplayError> {
     read_all(std::fs::File::open(path)?)
 }
 
-fn read_all(from: impl Read) -> Result<Vec<u8>, ReplayError> {
+fn read_all(reader: impl Read) -> Result<Vec<u8>, ReplayError> {
     let mut bytes = Vec::new();
-    from.take(MOST_BYTES + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > MOST_BYTES {
+    reader.take(MAX_CASE_BYTES + 1).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 > MAX_CASE_BYTES {
         true => Err(ReplayError::TooLong),
         false => Ok(bytes),
     }
@@ -149,10 +152,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_is_read_than_a_case_may_have() {
+    fn reading_stops_at_the_size_limit() {
         let endless = std::io::repeat(b' ');
         assert!(matches!(read_all(endless), Err(ReplayError::TooLong)));
-        let longest = std::io::repeat(b' ').take(MOST_BYTES);
-        assert_eq!(read_all(longest).unwrap().len() as u64, MOST_BYTES);
+        let longest = std::io::repeat(b' ').take(MAX_CASE_BYTES);
+        assert_eq!(read_all(longest).unwrap().len() as u64, MAX_CASE_BYTES);
     }
 }

@@ -7,21 +7,21 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use bucket::{Bucket, BucketError, Carried, schedule_restore, unrecorded_segments};
+use bucket::{Bucket, BucketError, SpaceMetadata, schedule_restore, unrecorded_segments};
+use clock::unix_seconds;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{Lease, LostSpace, NewSpace, Shard, Store, StoreError, TakeLease};
+use store::{AcquireOutcome, BackedUpSpace, Lease, NewSpace, Shard, Store, StoreError};
 
-use crate::carry::{new_holder, take_lease};
-use crate::clock::seconds_since_1970;
+use crate::carry::{acquire_lease, new_holder};
 use crate::config::Config;
 use crate::database::Database;
-use crate::host_key::bucket_secret_in;
+use crate::host_key::read_bucket_secret;
 use crate::open_bucket::open_bucket;
 use crate::ownership::{self, Purpose};
 
 /// Spaces written to the database in one step.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// How often a process checks whether another one has finished the recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,11 +31,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// Spaces that the bucket lists as hosted.
     pub listed: u64,
     /// Listed spaces that were scheduled for restore.
-    pub lost: u64,
+    pub scheduled: u64,
     /// Spaces whose interrupted deletion will be resumed.
     pub deleting: u64,
     /// Spaces that the operator removed after the database's state. Their rows are kept.
@@ -43,24 +43,24 @@ pub struct Restored {
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
     /// Subscriptions that were missing or outdated in the database.
-    pub lost_subscriptions: u64,
-    /// Records of spaces and of subscriptions in the bucket that can't be read.
+    pub restored_subscriptions: u64,
+    /// Space and subscription documents in the bucket that cannot be read.
     pub unreadable: u64,
 }
 
-/// Schedules for restore every space of which the bucket has more than the database, or every space
-/// if `all` is set, and merges subscriptions.
+/// Schedules a restore of every space that has newer data in the bucket than in the database, or of
+/// every space if `all` is set. Also merges subscriptions.
 ///
 /// # Errors
 /// Workers are running, or the database, bucket or host key cannot be used.
-pub async fn run(config: &Config, all: bool) -> Result<Restored> {
+pub async fn run(config: &Config, all: bool) -> Result<RestoreSummary> {
     let database = Database::open(config).await?;
     let restored = restore(config, &database, all).await;
     database.close().await;
     restored
 }
 
-async fn restore(config: &Config, database: &Database, all: bool) -> Result<Restored> {
+async fn restore(config: &Config, database: &Database, all: bool) -> Result<RestoreSummary> {
     ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
@@ -84,13 +84,13 @@ pub(crate) async fn ensure_no_workers(database: &Database) -> Result<()> {
     Ok(())
 }
 
-/// Recovers the database if it is older than the bucket, or waits for the process that does, and
-/// then arms its rollback detector. `None` if this process had nothing to recover.
+/// Recovers the database if it is older than the bucket, or waits for another process to do so, and
+/// then arms the rollback detector. `None` if this process had nothing to recover.
 pub(crate) async fn recover(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
-) -> Result<Option<Restored>> {
+) -> Result<Option<RestoreSummary>> {
     let (store, recovery) = (database.store(), &**database.recovery());
     let holder = new_holder()?;
     let mut restored = None;
@@ -106,8 +106,8 @@ pub(crate) async fn recover(
             continue;
         }
         // The first shard's lease elects the process that recovers.
-        let first = store.take_lease(Shard(0), holder, config.lease_ttl);
-        let TakeLease::Taken(first) = first.await? else {
+        let first = store.acquire_lease(Shard(0), holder, config.lease_ttl);
+        let AcquireOutcome::Acquired(first) = first.await? else {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
@@ -130,14 +130,14 @@ pub(crate) async fn recover(
     }
 }
 
-/// As [`run`], on an open database and regardless of checkpoints.
+/// Like [`run`], but on an open database and regardless of checkpoints.
 pub(crate) async fn merge(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
     all: bool,
-) -> Result<Restored> {
-    let first = take_lease(config, database, Shard(0), new_holder()?).await?;
+) -> Result<RestoreSummary> {
+    let first = acquire_lease(config, database, Shard(0), new_holder()?).await?;
     let merge = Merge::lock(config, database, bucket, first).await?;
     let scope = if all { Scope::All } else { Scope::Differing };
     merge.with_leases(Box::pin(merge.run(scope))).await
@@ -207,7 +207,10 @@ impl<'a> Merge<'a> {
     }
 
     /// Renews the leases while `work` runs, then releases them.
-    async fn with_leases(&self, work: impl Future<Output = Result<Restored>>) -> Result<Restored> {
+    async fn with_leases(
+        &self,
+        work: impl Future<Output = Result<RestoreSummary>>,
+    ) -> Result<RestoreSummary> {
         let result = tokio::select! {
             result = work => result,
             error = self.renew_leases() => Err(error.into()),
@@ -233,28 +236,28 @@ impl<'a> Merge<'a> {
         &self.leases[self.store.shard_of(space).0 as usize]
     }
 
-    async fn run(&self, scope: Scope) -> Result<Restored> {
-        let mut restored = Restored::default();
-        let written = self.bucket.last_written().await?;
-        let mut by_shard: BTreeMap<Shard, Vec<LostSpace>> = BTreeMap::new();
+    async fn run(&self, scope: Scope) -> Result<RestoreSummary> {
+        let mut restored = RestoreSummary::default();
+        let written = self.bucket.latest_marker_times().await?;
+        let mut by_shard: BTreeMap<Shard, Vec<BackedUpSpace>> = BTreeMap::new();
         let mut listed = HashSet::new();
-        let mut documents = self.bucket.list_carried();
+        let mut documents = self.bucket.list_metadata();
         while let Some(document) = documents.next().await {
             match document {
                 Ok(document) => {
                     listed.insert(document.space);
                     let spaces = by_shard.entry(self.store.shard_of(&document.space));
-                    spaces.or_default().push(lost(document, &written));
+                    spaces.or_default().push(restore_entry(document, &written));
                 }
-                Err(BucketError::BadDocument(_)) => restored.unreadable += 1,
+                Err(BucketError::InvalidDocument(_)) => restored.unreadable += 1,
                 Err(error) => return Err(error.into()),
             }
         }
         restored.listed = listed.len() as u64;
         for (shard, spaces) in by_shard {
             let lease = &self.leases[shard.0 as usize];
-            for page in spaces.chunks(PAGE) {
-                restored.lost += self.merge_spaces(lease, page, scope).await?;
+            for page in spaces.chunks(PAGE_SIZE) {
+                restored.scheduled += self.merge_spaces(lease, page, scope).await?;
             }
         }
         if scope == Scope::Recovery {
@@ -262,8 +265,8 @@ impl<'a> Merge<'a> {
         }
         restored.deleting = self.resume_deletions().await?;
         // After the spaces, so that a subscription does not create an empty one.
-        let secret = bucket_secret_in(&self.config.host_key_file())?;
-        let (hosting, now) = (&**self.database.hosting(), seconds_since_1970());
+        let secret = read_bucket_secret(&self.config.host_key_file())?;
+        let (hosting, now) = (&**self.database.hosting(), unix_seconds());
         let merged = match api::hosting::restore(hosting, self.bucket, &secret, now).await {
             // Unwrapped, because start-up recognises an outage by the error type.
             Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
@@ -271,26 +274,35 @@ impl<'a> Merge<'a> {
             Ok(merged) => merged,
         };
         restored.subscriptions = merged.listed;
-        restored.lost_subscriptions = merged.lost;
+        restored.restored_subscriptions = merged.restored;
         restored.unreadable += merged.unreadable;
         Ok(restored)
     }
 
     /// Returns the number of spaces scheduled for restore.
-    async fn merge_spaces(&self, lease: &Lease, page: &[LostSpace], scope: Scope) -> Result<u64> {
+    async fn merge_spaces(
+        &self,
+        lease: &Lease,
+        page: &[BackedUpSpace],
+        scope: Scope,
+    ) -> Result<u64> {
         let store = self.store;
         let deleting = self.database.recovery().update_stale_spaces(lease, page);
         for space in deleting.await? {
             // It was hosted again later. The deletion continues on the old rows only.
-            store.set_aside(lease, &space).await?;
+            store.quarantine(lease, &space).await?;
         }
         let mut count = store
-            .carry_lost(lease, page, scope != Scope::Differing)
+            .schedule_restores(lease, page, scope != Scope::Differing)
             .await?;
         if scope == Scope::Differing {
-            for lost in page {
-                let space = &lost.space.space;
-                if store.open(space).await?.is_none_or(|it| it.is_lost) {
+            for entry in page {
+                let space = &entry.space.space;
+                if store
+                    .open_space(space)
+                    .await?
+                    .is_none_or(|opened| opened.needs_restore)
+                {
                     continue;
                 }
                 let unrecorded = unrecorded_segments(store, self.bucket, space).await?;
@@ -307,31 +319,36 @@ impl<'a> Merge<'a> {
     /// is kept. Passes decide about all other spaces.
     async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
         for lease in &self.leases {
-            let unwritten = self.store.spaces_to_list(lease.shard, usize::MAX).await?;
-            current.extend(unwritten.iter().map(|it| it.row.space));
+            let unwritten = self
+                .store
+                .pending_metadata_backups(lease.shard, usize::MAX)
+                .await?;
+            current.extend(unwritten.iter().map(|pending| pending.row.space));
         }
         let (mut after, mut count) = (None, 0);
         loop {
-            let page = self.store.carried(after, PAGE).await?;
+            let page = self.store.hosted_spaces(after, PAGE_SIZE).await?;
             for row in &page {
                 if current.contains(&row.space) {
                     continue;
                 }
                 let lease = self.lease(&row.space);
-                // A listing can lag, so ask by name.
-                match self.bucket.get_carried(&row.space).await {
+                // Listings can be stale, so fetch the document directly.
+                match self.bucket.get_metadata(&row.space).await {
                     Err(BucketError::NotFound) if row.by_operator => {
-                        count += u64::from(self.store.stop_carrying(lease, &row.space).await?);
+                        count += u64::from(self.store.unhost_space(lease, &row.space).await?);
                     }
                     Err(BucketError::NotFound) => {
-                        self.store.mark_listed(lease, &row.space, 0).await?
+                        self.store
+                            .mark_metadata_backed_up(lease, &row.space, 0)
+                            .await?
                     }
-                    Ok(_) | Err(BucketError::BadDocument(_)) => {}
+                    Ok(_) | Err(BucketError::InvalidDocument(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
             after = page.last().map(|row| row.space);
-            if page.len() < PAGE {
+            if page.len() < PAGE_SIZE {
                 return Ok(count);
             }
         }
@@ -339,8 +356,8 @@ impl<'a> Merge<'a> {
 
     async fn resume_deletions(&self) -> Result<u64> {
         let mut count = 0;
-        for space in self.bucket.purges().await? {
-            match self.bucket.get_carried(&space).await {
+        for space in self.bucket.pending_purges().await? {
+            match self.bucket.get_metadata(&space).await {
                 Err(BucketError::NotFound) if !self.bucket.may_resume_purge(&space).await? => {
                     tracing::warn!(
                         "keeping a space whose marker in host/purge/ is unreadable or outdated"
@@ -351,9 +368,9 @@ impl<'a> Merge<'a> {
                         u64::from(resume_deletion(self.store, self.lease(&space), space).await?);
                 }
                 // The space was hosted again after an interrupted deletion.
-                Ok(_) => self.bucket.delete_purge_record(&space).await?,
-                // It may have been, so keep it.
-                Err(BucketError::BadDocument(_)) => {}
+                Ok(_) => self.bucket.delete_purge_marker(&space).await?,
+                // The space may be hosted again, so keep it.
+                Err(BucketError::InvalidDocument(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -366,33 +383,33 @@ const PLACEHOLDER: &[u8] = b"{}";
 
 /// Records an interrupted deletion in the database. False if the space is hosted.
 async fn resume_deletion(store: &dyn Store, lease: &Lease, space: ContentId) -> Result<bool> {
-    let row = LostSpace {
+    let row = BackedUpSpace {
         space: NewSpace {
             space,
             constitution: PLACEHOLDER.to_vec(),
             read_key: None,
         },
         revision: 0,
-        written: 0,
+        last_written_at: 0,
         by_operator: true,
     };
-    store.carry_lost(lease, &[row], false).await?;
-    let opened = store.open(&space).await?;
+    store.schedule_restores(lease, &[row], false).await?;
+    let opened = store.open_space(&space).await?;
     if opened.is_some_and(|opened| opened.constitution == PLACEHOLDER) {
-        store.stop_carrying(lease, &space).await?;
+        store.unhost_space(lease, &space).await?;
     }
     Ok(store.begin_deleting(lease, &space).await?)
 }
 
-fn lost(record: Carried, written: &HashMap<ContentId, u64>) -> LostSpace {
-    LostSpace {
-        written: written.get(&record.space).copied().unwrap_or_default(),
-        revision: record.revision,
-        by_operator: record.by_operator,
+fn restore_entry(document: SpaceMetadata, written: &HashMap<ContentId, u64>) -> BackedUpSpace {
+    BackedUpSpace {
+        last_written_at: written.get(&document.space).copied().unwrap_or_default(),
+        revision: document.revision,
+        by_operator: document.by_operator,
         space: NewSpace {
-            space: record.space,
-            constitution: record.constitution,
-            read_key: record.read_key,
+            space: document.space,
+            constitution: document.constitution,
+            read_key: document.read_key,
         },
     }
 }

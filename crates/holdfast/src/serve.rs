@@ -10,7 +10,7 @@ use holdfast::roles::{Failure, Host, LinkKind};
 use holdfast::telemetry;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::say;
+use crate::print_output;
 
 #[derive(Args)]
 pub(crate) struct ServeArgs {
@@ -23,7 +23,7 @@ pub(crate) struct ServeArgs {
 
 /// Runs the host until a signal arrives, then shuts it down gracefully.
 pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
-    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
+    let mut loaded = Loaded::load(matches, &Environment::from_process())?;
     let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
     for (_, report) in loaded.fit(Resources::detect()) {
         match report? {
@@ -45,15 +45,15 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
     };
-    say(&banner(&host, &loaded.config))?;
+    print_output(&banner(&host, &loaded.config))?;
     loop {
         let failure = tokio::select! {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             failure = host.failure() => failure,
         };
-        if let Failure::Fatal(why) = failure {
-            tracing::error!(error = why, "the host cannot continue");
+        if let Failure::Fatal(reason) = failure {
+            tracing::error!(error = reason, "the host cannot continue");
             break;
         }
         host = tokio::select! {
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
         };
     }
     tracing::info!("stopping");
-    let is_broken = host.broken().is_some();
+    let has_failed = host.fatal_error().is_some();
     if !host.stop().await {
         tracing::error!(
             "stopped before the final flush finished; unflushed versions remain in the database"
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
         return Ok(ExitCode::FAILURE);
     }
     tracing::info!("stopped; all versions are flushed or handed over to other workers");
-    Ok(if is_broken {
+    Ok(if has_failed {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

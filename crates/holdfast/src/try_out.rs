@@ -1,7 +1,6 @@
-//! `holdfast try`: two devices meet through a host, told step by step.
+//! `holdfast try`: syncs two simulated devices through a host and prints each step.
 //!
-//! Through the host that runs with this configuration, or, where none does, one of
-//! its own in a temporary folder.
+//! Uses the host that is running with this configuration, or else starts one in a temporary folder.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -16,22 +15,22 @@ use holdfast::admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::{AdminClient, CallError};
 use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
 use holdfast::host_key;
-use holdfast::open_bucket::BesideHost;
+use holdfast::open_bucket::CommandBucket;
 use holdfast::roles::{Host, LinkKind};
 use hyper::Method;
-use member::hosts::call::HostClient;
-use member::hosts::trying::Trial;
+use member::demo::{BucketObject, DemoOptions, run_demo};
+use member::demo_output::DemoPrinter;
+use member::hosts::api::HostClient;
+use member::hosts::trial::Trial;
 use member::identity::Account;
 use member::space::Space;
-use member::try_out::{BucketObject, TryOptions, try_out};
-use member::try_out_told::Teller;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::url::NodeUrl;
 
-/// How long a step may take, beside 10 ms for each record: a device sends them one
-/// by one, and a host takes 200 messages a second of one socket in the long run.
-const STEP: Duration = Duration::from_secs(8);
+/// Base timeout of a step. Each record adds 10 ms, because a device sends records one at a time and
+/// a host reads a sustained 200 messages per second from a socket.
+const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Arguments of `holdfast try`.
 #[derive(Args)]
@@ -43,7 +42,7 @@ pub(crate) struct TryArgs {
     pub(crate) config: ConfigArgs,
 }
 
-/// Tries it out and tells how it went.
+/// Runs the test and prints its progress.
 pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
     match AdminClient::from_config(&loaded.config)
         .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
@@ -55,7 +54,7 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
              `holdfast load --url wss://NAME/peer --rate 10`"
         ),
         Ok(_) => {
-            tell(&format!(
+            print_progress(&format!(
                 "Using the host running on {}.\n",
                 loaded.config.listen
             ))?;
@@ -63,28 +62,30 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
             with_host(&loaded.config, address, args.records).await
         }
         Err(CallError::NoHost(_)) => {
-            tell("No host is running with this configuration; starting a temporary one.\n")?;
-            with_own_host(&loaded.config.data, args.records).await
+            print_progress(
+                "No host is running with this configuration; starting a temporary one.\n",
+            )?;
+            with_temporary_host(&loaded.config.data, args.records).await
         }
         Err(error) => Err(error).context("cannot use the running host"),
     }
 }
 
-async fn with_own_host(data: &Path, records: u16) -> Result<ExitCode> {
+async fn with_temporary_host(data: &Path, records: u16) -> Result<ExitCode> {
     let folder = tempfile::tempdir()
         .or_else(|_| tempfile::tempdir_in(data))
         .context("cannot create a temporary folder; set TMPDIR or `data` to a writable folder")?;
-    let config = config_in(folder.path())?;
+    let config = temporary_config(folder.path())?;
     let host = Host::start(&config, LinkKind::Channel).await?;
     let outcome = with_host(&config, host.listening(), records).await;
     host.stop().await;
     outcome
 }
 
-/// The configuration of a host in a folder of its own, on ports of its own.
-fn config_in(folder: &Path) -> Result<Config> {
+/// The configuration of a temporary host in `folder`, on free ports.
+fn temporary_config(folder: &Path) -> Result<Config> {
     #[derive(Parser)]
-    struct Own {
+    struct TemporaryHostArgs {
         #[command(flatten)]
         _config: ConfigArgs,
     }
@@ -101,26 +102,27 @@ fn config_in(folder: &Path) -> Result<Config> {
         "--metrics-listen",
         &any_port,
     ];
-    let matches = <Own as clap::CommandFactory>::command().try_get_matches_from(flags)?;
+    let matches =
+        <TemporaryHostArgs as clap::CommandFactory>::command().try_get_matches_from(flags)?;
     Ok(Loaded::load(&matches, &Environment::default())?.config)
 }
 
 async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Result<ExitCode> {
-    let did = host_key::did_in(&config.host_key_file())?;
+    let did = host_key::read_did(&config.host_key_file())?;
     let url = NodeUrl::parse(&format!("ws://{listening}/peer#{did}"))
         .with_context(|| format!("cannot build a peer URL from the listen address {listening}"))?;
     let client = || AdminClient::from_config(config);
-    let given = RefCell::new(None);
+    let hosted = RefCell::new(None);
     let mut out = std::io::stdout();
-    let mut teller = Teller::new(&mut out);
-    let mut failed = Ok(());
-    let held = &given;
-    let carry = async |account: &Account, space: &Space| {
-        let by = match config.hosting.is_free_for_all() {
+    let mut printer = DemoPrinter::new(&mut out);
+    let mut print_result = Ok(());
+    let hosted_ref = &hosted;
+    let host_space = async |account: &Account, space: &Space| {
+        let trial = match config.hosting.is_free_for_all() {
             true => Some(subscribe(listening, &url, account, space).await?),
             false => {
                 // A canonical form is always UTF-8.
-                let space = space.as_handed_around().canonical();
+                let space = space.constitution_json().canonical();
                 let request = serde_json::to_vec(&CarryRequest {
                     space: String::from_utf8_lossy(&space).into_owned(),
                     read_key: None,
@@ -131,32 +133,32 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
                 None
             }
         };
-        *held.borrow_mut() = Some((space.id(), by));
+        *hosted_ref.borrow_mut() = Some((space.id(), trial));
         Ok(())
     };
-    let bucket = async || {
+    let list_bucket = async || {
         client()
             .send(Method::POST, "/admin/flush", Vec::new())
             .await?;
-        let space = held.borrow().as_ref().map(|(space, _)| *space);
+        let space = hosted_ref.borrow().as_ref().map(|(space, _)| *space);
         match space {
-            Some(space) => segments_of(config, &space).await,
+            Some(space) => list_segments(config, &space).await,
             None => Ok(Vec::new()),
         }
     };
-    let options = TryOptions {
+    let options = DemoOptions {
         records: records.into(),
-        step: STEP + Duration::from_millis(u64::from(records) * 10),
-        ..TryOptions::default()
+        step_timeout: STEP_TIMEOUT + Duration::from_millis(u64::from(records) * 10),
+        ..DemoOptions::default()
     };
-    let report = try_out(&url, options, carry, bucket, &mut |progress| {
-        if failed.is_ok() {
-            failed = teller.tell(progress);
+    let report = run_demo(&url, options, host_space, list_bucket, &mut |progress| {
+        if print_result.is_ok() {
+            print_result = printer.print_progress(progress);
         }
     })
     .await;
-    // The space was made to be tried; nobody will ask for it again.
-    match given.into_inner() {
+    // Stop hosting the test space.
+    match hosted.into_inner() {
         None => {}
         Some((_, Some(trial))) => trial.end().await?,
         Some((space, None)) => {
@@ -165,8 +167,8 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
         }
     }
     let report = report?;
-    failed?;
-    teller.tell_end(&report)?;
+    print_result?;
+    printer.print_summary(&report)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -177,21 +179,21 @@ async fn subscribe(
     space: &Space,
 ) -> Result<Trial> {
     let client = HostClient::new(&format!("http://{listening}"));
-    let described = client.describe().await?;
-    Trial::begin(
+    let description = client.describe().await?;
+    Trial::start(
         client,
-        &described,
+        &description,
         url,
         account,
         std::slice::from_ref(space),
-        STEP,
+        STEP_TIMEOUT,
     )
     .await
 }
 
-/// A space's segments in the bucket, by their keys below the space's.
-async fn segments_of(config: &Config, space: &ContentId) -> Result<Vec<BucketObject>> {
-    let opened = BesideHost::open(config).await?;
+/// Lists a space's segments in the bucket, with keys relative to the space's prefix.
+async fn list_segments(config: &Config, space: &ContentId) -> Result<Vec<BucketObject>> {
+    let opened = CommandBucket::open(config).await?;
     let listed = opened.bucket.list_segments(space).await;
     opened.close().await;
     let segments = listed?.into_iter().map(|segment| BucketObject {
@@ -201,6 +203,6 @@ async fn segments_of(config: &Config, space: &ContentId) -> Result<Vec<BucketObj
     Ok(segments.collect())
 }
 
-fn tell(text: &str) -> Result<()> {
+fn print_progress(text: &str) -> Result<()> {
     Ok(std::io::stdout().write_all(text.as_bytes())?)
 }

@@ -1,182 +1,186 @@
-//! Attaching a carry space to a subscription (08 §9).
+//! Validates a request to attach a carry space to a subscription (08 §9).
 
-use minca_access::{Invite, InviteRefusal, check_invitation};
+use minca_access::{Invite, InviteError, check_invitation};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use thiserror::Error;
 
-use crate::carry_space::CarrySpace;
+use crate::carry_space::CarrySpaceReader;
 use crate::policy::Policy;
 use crate::subscription::{Carry, State, Subscription, SubscriptionId};
 
-/// The longest invite to a carry space, in characters.
-pub const MAX_INVITE: usize = 16_000;
+/// Maximum length of an invite to a carry space, in characters.
+pub const MAX_INVITE_LENGTH: usize = 16_000;
 
-/// What is known when somebody asks to have a carry space attached.
+/// The host state that an attach request is checked against.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct AttachContext<'a> {
     /// The key that signed the request (step 1).
     pub subscriber: Did,
-    /// Its subscription, if there is one.
+    /// The subscriber's existing subscription, if any.
     pub subscription: Option<&'a Subscription>,
-    /// Whom the host carries spaces for.
+    /// The host's policy.
     pub policy: &'a Policy,
-    /// In seconds since 1970.
+    /// The current time, in Unix seconds.
     pub now: u64,
 }
 
-/// What is to be written, in one transaction with the request's replay key.
+/// The result of a successful attach. It must be committed in the same transaction as the request's
+/// replay key.
 #[derive(Debug)]
-pub struct Attached {
-    /// The subscription as it is from now on.
+pub struct Attachment {
+    /// The updated subscription.
     pub subscription: Subscription,
-    /// The carry space, to be held.
+    /// The carry space to host.
     pub carry_space: InvitedSpace,
-    /// The carry space it had until now, if that was another.
+    /// The previously attached carry space, if it was a different one.
     pub replaces: Option<ContentId>,
 }
 
-/// A carry space as an invite gives it.
+/// A carry space, as decoded from an invite.
 #[derive(Debug)]
 pub struct InvitedSpace {
-    /// Its constitution.
+    /// The space's constitution.
     pub constitution: Constitution,
-    /// What reads the records in it.
-    pub reader: CarrySpace,
+    /// Decrypts and parses the space's records.
+    pub reader: CarrySpaceReader,
 }
 
-/// Why a carry space isn't attached: the first check that fails.
+/// Why an attach request was rejected. Reports the first check that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum AttachRefusal {
-    /// The request doesn't say what it must.
-    #[error("expected `account` (a P-256 did:key) and `invite` (at most {MAX_INVITE} characters)")]
-    Body,
-    /// The account isn't one of those the host carries spaces for.
+pub enum AttachError {
+    /// The request body is malformed.
+    #[error(
+        "expected `account` (a P-256 did:key) and `invite` (at most {MAX_INVITE_LENGTH} characters)"
+    )]
+    InvalidBody,
+    /// The account is not on the allowlist.
     #[error("the account is not on this host's allowlist")]
-    NotNamed,
-    /// There is no subscription, or it lapsed.
+    NotAllowed,
+    /// The subscription does not exist or has lapsed.
     #[error("the subscription is not paid")]
     NotPaid,
-    /// The invite is none to a carry space of the account.
+    /// The invite is not a valid invite to the account's carry space.
     #[error(transparent)]
-    Invite(#[from] NoCarryInvite),
+    Invite(#[from] CarryInviteError),
 }
 
-/// Why an invite is none to an account's carry space.
+/// Why an invite cannot be used to attach a carry space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoCarryInvite {
-    /// Nobody could join with it, or it is a short link.
+pub enum CarryInviteError {
+    /// The invite is invalid, or is a short link.
     #[error("invalid invite: {0}")]
-    Invite(#[from] InviteRefusal),
-    /// It is to a role.
+    Invalid(#[from] InviteError),
+    /// The invite grants a role.
     #[error("the invite must be view-only")]
-    Role,
-    /// Another account speaks in it.
+    GrantsRole,
+    /// The invite was issued by a different account.
     #[error("the invite must be issued by the account itself")]
-    AnotherAccount,
+    WrongIssuer,
     /// The space is public.
     #[error("the invite must be for a private space")]
     Public,
-    /// The space has other founders.
+    /// The account is not the space's only founder.
     #[error("the invite must be for a space whose only founder is the account")]
-    Founders,
-    /// It doesn't come with the space's key.
+    NotSoleFounder,
+    /// The invite does not include the space key.
     #[error("the invite must include the space's key")]
-    NoKey,
+    MissingKey,
 }
 
-impl AttachRefusal {
-    /// The HTTP status that says so.
+impl AttachError {
+    /// The HTTP status code for this error.
     pub fn http_status(&self) -> u16 {
         match self {
-            AttachRefusal::Body | AttachRefusal::Invite(_) => 400,
-            AttachRefusal::NotPaid => 402,
-            AttachRefusal::NotNamed => 403,
+            AttachError::InvalidBody | AttachError::Invite(_) => 400,
+            AttachError::NotPaid => 402,
+            AttachError::NotAllowed => 403,
         }
     }
 }
 
-/// Steps 2 to 5, for a request whose signature holds, and what step 6 is to write. `body` is the
-/// request's.
+/// Validates the body of an authenticated attach request (08 §9, steps 2 to 5) and returns the
+/// changes to commit in step 6.
 ///
 /// # Errors
-/// The first check that fails.
-pub fn attach(body: &[u8], known: Known<'_>) -> Result<Attached, AttachRefusal> {
-    let body = json::read(body, MESSAGE_DEPTH).map_err(|_| AttachRefusal::Body)?;
-    let (account, invite) = read_body(&body).ok_or(AttachRefusal::Body)?;
-    if !known.policy.takes(&account) {
-        return Err(AttachRefusal::NotNamed);
+/// Returns the first check that failed.
+pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, AttachError> {
+    let body = json::from_slice(body, MAX_MESSAGE_DEPTH).map_err(|_| AttachError::InvalidBody)?;
+    let (account, invite) = parse_body(&body).ok_or(AttachError::InvalidBody)?;
+    if !context.policy.allows_account(&account) {
+        return Err(AttachError::NotAllowed);
     }
-    let is_carried_for =
-        |subscription: &Subscription| subscription.state(known.policy, known.now) != State::Lapsed;
-    let mut subscription = match known.subscription {
-        Some(subscription) if is_carried_for(subscription) => subscription.clone(),
-        None if known.policy.is_free => {
-            Subscription::new(SubscriptionId::Account(known.subscriber), known.now)
-        }
-        _ => return Err(AttachRefusal::NotPaid),
+    let is_current = |subscription: &Subscription| {
+        subscription.state(context.policy, context.now) != State::Lapsed
     };
-    let carry_space = read_invite(invite, &account, known.now)?;
+    let mut subscription = match context.subscription {
+        Some(subscription) if is_current(subscription) => subscription.clone(),
+        None if context.policy.is_free => {
+            Subscription::new(SubscriptionId::Account(context.subscriber), context.now)
+        }
+        _ => return Err(AttachError::NotPaid),
+    };
+    let carry_space = parse_invite(invite, &account, context.now)?;
     let carry = Carry {
         account,
         space: carry_space.constitution.id(),
         invite: invite.into(),
     };
-    let had = subscription.carry.replace(carry);
+    let previous = subscription.carry.replace(carry);
     subscription.revision += 1;
-    let replaces = had.map(|had| had.space);
-    Ok(Attached {
-        replaces: replaces.filter(|had| *had != carry_space.constitution.id()),
+    let replaces = previous.map(|previous| previous.space);
+    Ok(Attachment {
+        replaces: replaces.filter(|previous| *previous != carry_space.constitution.id()),
         subscription,
         carry_space,
     })
 }
 
-/// Reads the invite to a carry space that is attached already, as when the host starts.
+/// Parses the stored invite of an attached carry space, for example at startup.
 ///
 /// # Errors
-/// [`NoCarryInvite`], where the host asks for more than when it was attached.
-pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, NoCarryInvite> {
+/// Returns [`CarryInviteError`] if validation has become stricter since the space was attached.
+pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, CarryInviteError> {
     // The date was checked on attach; a clock set back since must not invalidate the invite.
-    read_invite(&carry.invite, &carry.account, u64::MAX)
+    parse_invite(&carry.invite, &carry.account, u64::MAX)
 }
 
-/// Step 2.
-fn read_body(body: &Value) -> Option<(Did, &str)> {
+/// Extracts the account and the invite (step 2).
+fn parse_body(body: &Value) -> Option<(Did, &str)> {
     let body: &Object = body.as_object()?;
     let account = Did::parse(body.get("account")?.as_str()?).ok()?;
     let invite = body.get("invite")?.as_str()?;
-    // An invite that is good is ASCII, so its characters are its bytes.
-    (invite.len() <= MAX_INVITE).then_some((account, invite))
+    // A valid invite is ASCII, so its byte length equals its character count.
+    (invite.len() <= MAX_INVITE_LENGTH).then_some((account, invite))
 }
 
-/// Step 5.
-fn read_invite(
+/// Parses and validates the invite (step 5).
+fn parse_invite(
     invite: &str,
     account: &Did,
     now_seconds: u64,
-) -> Result<InvitedSpace, NoCarryInvite> {
+) -> Result<InvitedSpace, CarryInviteError> {
     let invitation = check_invitation(Invite::parse(invite)?, now_seconds)?;
-    if invitation.is_to_a_role() {
-        return Err(NoCarryInvite::Role);
+    if invitation.is_role_invite() {
+        return Err(CarryInviteError::GrantsRole);
     }
-    if invitation.by != *account {
-        return Err(NoCarryInvite::AnotherAccount);
+    if invitation.inviter != *account {
+        return Err(CarryInviteError::WrongIssuer);
     }
     if !invitation.space.is_private() {
-        return Err(NoCarryInvite::Public);
+        return Err(CarryInviteError::Public);
     }
     let founders = invitation.space.founders();
     let name = account.to_string();
-    let is_own = founders.iter().any(|founder| *founder == *name);
-    if !is_own || founders.len() > 1 {
-        return Err(NoCarryInvite::Founders);
+    let is_founder = founders.iter().any(|founder| *founder == *name);
+    if !is_founder || founders.len() > 1 {
+        return Err(CarryInviteError::NotSoleFounder);
     }
-    let key = invitation.key.ok_or(NoCarryInvite::NoKey)?;
+    let key = invitation.key.ok_or(CarryInviteError::MissingKey)?;
     Ok(InvitedSpace {
-        reader: CarrySpace::new(invitation.space.id(), *account, &key),
+        reader: CarrySpaceReader::new(invitation.space.id(), *account, &key),
         constitution: invitation.space,
     })
 }

@@ -1,113 +1,121 @@
-//! The calls about an account's subscription (08 §6.1), and about a space's own (08 §6.2).
+//! Maps an HTTP method and path to an API call on an account's subscription (08 §6.1) or a space's
+//! own subscription (08 §6.2).
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use thiserror::Error;
 
-use crate::names::{SPACES_PATH, SUBSCRIPTIONS_PATH};
+use crate::constants::{SPACES_PATH, SUBSCRIPTIONS_PATH};
 
-/// The two spellings of how a DID begins in a path.
-const DID_STARTS: [&str; 2] = ["did%3Akey%3A", "did:key:"];
+/// A DID in a path may be percent-encoded or literal.
+const DID_PREFIXES: [&str; 2] = ["did%3Akey%3A", "did:key:"];
 
-/// What is asked about a subscription.
+/// An API call on an account's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
-    /// How it stands.
+    /// Get the subscription's status.
     Status,
-    /// To carry a space (08 §9).
+    /// Attach a carry space (08 §9).
     Attach,
-    /// To stop that.
+    /// Detach the carry space.
     Detach,
-    /// To begin paying (08 §18).
+    /// Start a payment (08 §18).
     Pay,
-    /// To be reminded (08 §20).
+    /// Request payment reminders (08 §20).
     Remind,
 }
 
-/// What is asked about a space's own subscription. Nobody signs it.
+/// An API call on a space's own subscription. These calls are unsigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SpaceCall {
-    /// How it stands.
+    /// Get the subscription's status.
     Status,
-    /// To carry the space by the pass that comes along (08 §19).
-    HandPass,
-    /// To pay for it (08 §18).
+    /// Submit a pass so that the space is hosted (08 §19).
+    SubmitPass,
+    /// Start a payment (08 §18).
     Pay,
-    /// To be reminded (08 §20).
+    /// Request payment reminders (08 §20).
     Remind,
 }
 
-/// Why there is no such call.
+/// Why a request does not match any API call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoCall {
+pub enum RouteError {
     /// No call has this path.
     #[error("not found")]
-    Path,
-    /// Those with this path have other methods.
+    NotFound,
+    /// The path exists but does not support the method.
     #[error("method not allowed")]
-    Method,
+    MethodNotAllowed,
 }
 
-impl NoCall {
-    /// The HTTP status that says so.
+impl RouteError {
+    /// The HTTP status code for this error.
     pub fn http_status(self) -> u16 {
         match self {
-            NoCall::Path => 404,
-            NoCall::Method => 405,
+            RouteError::NotFound => 404,
+            RouteError::MethodNotAllowed => 405,
         }
     }
 }
 
 impl Call {
-    /// The subscription that a request is about, by the path as it came, without its query; and what
-    /// is asked.
+    /// Parses a request line into the subscription's DID and the call. `path` is the raw path,
+    /// without the query string.
     ///
     /// # Errors
-    /// [`NoCall`].
-    pub fn read(method: &str, path: &str) -> Result<(Did, Call), NoCall> {
-        let rest = path.strip_prefix(SUBSCRIPTIONS_PATH).ok_or(NoCall::Path)?;
-        let mut starts = DID_STARTS.iter();
-        let rest = starts.find_map(|start| rest.strip_prefix(start));
-        let rest = rest.ok_or(NoCall::Path)?;
-        let (key, about) = match rest.split_once('/') {
-            Some((key, about)) => (key, Some(about)),
+    /// Returns [`RouteError`] if no call matches.
+    pub fn parse(method: &str, path: &str) -> Result<(Did, Call), RouteError> {
+        let rest = path
+            .strip_prefix(SUBSCRIPTIONS_PATH)
+            .ok_or(RouteError::NotFound)?;
+        let mut prefixes = DID_PREFIXES.iter();
+        let rest = prefixes.find_map(|prefix| rest.strip_prefix(prefix));
+        let rest = rest.ok_or(RouteError::NotFound)?;
+        let (key, resource) = match rest.split_once('/') {
+            Some((key, resource)) => (key, Some(resource)),
             None => (rest, None),
         };
-        // What is no key signs nothing, so nobody can have meant it.
-        let subscription = Did::parse(&format!("did:key:{key}")).map_err(|_| NoCall::Path)?;
-        let call = match (about, method) {
+        // An invalid key cannot sign requests, so no subscription can exist for it.
+        let subscription =
+            Did::parse(&format!("did:key:{key}")).map_err(|_| RouteError::NotFound)?;
+        let call = match (resource, method) {
             (None, "GET") => Call::Status,
             (Some("carry"), "PUT") => Call::Attach,
             (Some("carry"), "DELETE") => Call::Detach,
             (Some("pay"), "POST") => Call::Pay,
             (Some("remind"), "POST") => Call::Remind,
-            (None | Some("carry" | "pay" | "remind"), _) => return Err(NoCall::Method),
-            _ => return Err(NoCall::Path),
+            (None | Some("carry" | "pay" | "remind"), _) => {
+                return Err(RouteError::MethodNotAllowed);
+            }
+            _ => return Err(RouteError::NotFound),
         };
         Ok((subscription, call))
     }
 }
 
 impl SpaceCall {
-    /// The space whose own subscription a request is about, by the path as it came, without its
-    /// query; and what is asked.
+    /// Parses a request line into the space id and the call. `path` is the raw path, without the
+    /// query string.
     ///
     /// # Errors
-    /// [`NoCall`].
-    pub fn read(method: &str, path: &str) -> Result<(ContentId, SpaceCall), NoCall> {
-        let rest = path.strip_prefix(SPACES_PATH).ok_or(NoCall::Path)?;
-        let (space, about) = match rest.split_once('/') {
-            Some((space, about)) => (space, Some(about)),
+    /// Returns [`RouteError`] if no call matches.
+    pub fn parse(method: &str, path: &str) -> Result<(ContentId, SpaceCall), RouteError> {
+        let rest = path.strip_prefix(SPACES_PATH).ok_or(RouteError::NotFound)?;
+        let (space, resource) = match rest.split_once('/') {
+            Some((space, resource)) => (space, Some(resource)),
             None => (rest, None),
         };
-        let space = ContentId::parse(space).map_err(|_| NoCall::Path)?;
-        let call = match (about, method) {
+        let space = ContentId::parse(space).map_err(|_| RouteError::NotFound)?;
+        let call = match (resource, method) {
             (None, "GET") => SpaceCall::Status,
-            (Some("pass"), "PUT") => SpaceCall::HandPass,
+            (Some("pass"), "PUT") => SpaceCall::SubmitPass,
             (Some("pay"), "POST") => SpaceCall::Pay,
             (Some("remind"), "POST") => SpaceCall::Remind,
-            (None | Some("pass" | "pay" | "remind"), _) => return Err(NoCall::Method),
-            _ => return Err(NoCall::Path),
+            (None | Some("pass" | "pay" | "remind"), _) => {
+                return Err(RouteError::MethodNotAllowed);
+            }
+            _ => return Err(RouteError::NotFound),
         };
         Ok((space, call))
     }

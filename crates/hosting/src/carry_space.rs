@@ -1,4 +1,5 @@
-//! Reading an account's carry space (08 §10): the one place in a host that opens an envelope.
+//! Decrypts and parses the records of an account's carry space (08 §10). This is the only place
+//! where the host decrypts a record.
 
 use std::fmt;
 
@@ -7,65 +8,66 @@ use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::envelope::{self, RECORD_BODY};
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::note::Note;
-use minca_record::version::{Checked, Version, check_scope_in_own_space};
+use minca_record::version::{VerifiedVersion, Version, check_scope_in_own_space};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::names::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
-use crate::pass::{Pass, PassRefusal, pass_key};
+use crate::constants::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
+use crate::pass::{Pass, PassError, pass_key};
 
-/// What reads the records of one carry space that are for the host.
+/// Reads the passes and the close marker of one carry space.
 ///
-/// Made from an invite alone ([`attach`](crate::attach::attach)). Of the space's key it keeps what
-/// opens envelopes, gives it to nobody, and opens with it passes only.
-pub struct CarrySpace {
+/// It can only be constructed from an invite (see [`attach`](crate::attach::attach)). It retains
+/// only the seal key derived from the space key, never exposes it, and decrypts only `sys.pass`
+/// records.
+pub struct CarrySpaceReader {
     space: ContentId,
     account: Did,
     seal_key: Zeroizing<[u8; 32]>,
     key_id: String,
 }
 
-/// A record of a carry space that says something to the host.
+/// An instruction to the host, decoded from a carry space record.
 #[derive(Clone, Debug)]
-pub enum Entry {
-    /// Carry a space.
+pub enum CarryEntry {
+    /// Host the space that the pass names.
     Pass(Box<Pass>),
-    /// Carry nothing for this carry space any more, and forget it.
+    /// Stop hosting the spaces that this carry space references, and detach it.
     Closed,
 }
 
-/// Why a record of a carry space says nothing to the host. Its version is kept and served all the
-/// same.
+/// Why a carry space record is not an instruction to the host. The version is still stored and
+/// served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoEntry {
-    /// It is of another space.
+pub enum CarryEntryError {
+    /// The version belongs to a different space.
     #[error("the version does not belong to the carry space")]
-    Space,
-    /// It is not in `sys.pass`.
+    WrongSpace,
+    /// The record is not in `sys.pass`.
     #[error("the record is not a pass")]
-    Collection,
-    /// It is deleted.
+    WrongCollection,
+    /// The record is deleted.
     #[error("the record is deleted")]
     Deleted,
-    /// Another account wrote it, or a key that may not speak for the account as a whole.
+    /// The author is a different account, or a key without account-wide authority.
     #[error("the version must be written by the account itself")]
-    Author,
-    /// It is sealed with another key, or not as it should be.
+    WrongAuthor,
+    /// The body is sealed with a different key, or its envelope is malformed.
     #[error("the body cannot be decrypted")]
-    Sealed,
-    /// What is where a carry space is closed doesn't close it.
+    Undecryptable,
+    /// The record at the close marker's key is not a valid close marker.
     #[error("expected `v` 1 or 2 and `closed` true")]
-    Closing,
-    /// The pass doesn't count.
+    InvalidCloseMarker,
+    /// The pass is invalid.
     #[error(transparent)]
-    Pass(#[from] PassRefusal),
+    Pass(#[from] PassError),
 }
 
-impl CarrySpace {
-    pub(crate) fn new(space: ContentId, account: Did, key: &SpaceKey) -> CarrySpace {
-        CarrySpace {
+impl CarrySpaceReader {
+    pub(crate) fn new(space: ContentId, account: Did, key: &SpaceKey) -> CarrySpaceReader {
+        CarrySpaceReader {
             space,
             account,
             seal_key: Zeroizing::new(key.seal_key()),
@@ -78,48 +80,50 @@ impl CarrySpace {
         self.space
     }
 
-    /// The account whose it is.
+    /// The account that owns the carry space.
     pub fn account(&self) -> Did {
         self.account
     }
 
-    /// Reads a record by its current version, which stands.
+    /// Decodes a record. `current` must be the record's current version, and must stand.
     ///
     /// # Errors
-    /// The first reason why it says nothing to the host.
-    pub fn read(&self, current: &Checked) -> Result<Entry, NoEntry> {
+    /// Returns the first check that failed.
+    pub fn read(&self, current: &VerifiedVersion) -> Result<CarryEntry, CarryEntryError> {
         let version = &current.version;
         if version.space() != Some(self.space) {
-            return Err(NoEntry::Space);
+            return Err(CarryEntryError::WrongSpace);
         }
         let (collection, key) = (version.collection(), version.key());
         if collection != PASSES {
-            return Err(NoEntry::Collection);
+            return Err(CarryEntryError::WrongCollection);
         }
         if version.deleted() {
-            return Err(NoEntry::Deleted);
+            return Err(CarryEntryError::Deleted);
         }
         if current.root != self.account || !may_write_in_carry_space(current) {
-            return Err(NoEntry::Author);
+            return Err(CarryEntryError::WrongAuthor);
         }
-        let body = self.open(version).ok_or(NoEntry::Sealed)?;
+        let body = self
+            .decrypt_body(version)
+            .ok_or(CarryEntryError::Undecryptable)?;
         if key == CARRY_CLOSED {
-            return is_closing(&body)
-                .then_some(Entry::Closed)
-                .ok_or(NoEntry::Closing);
+            return is_close_marker(&body)
+                .then_some(CarryEntry::Closed)
+                .ok_or(CarryEntryError::InvalidCloseMarker);
         }
-        let pass = Pass::read(&body)?;
+        let pass = Pass::from_json(&body)?;
         if pass.space().id() == self.space {
-            return Err(PassRefusal::Itself.into());
+            return Err(PassError::SelfReference.into());
         }
         if key != pass_key(&pass.space().id()) {
-            return Err(PassRefusal::Key.into());
+            return Err(PassError::RecordKey.into());
         }
-        Ok(Entry::Pass(Box::new(pass)))
+        Ok(CarryEntry::Pass(Box::new(pass)))
     }
 
-    /// The content of a sealed body (03 §8.3).
-    fn open(&self, version: &Version) -> Option<Value> {
+    /// Decrypts a sealed body (03 §8.3).
+    fn decrypt_body(&self, version: &Version) -> Option<Value> {
         let body = version.body()?.as_object()?;
         if body.get("keyId")?.as_str()? != self.key_id {
             return None;
@@ -131,24 +135,25 @@ impl CarrySpace {
             ("key", version.key().to_owned()),
             ("keyId", self.key_id.clone()),
         ]);
-        let opened = envelope::open(&self.seal_key, RECORD_BODY, &bound, &sealed).ok()?;
-        let opened = json::read(&Zeroizing::new(opened), MESSAGE_DEPTH).ok()?;
-        opened.into_object()?.remove("body")
+        let plaintext = envelope::open(&self.seal_key, RECORD_BODY, &bound, &sealed).ok()?;
+        let plaintext = json::from_slice(&Zeroizing::new(plaintext), MAX_MESSAGE_DEPTH).ok()?;
+        plaintext.into_object()?.remove("body")
     }
 }
 
-/// Shows nothing: whose spaces are carried is nobody's business, and the key less so.
-impl fmt::Debug for CarrySpace {
+/// Redacted, so that the account and the key cannot reach logs.
+impl fmt::Debug for CarrySpaceReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CarrySpace(..)")
+        f.write_str("CarrySpaceReader(..)")
     }
 }
 
-/// Whether who signed a version may write it in a carry space: a key with a note must be let write
-/// about the account itself, but for access changes, which go by their own rule (08 §10.1).
+/// Whether the version's signer may write it in a carry space (08 §10.1). A key that signs under a
+/// note needs account-level write permission, except for access changes, which have their own rule.
 ///
-/// A host refuses others there when they come. It knows of no other space that it is an account's own.
-pub fn may_write_in_carry_space(checked: &Checked) -> bool {
+/// The host refuses other versions on ingest. Carry spaces are the only spaces that the host knows
+/// to be an account's own.
+pub fn may_write_in_carry_space(checked: &VerifiedVersion) -> bool {
     let version = &checked.version;
     let Some(proof) = version.proof() else {
         return true;
@@ -157,12 +162,12 @@ pub fn may_write_in_carry_space(checked: &Checked) -> bool {
     note.is_ok_and(|note| check_scope_in_own_space(version, &note).is_ok())
 }
 
-/// The body at [`CARRY_CLOSED`].
-fn is_closing(body: &Value) -> bool {
+/// Whether `body` is a valid close marker for the [`CARRY_CLOSED`] record.
+fn is_close_marker(body: &Value) -> bool {
     let Some(body) = body.as_object() else {
         return false;
     };
-    let version = body.get("v").and_then(Value::whole_number);
+    let version = body.get("v").and_then(Value::as_u64);
     version.is_some_and(|version| PASS_VERSIONS.contains(&version))
         && body.get("closed").and_then(Value::as_bool) == Some(true)
 }

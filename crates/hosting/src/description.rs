@@ -1,59 +1,59 @@
-//! How a host describes itself (08 §3).
+//! The public description that a host serves about itself (08 §3).
 
 use minca_record::did::Did;
 use thiserror::Error;
 
-use crate::names::HOST_FORMAT;
-use crate::ordered::Ordered;
+use crate::constants::HOST_FORMAT;
+use crate::json_writer::ObjectWriter;
 
-/// The longest name a host gives itself, in characters.
-pub const MAX_HOST_NAME: usize = 80;
+/// Maximum length of a host's name, in UTF-16 code units.
+pub const MAX_HOST_NAME_LENGTH: usize = 80;
 
-/// Where our hosts take peers.
+/// Path of the WebSocket endpoint for peers.
 const PEER_PATH: &str = "/peer";
 
-/// What a host says of itself, the same from every process of it.
+/// A host's public description. Every process of the host serves the same one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Description {
     /// The host key.
     pub did: Did,
-    /// Its name, for people: at most [`MAX_HOST_NAME`] characters.
+    /// Display name, at most [`MAX_HOST_NAME_LENGTH`] characters.
     pub name: String,
     /// Whether every subscription counts as paid.
     pub is_free: bool,
-    /// What it costs, for people.
+    /// Human-readable price.
     pub price: Option<String>,
-    /// An address with its terms, for people.
+    /// URL of the terms of service.
     pub terms: Option<String>,
 }
 
-/// A host's name is too long.
+/// A host name is too long. Contains the actual length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a name of at most {MAX_HOST_NAME} characters, got {0}")]
-pub struct LongName(pub usize);
+#[error("expected a name of at most {MAX_HOST_NAME_LENGTH} characters, got {0}")]
+pub struct NameTooLongError(pub usize);
 
-/// Whether a host may be called so.
+/// Validates a host name.
 ///
 /// # Errors
-/// [`LongName`].
-pub fn check_name(name: &str) -> Result<(), LongName> {
+/// Returns [`NameTooLongError`] if it is longer than [`MAX_HOST_NAME_LENGTH`].
+pub fn check_name(name: &str) -> Result<(), NameTooLongError> {
     let characters = name.encode_utf16().count();
-    if characters > MAX_HOST_NAME {
-        return Err(LongName(characters));
+    if characters > MAX_HOST_NAME_LENGTH {
+        return Err(NameTooLongError(characters));
     }
     Ok(())
 }
 
 impl Description {
-    /// The description as it is served.
+    /// Serializes the description.
     pub fn to_json(&self) -> String {
-        let mut out = Ordered::new();
+        let mut out = ObjectWriter::new();
         out.add("minca", HOST_FORMAT);
         out.add("did", self.did.to_string());
         out.add("name", &*self.name);
         out.add("free", self.is_free);
-        out.add_some("price", self.price.as_deref());
-        out.add_some("terms", self.terms.as_deref());
+        out.add_optional("price", self.price.as_deref());
+        out.add_optional("terms", self.terms.as_deref());
         out.add("peer", PEER_PATH);
         out.finish()
     }

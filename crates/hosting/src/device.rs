@@ -1,51 +1,53 @@
-//! What a device makes of a host it uses (08 §3, §4): for members, and for tests of a host.
+//! Client-side helpers for parsing a host's description and deriving its addresses (08 §3, §4).
+//! Used by members and by tests.
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::hex40;
-use minca_record::json::{self, MESSAGE_DEPTH, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use minca_record::url::{NodeUrl, UrlError};
 use thiserror::Error;
 
-use crate::names::HOST_FORMAT;
+use crate::constants::HOST_FORMAT;
 
-/// What a device takes of a host's description.
+/// A host's description, as parsed by a device.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DescribedHost {
-    /// The host key. A device that knew another refuses this one.
+pub struct ParsedDescription {
+    /// The host key. A device that has already seen a different key for this host must reject it.
     pub did: Did,
-    /// The host's name, for people.
+    /// Display name.
     pub name: String,
     /// Whether every subscription counts as paid.
     pub is_free: bool,
-    /// What it costs, for people.
+    /// Human-readable price.
     pub price: Option<String>,
-    /// An address with its terms, for people.
+    /// URL of the terms of service.
     pub terms: Option<String>,
-    /// Where it takes peers, as [`peer_address`] reads it.
+    /// The peer endpoint. Resolve it with [`peer_address`].
     pub peer: Option<String>,
 }
 
-/// A text describes no host.
+/// The input is not a valid host description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("invalid host description: expected format {HOST_FORMAT} and the host's DID")]
-pub struct NoDescription;
+pub struct DescriptionError;
 
-impl DescribedHost {
-    /// Reads a description. Members nobody knows are passed over.
+impl ParsedDescription {
+    /// Parses a JSON description. Unknown members are ignored.
     ///
     /// # Errors
-    /// [`NoDescription`].
-    pub fn read(text: &[u8]) -> Result<DescribedHost, NoDescription> {
-        let description = json::read(text, MESSAGE_DEPTH).map_err(|_| NoDescription)?;
-        let description = description.as_object().ok_or(NoDescription)?;
+    /// Returns [`DescriptionError`] if the JSON, the format or the DID is invalid.
+    pub fn parse(text: &[u8]) -> Result<ParsedDescription, DescriptionError> {
+        let description =
+            json::from_slice(text, MAX_MESSAGE_DEPTH).map_err(|_| DescriptionError)?;
+        let description = description.as_object().ok_or(DescriptionError)?;
         let string = |name| description.get(name).and_then(Value::as_str);
         if string("minca") != Some(HOST_FORMAT) {
-            return Err(NoDescription);
+            return Err(DescriptionError);
         }
         let did = string("did").and_then(|did| Did::parse(did).ok());
-        Ok(DescribedHost {
-            did: did.ok_or(NoDescription)?,
+        Ok(ParsedDescription {
+            did: did.ok_or(DescriptionError)?,
             name: string("name").unwrap_or_default().to_owned(),
             is_free: description.get("free").and_then(Value::as_bool) == Some(true),
             price: string("price").map(str::to_owned),
@@ -55,29 +57,31 @@ impl DescribedHost {
     }
 }
 
-/// The origin of a host by an address that a person typed: what its paths follow, and what an
-/// account keeps it under. In lower case and without the port that goes without saying, as web
-/// clients write it, so that every device of an account names it alike.
+/// Normalizes a user-entered host URL to its origin, which is both the base URL for API calls and
+/// the key under which an account records the host.
+///
+/// As in browsers, the origin is lowercase and omits the default port, so all devices of an account
+/// derive the same string.
 ///
 /// # Errors
-/// [`UrlError`]: it is neither `https://` nor, on this machine, `http://` (08 §4.2).
-pub fn origin(typed: &str) -> Result<String, UrlError> {
-    let (scheme, rest) = typed.trim().split_once("://").ok_or(UrlError::Scheme)?;
+/// Returns [`UrlError`] unless the URL is `https://`, or `http://` on loopback (08 §4.2).
+pub fn origin(input: &str) -> Result<String, UrlError> {
+    let (scheme, rest) = input.trim().split_once("://").ok_or(UrlError::Scheme)?;
     let scheme = scheme.to_ascii_lowercase();
-    let (dialled, port) = match &*scheme {
+    let (ws_scheme, default_port) = match &*scheme {
         "https" => ("wss", ":443"),
         "http" => ("ws", ":80"),
         _ => return Err(UrlError::Scheme),
     };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let authority = authority.to_ascii_lowercase();
-    NodeUrl::parse_typed(&format!("{dialled}://{authority}"))?;
-    let authority = authority.strip_suffix(port).unwrap_or(&authority);
+    NodeUrl::parse_user_input(&format!("{ws_scheme}://{authority}"))?;
+    let authority = authority.strip_suffix(default_port).unwrap_or(&authority);
     Ok(format!("{scheme}://{authority}"))
 }
 
-/// Where a device reaches the peers' side of a host: `peer` of its description, at `origin`, the
-/// host's address. `None` for what a device doesn't dial.
+/// Resolves the `peer` member of a host's description against the host's `origin`. Returns `None`
+/// if the result is not a URL that a device may connect to.
 pub fn peer_address(origin: &str, peer: &str) -> Option<NodeUrl> {
     let peer = peer.split('#').next().unwrap_or_default();
     let address = if peer.contains("://") {
@@ -86,21 +90,22 @@ pub fn peer_address(origin: &str, peer: &str) -> Option<NodeUrl> {
         let path = peer.trim_start_matches('/');
         format!("{}/{path}", origin.trim_end_matches('/'))
     };
-    let dialled = match address.split_once("://") {
+    let ws_url = match address.split_once("://") {
         Some(("https", rest)) => format!("wss://{rest}"),
         Some(("http", rest)) => format!("ws://{rest}"),
         _ => address,
     };
-    NodeUrl::parse_typed(&dialled).ok()
+    NodeUrl::parse_user_input(&ws_url).ok()
 }
 
-/// Where an account keeps what it knows of the host at `origin`, in `sys.hosting` of its registry.
+/// The record key for the host at `origin`, in the `sys.hosting` collection of an account's
+/// registry.
 pub fn hosting_key(origin: &str) -> String {
     format!("hosting:{}", hex40(origin))
 }
 
-/// Where an account keeps what it knows of the carrier that a carry space is shared with, in
-/// `sys.carrier` of its registry.
+/// The record key for the carrier that `carry_space` is shared with, in the `sys.carrier`
+/// collection of an account's registry.
 pub fn carrier_key(carry_space: &ContentId) -> String {
     format!("carrier:{}", hex40(&carry_space.to_string()))
 }

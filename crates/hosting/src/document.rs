@@ -1,4 +1,5 @@
-//! Subscriptions as the bucket keeps them (08 §14.2).
+//! Encodes, decodes and merges subscription documents, the backups of subscriptions in the bucket
+//! (08 §14.2).
 
 use std::collections::BTreeMap;
 
@@ -13,38 +14,38 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::names::{BUCKET_SECRET, SEALED_SUBSCRIPTION};
-use crate::ordered::Ordered;
+use crate::constants::{BUCKET_SECRET_LABEL, SEALED_SUBSCRIPTION_LABEL};
+use crate::json_writer::ObjectWriter;
 use crate::subscription::{Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember};
 
-/// Where subscriptions are in the bucket.
-pub const SUBSCRIPTIONS: &str = "host/subscriptions";
+/// Bucket prefix of subscription documents.
+pub const SUBSCRIPTIONS_PREFIX: &str = "host/subscriptions";
 
-/// What a host seals its documents in the bucket with. Derived from the host key's seed, so that a
-/// restore needs nothing more. Its memory is overwritten when it is dropped.
+/// The key that encrypts the host's documents in the bucket. It is derived from the host key's
+/// seed, so a restore needs no other secret. Zeroized on drop.
 pub struct BucketSecret(Zeroizing<[u8; 32]>);
 
-/// Why an object in the bucket is no subscription.
+/// Why a bucket object is not a valid subscription document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoSubscription {
-    /// It isn't a JSON object.
+pub enum DocumentError {
+    /// The document is not a JSON object.
     #[error("expected a JSON object")]
     Json,
-    /// A member is missing or isn't what it should be.
+    /// The named member is missing or invalid.
     #[error("`{0}` is missing or invalid")]
     Member(&'static str),
-    /// It is of another subscription than its name says.
+    /// The subscription id does not match the object's name.
     #[error("the subscription id does not match the document's name")]
-    Name,
-    /// What is sealed in it doesn't open.
+    NameMismatch,
+    /// The sealed part cannot be decrypted.
     #[error("the document cannot be decrypted with this host key")]
-    Sealed,
+    Undecryptable,
 }
 
 impl BucketSecret {
-    /// That of the host whose key was made from `host_seed`.
-    pub fn of_host(host_seed: &[u8; 32]) -> BucketSecret {
-        BucketSecret(Zeroizing::new(hkdf(host_seed, BUCKET_SECRET)))
+    /// Derives the secret from the host key's seed.
+    pub fn from_host_seed(host_seed: &[u8; 32]) -> BucketSecret {
+        BucketSecret(Zeroizing::new(hkdf(host_seed, BUCKET_SECRET_LABEL)))
     }
 
     /// A pseudonym for `name` that cannot be computed or reversed without the host key.
@@ -54,29 +55,35 @@ impl BucketSecret {
 
     fn seal(&self, name: &str, text: &str, nonce: [u8; 12]) -> Result<String, SealError> {
         let bound = Object::from([("key", name)]);
-        let sealed = envelope::seal(&self.0, SEALED_SUBSCRIPTION, &bound, text.as_bytes(), nonce)?;
+        let sealed = envelope::seal(
+            &self.0,
+            SEALED_SUBSCRIPTION_LABEL,
+            &bound,
+            text.as_bytes(),
+            nonce,
+        )?;
         Ok(base64url::encode(&sealed))
     }
 
     fn open(&self, name: &str, sealed: &str) -> Option<Members> {
         let bound = Object::from([("key", name)]);
         let sealed = base64url::decode(sealed).ok()?;
-        let opened = envelope::open(&self.0, SEALED_SUBSCRIPTION, &bound, &sealed).ok()?;
-        members(&Zeroizing::new(opened))
+        let plaintext = envelope::open(&self.0, SEALED_SUBSCRIPTION_LABEL, &bound, &sealed).ok()?;
+        parse_members(&Zeroizing::new(plaintext))
     }
 }
 
-/// The name of a subscription's document.
+/// The bucket object name of a subscription's document.
 pub fn document_name(id: &SubscriptionId) -> String {
     let id = encode_uri_component(&id.to_string());
-    format!("{SUBSCRIPTIONS}/{id}.json")
+    format!("{SUBSCRIPTIONS_PREFIX}/{id}.json")
 }
 
 /// Merges a subscription's database row with its backup. Returns `row` if the backup adds nothing.
 ///
-/// `is_linear` says that the database recorded a backup of the lower of the two revisions, so the higher
-/// one descends from it. Otherwise they may have diverged after a database rollback, and the result keeps
-/// the paid time of both.
+/// `is_linear` means that the database recorded a backup of the lower of the two revisions, so the
+/// higher one descends from it. Otherwise they may have diverged after a database rollback, and the
+/// result keeps the paid time of both.
 pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subscription {
     let (newer, older) = match backup.revision > row.revision {
         true => (backup, row),
@@ -89,9 +96,9 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
     }
     merged.paid_until = newer.paid_until.max(older.paid_until);
     // Neither side saw the other's attachment, so its absence is not a detach.
-    if is_tie || row.since != backup.since {
+    if is_tie || row.created_at != backup.created_at {
         merged.quota = newer.quota.or(older.quota);
-        if newer.asks_by().is_none() {
+        if newer.referrer_id().is_none() {
             merged.carry.clone_from(&older.carry);
             merged.pass.clone_from(&older.pass);
         }
@@ -102,38 +109,39 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
     merged
 }
 
-/// A subscription's document. What lets anyone take part in the spaces carried, and what tells of
-/// the payer, is sealed if there is a secret to do it with; the nonce beside it is random, and never
-/// used again.
+/// Serializes a subscription as a bucket document.
+///
+/// If `secret` is given, the members that grant access to hosted spaces or identify the payer are
+/// encrypted. Its nonce must be random and never reused.
 ///
 /// # Errors
-/// [`SealError`], for gigabytes.
-pub fn write(
+/// Returns [`SealError`] only if the plaintext exceeds the AES-GCM size limit.
+pub fn encode(
     subscription: &Subscription,
     secret: Option<(&BucketSecret, [u8; 12])>,
 ) -> Result<Vec<u8>, SealError> {
-    let mut out = Ordered::new();
+    let mut out = ObjectWriter::new();
     out.add("id", subscription.id.to_string());
     out.add("paidUntil", subscription.paid_until);
-    out.add("since", subscription.since);
-    out.add_some(
+    out.add("since", subscription.created_at);
+    out.add_optional(
         "rev",
-        Some(subscription.revision).filter(|count| *count > 0),
+        Some(subscription.revision).filter(|revision| *revision > 0),
     );
-    out.add_some("quota", subscription.quota);
+    out.add_optional("quota", subscription.quota);
     match secret {
         None => {
             write_secrets(subscription, &mut out);
             write_unknown(subscription, true, &mut out);
         }
         Some((secret, nonce)) => {
-            let mut inside = Ordered::new();
-            write_secrets(subscription, &mut inside);
-            write_unknown(subscription, true, &mut inside);
-            if !inside.is_empty() {
-                let inside = Zeroizing::new(inside.finish());
+            let mut secrets = ObjectWriter::new();
+            write_secrets(subscription, &mut secrets);
+            write_unknown(subscription, true, &mut secrets);
+            if !secrets.is_empty() {
+                let plaintext = Zeroizing::new(secrets.finish());
                 let name = document_name(&subscription.id);
-                out.add("sealed", secret.seal(&name, &inside, nonce)?);
+                out.add("sealed", secret.seal(&name, &plaintext, nonce)?);
             }
         }
     }
@@ -141,63 +149,68 @@ pub fn write(
     Ok(out.finish().into_bytes())
 }
 
-fn write_secrets(subscription: &Subscription, out: &mut Ordered) {
+fn write_secrets(subscription: &Subscription, out: &mut ObjectWriter) {
     if let Some(carry) = &subscription.carry {
-        let mut member = Ordered::new();
+        let mut member = ObjectWriter::new();
         member.add("account", carry.account.to_string());
         member.add("space", carry.space.to_string());
         member.add("invite", &*carry.invite);
-        out.add_json("carry", &member.finish());
+        out.add_raw("carry", &member.finish());
     }
     if let Some(pass) = &subscription.pass {
-        out.add_json("pass", pass.as_str());
+        out.add_raw("pass", pass.as_str());
     }
     if let Some(invoice) = &subscription.invoice {
-        out.add_json("invoice", invoice.json.as_str());
+        out.add_raw("invoice", invoice.json.as_str());
     }
 }
 
-fn write_unknown(subscription: &Subscription, is_sealed: bool, out: &mut Ordered) {
+fn write_unknown(subscription: &Subscription, is_sealed: bool, out: &mut ObjectWriter) {
     for (name, member) in &subscription.unknown {
         if member.is_sealed == is_sealed {
-            out.add_json(name, member.json.as_str());
+            out.add_raw(name, member.json.as_str());
         }
     }
 }
 
-/// Reads the document called `name`.
+/// Parses the document stored under the object name `name`.
 ///
 /// # Errors
-/// [`NoSubscription`]. A restore passes such documents over, and says how many.
-pub fn read(
+/// Returns [`DocumentError`] if the document is invalid. A restore skips and counts such documents.
+pub fn decode(
     name: &str,
     document: &[u8],
     secret: &BucketSecret,
-) -> Result<Subscription, NoSubscription> {
-    let mut open = members(document).ok_or(NoSubscription::Json)?;
-    let id = open.string("id")?.ok_or(NoSubscription::Member("id"))?;
-    let id = SubscriptionId::parse(&id).map_err(|_| NoSubscription::Member("id"))?;
+) -> Result<Subscription, DocumentError> {
+    let mut clear = parse_members(document).ok_or(DocumentError::Json)?;
+    let id = clear.string("id")?.ok_or(DocumentError::Member("id"))?;
+    let id = SubscriptionId::parse(&id).map_err(|_| DocumentError::Member("id"))?;
     if document_name(&id) != name {
-        return Err(NoSubscription::Name);
+        return Err(DocumentError::NameMismatch);
     }
-    let required = |number: Option<u64>, name| number.ok_or(NoSubscription::Member(name));
+    let required = |number: Option<u64>, name| number.ok_or(DocumentError::Member(name));
     let mut subscription = Subscription {
-        paid_until: required(open.number("paidUntil")?, "paidUntil")?,
-        revision: open.number("rev")?.unwrap_or_default(),
-        quota: open.number("quota")?,
-        ..Subscription::new(id, required(open.number("since")?, "since")?)
+        paid_until: required(clear.number("paidUntil")?, "paidUntil")?,
+        revision: clear.number("rev")?.unwrap_or_default(),
+        quota: clear.number("quota")?,
+        ..Subscription::new(id, required(clear.number("since")?, "since")?)
     };
-    let sealed = open.string("sealed")?;
+    let sealed = clear.string("sealed")?;
     let is_sealed = sealed.is_some();
     let mut secrets = match sealed {
         None => Members::default(),
-        Some(sealed) => secret.open(name, &sealed).ok_or(NoSubscription::Sealed)?,
+        Some(sealed) => secret
+            .open(name, &sealed)
+            .ok_or(DocumentError::Undecryptable)?,
     };
-    secrets.0.retain(|name, _| !OPEN.contains(&&**name));
-    // Beside what is sealed, the same in the clear is somebody else's.
-    for name in SECRETS {
-        let in_the_clear = open.0.remove(name);
-        if let Some(text) = in_the_clear.filter(|_| !is_sealed) {
+    secrets
+        .0
+        .retain(|name, _| !CLEAR_MEMBERS.contains(&&**name));
+    // If there is a sealed part, cleartext copies of secret members were not written by this host,
+    // so they are ignored.
+    for name in SECRET_MEMBERS {
+        let cleartext = clear.0.remove(name);
+        if let Some(text) = cleartext.filter(|_| !is_sealed) {
             secrets.0.insert(name.into(), text);
         }
     }
@@ -207,29 +220,30 @@ pub fn read(
     let unknown = |is_sealed| {
         move |(name, json): (Box<str>, JsonText)| (name, UnknownMember { json, is_sealed })
     };
-    subscription.unknown = open.0.into_iter().map(unknown(false)).collect();
+    subscription.unknown = clear.0.into_iter().map(unknown(false)).collect();
     subscription
         .unknown
         .extend(secrets.0.into_iter().map(unknown(true)));
     Ok(subscription)
 }
 
-/// The members that a host never seals.
-const OPEN: [&str; 6] = ["id", "paidUntil", "since", "rev", "quota", "sealed"];
+/// Members that are never encrypted.
+const CLEAR_MEMBERS: [&str; 6] = ["id", "paidUntil", "since", "rev", "quota", "sealed"];
 
-/// The members that a host seals.
-const SECRETS: [&str; 3] = ["carry", "pass", "invoice"];
+/// Members that are encrypted.
+const SECRET_MEMBERS: [&str; 3] = ["carry", "pass", "invoice"];
 
-/// The members of an object that weren't taken yet, each as it was written.
+/// The members of a JSON object that have not been consumed yet, as raw JSON.
 #[derive(Default)]
 struct Members(BTreeMap<Box<str>, JsonText>);
 
-fn members(text: &[u8]) -> Option<Members> {
+fn parse_members(text: &[u8]) -> Option<Members> {
     let members: BTreeMap<Box<str>, Box<RawValue>> = serde_json::from_slice(text).ok()?;
-    let read = |(name, text): (Box<str>, Box<RawValue>)| Some((name, JsonText::parse(text.get())?));
+    let parse =
+        |(name, text): (Box<str>, Box<RawValue>)| Some((name, JsonText::parse(text.get())?));
     members
         .into_iter()
-        .map(read)
+        .map(parse)
         .collect::<Option<_>>()
         .map(Members)
 }
@@ -239,28 +253,28 @@ impl Members {
         self.0.remove(name)
     }
 
-    fn read<T>(
+    fn take_with<T>(
         &mut self,
         name: &'static str,
-        read: impl Fn(&Value) -> Option<T>,
-    ) -> Result<Option<T>, NoSubscription> {
+        parse: impl Fn(&Value) -> Option<T>,
+    ) -> Result<Option<T>, DocumentError> {
         let Some(text) = self.take(name) else {
             return Ok(None);
         };
-        let read = read(&text.value());
-        read.map(Some).ok_or(NoSubscription::Member(name))
+        let parsed = parse(&text.value());
+        parsed.map(Some).ok_or(DocumentError::Member(name))
     }
 
-    fn string(&mut self, name: &'static str) -> Result<Option<Box<str>>, NoSubscription> {
-        self.read(name, |value| value.as_str().map(Box::from))
+    fn string(&mut self, name: &'static str) -> Result<Option<Box<str>>, DocumentError> {
+        self.take_with(name, |value| value.as_str().map(Box::from))
     }
 
-    fn number(&mut self, name: &'static str) -> Result<Option<u64>, NoSubscription> {
-        self.read(name, Value::whole_number)
+    fn number(&mut self, name: &'static str) -> Result<Option<u64>, DocumentError> {
+        self.take_with(name, Value::as_u64)
     }
 
-    fn carry(&mut self) -> Result<Option<Carry>, NoSubscription> {
-        self.read("carry", |value| {
+    fn carry(&mut self) -> Result<Option<Carry>, DocumentError> {
+        self.take_with("carry", |value| {
             let string = |name| value.as_object()?.get(name)?.as_str();
             Some(Carry {
                 account: Did::parse(string("account")?).ok()?,
@@ -270,11 +284,12 @@ impl Members {
         })
     }
 
-    fn invoice(&mut self) -> Result<Option<Invoice>, NoSubscription> {
+    fn invoice(&mut self) -> Result<Option<Invoice>, DocumentError> {
         let json = self.0.get("invoice").cloned();
-        let at = self.read("invoice", |value| {
-            value.as_object()?.get("at")?.whole_number()
-        })?;
-        Ok(json.zip(at).map(|(json, at)| Invoice { at, json }))
+        let at = self.take_with("invoice", |value| value.as_object()?.get("at")?.as_u64())?;
+        Ok(json.zip(at).map(|(json, at)| Invoice {
+            issued_at: at,
+            json,
+        }))
     }
 }

@@ -1,38 +1,38 @@
-//! Part 08 of the protocol: what a host decides about subscriptions, and what it carries for them.
+//! The hosting rules of protocol part 08: subscriptions, and which spaces a host serves for them.
 //!
-//! Everything here is a function of what was asked and what is known. It does no I/O, reads no clock
-//! and draws no random number; what keeps the rows, takes the calls and serves the spaces is around it:
+//! This crate is sans-I/O. It reads no clock and generates no randomness; the caller provides
+//! storage, HTTP and sync.
 //!
-//! - A [`call`] is read off its path, a [`request`] is checked, and [`replay`] says whether it is to
-//!   be done.
-//! - [`own`] takes the pass of a space that pays for itself.
-//! - [`attach`] takes a carry space for a [`subscription`]; the [`carry_space`] reader made by it reads
-//!   the records in it: each [`pass`].
-//! - [`room`] says which of the spaces passed are carried; [`reasons`] why a space is served, and how
-//!   long it is kept after.
-//! - The [`sweep`] ends what nobody pays for.
-//! - A [`status`] says how a subscription stands, a [`document`] keeps it in the bucket.
+//! - [`call`] routes an HTTP request, [`request`] verifies its signature, and [`replay`] detects
+//!   duplicates.
+//! - [`attach`] attaches a carry space to a [`subscription`]. The resulting [`carry_space`] reader
+//!   decodes each [`pass`] in it.
+//! - [`self_funded`] accepts the pass of a space that has its own subscription.
+//! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
+//!   is hosted and how long it is retained afterwards.
+//! - [`sweep`] expires unpaid subscriptions.
+//! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //!
-//! Money (08 §18 to §20) isn't here yet: nothing but [`Subscription::pay_until`] moves a date, and a
-//! space that pays for itself has no fund.
+//! Payments (08 §18 to §20) are not implemented here: only [`Subscription::extend_paid_until`]
+//! extends the paid period, and a self-funded space has no fund.
 //!
-//! [`Subscription::pay_until`]: subscription::Subscription::pay_until
+//! [`Subscription::extend_paid_until`]: subscription::Subscription::extend_paid_until
 
 pub mod attach;
 pub mod call;
 pub mod carry_space;
+pub mod constants;
 pub mod description;
 pub mod device;
 pub mod document;
-pub mod names;
-mod ordered;
-pub mod own;
+mod json_writer;
 pub mod pass;
 pub mod policy;
-pub mod reasons;
+pub mod quota;
+pub mod references;
 pub mod replay;
 pub mod request;
-pub mod room;
+pub mod self_funded;
 pub mod status;
 pub mod subscription;
 pub mod sweep;

@@ -1,4 +1,4 @@
-//! Passes: the records by which a host is let carry a space (08 §10.2).
+//! Passes: the records that authorize a host to host a space (08 §10.2).
 
 use std::fmt;
 
@@ -11,9 +11,9 @@ use minca_record::json::{Object, Value};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::names::PASS_VERSIONS;
+use crate::constants::PASS_VERSIONS;
 
-/// The most passes that count in one carry space (08 §17.2).
+/// Maximum number of passes honored per carry space (08 §17.2).
 pub const MAX_PASSES: usize = 5_000;
 
 /// A request to host one space. Any read key in the pass is discarded: readers are admitted on the
@@ -23,63 +23,64 @@ pub struct Pass {
     space: Constitution,
 }
 
-/// Why a pass doesn't count.
+/// Why a pass is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum PassRefusal {
-    /// It is of another version.
+pub enum PassError {
+    /// The format version is not supported.
     #[error("unsupported pass version; expected 1 or 2")]
     Version,
-    /// Its space is no good, or can't be judged.
+    /// The constitution is invalid or unsupported.
     #[error(transparent)]
     Space(#[from] ConstitutionError),
-    /// Its read seed is malformed.
+    /// The read seed is malformed.
     #[error("`read` must be 32 bytes in base64url")]
     ReadSeed,
-    /// The seed is that of another key.
+    /// The read seed derives an unexpected key.
     #[error("the read key must be the space's first read key or the one named in the pass")]
     ReadKey,
-    /// It is at another record key than its space's.
+    /// The record key does not match the space id.
     #[error("the pass's record key must be derived from its space id")]
-    Key,
-    /// It names the carry space it is in.
+    RecordKey,
+    /// The pass names the carry space that contains it.
     #[error("a pass must not refer to its own carry space")]
-    Itself,
+    SelfReference,
 }
 
 impl Pass {
-    /// Reads a pass's body.
+    /// Parses and validates the body of a pass.
     ///
     /// # Errors
-    /// The first rule that fails.
-    pub fn read(body: &Value) -> Result<Pass, PassRefusal> {
+    /// Returns the first check that failed.
+    pub fn from_json(body: &Value) -> Result<Pass, PassError> {
         let member = |name| body.as_object().and_then(|body| body.get(name));
-        let version = member("v").and_then(Value::whole_number);
+        let version = member("v").and_then(Value::as_u64);
         if !version.is_some_and(|version| PASS_VERSIONS.contains(&version)) {
-            return Err(PassRefusal::Version);
+            return Err(PassError::Version);
         }
         let space = Constitution::check(member("space").cloned().unwrap_or(Value::Null))?;
         // Only version 1 defines `read`.
-        if let (Some(1), Some(first), Some(seed)) = (version, space.read_key(), member("read")) {
+        if let (Some(1), Some(first_key), Some(seed)) = (version, space.read_key(), member("read"))
+        {
             let seed = seed
                 .as_str()
                 .and_then(|seed| base64url::decode_exact::<32>(seed).ok());
-            let seed = Zeroizing::new(seed.ok_or(PassRefusal::ReadSeed)?);
+            let seed = Zeroizing::new(seed.ok_or(PassError::ReadSeed)?);
             let read_key = identity_key(&*seed).did();
-            let named = member("readKey").and_then(Value::as_str);
-            if read_key != *first && named != Some(&*read_key.to_string()) {
-                return Err(PassRefusal::ReadKey);
+            let claimed_key = member("readKey").and_then(Value::as_str);
+            if read_key != *first_key && claimed_key != Some(&*read_key.to_string()) {
+                return Err(PassError::ReadKey);
             }
         }
         Ok(Pass { space })
     }
 
-    /// The space.
+    /// The constitution of the space to host.
     pub fn space(&self) -> &Constitution {
         &self.space
     }
 }
 
-/// Shows nothing: which spaces are carried for whom is nobody's business.
+/// Redacted, so that logs do not reveal which spaces are hosted for an account.
 impl fmt::Debug for Pass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Pass(..)")
@@ -91,11 +92,11 @@ pub fn pass_key(space: &ContentId) -> String {
     format!("pass:{}", hex40(&space.to_string()))
 }
 
-/// A pass's body, as a device writes it: `key` is the current key of a private space.
+/// Builds the body of a pass, as a device does. `key` is the current key of a private space.
 pub fn pass_body(space: &Constitution, key: Option<&SpaceKey>) -> Object {
     let mut body = Object::from([
         ("v", Value::from(PASS_VERSIONS[0])),
-        ("space", space.as_handed_around().into()),
+        ("space", space.to_object_with_id().into()),
     ]);
     if let Some(key) = key {
         let read_key = key.read_key().did();

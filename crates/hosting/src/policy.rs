@@ -1,4 +1,4 @@
-//! What an operator decides about whom the host carries spaces for.
+//! The operator's hosting policy: allowlist, charging, grace period and default quota.
 
 use std::collections::BTreeSet;
 
@@ -7,76 +7,76 @@ use thiserror::Error;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// How long a subscription goes on after what was paid for, unless the operator says otherwise.
-pub const GRACE_SECONDS: u64 = 30 * DAY;
+/// Default grace period after the paid period ends.
+pub const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;
 
-/// What a subscription's spaces may take on a paying host, in bytes, unless the operator says
-/// otherwise.
-pub const QUOTA_BYTES: u64 = 10 << 30;
+/// Default storage quota per subscription on a paid host.
+pub const DEFAULT_QUOTA_BYTES: u64 = 10 << 30;
 
-/// Whom the host carries spaces for, and for how long.
+/// Which accounts the host serves, and on what terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Whether every subscription counts as paid.
     pub is_free: bool,
-    /// How long a subscription goes on after what was paid for, in seconds.
+    /// Grace period after the paid period ends.
     pub grace_seconds: u64,
-    /// Since when a host charges that was free before, in seconds since 1970; 0 for one that always
-    /// did. What was made before that counts as paid until then, so that nobody's spaces go the hour
-    /// in which the host begins to charge.
+    /// When a formerly free host started charging, in Unix seconds, or 0 if it always charged.
+    /// Older subscriptions count as paid until then, so that they get a grace period instead of
+    /// lapsing immediately.
     pub charges_since: u64,
-    /// What a subscription's spaces may take, in bytes; `None` for any.
+    /// Default storage quota per subscription, in bytes. `None` means unlimited.
     pub quota: Option<u64>,
-    /// The only accounts it carries spaces for; `None` for all.
-    pub named_accounts: Option<BTreeSet<Did>>,
+    /// The only accounts that may use the host. `None` allows all accounts.
+    pub allowlist: Option<BTreeSet<Did>>,
 }
 
-/// Anybody could have anything carried for nothing (08 §17.2).
+/// The policy would offer free hosting to anyone who can reach the host (08 §17.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a free host that is reachable from other machines requires an account allowlist")]
-pub struct OpenToAll;
+pub struct MissingAllowlistError;
 
 impl Policy {
-    /// A host that is paid, with the protocol's defaults.
+    /// A paid host with the protocol's defaults.
     pub fn paid() -> Policy {
         Policy {
             is_free: false,
-            grace_seconds: GRACE_SECONDS,
+            grace_seconds: DEFAULT_GRACE_SECONDS,
             charges_since: 0,
-            quota: Some(QUOTA_BYTES),
-            named_accounts: None,
+            quota: Some(DEFAULT_QUOTA_BYTES),
+            allowlist: None,
         }
     }
 
-    /// A host that carries for nothing what these accounts have; `None` for all accounts.
-    pub fn free(named_accounts: Option<BTreeSet<Did>>) -> Policy {
+    /// A free host without a quota. An `allowlist` of `None` allows all accounts.
+    pub fn free(allowlist: Option<BTreeSet<Did>>) -> Policy {
         Policy {
             is_free: true,
             quota: None,
-            named_accounts,
+            allowlist,
             ..Policy::paid()
         }
     }
 
-    /// Whether a host may serve under this policy that others `can_reach`.
+    /// Validates the policy. `is_reachable` is whether other machines can connect to the host.
     ///
     /// # Errors
-    /// [`OpenToAll`].
-    pub fn check(&self, can_reach: bool) -> Result<(), OpenToAll> {
-        if can_reach && self.is_free && self.named_accounts.is_none() {
-            return Err(OpenToAll);
+    /// Returns [`MissingAllowlistError`] for a free, reachable host without an allowlist.
+    pub fn check(&self, is_reachable: bool) -> Result<(), MissingAllowlistError> {
+        if is_reachable && self.is_free && self.allowlist.is_none() {
+            return Err(MissingAllowlistError);
         }
         Ok(())
     }
 
-    /// Whether the host carries spaces for `account`.
-    pub fn takes(&self, account: &Did) -> bool {
-        let named = self.named_accounts.as_ref();
-        named.is_none_or(|named| named.contains(account))
+    /// Whether `account` may use the host.
+    pub fn allows_account(&self, account: &Did) -> bool {
+        let allowlist = self.allowlist.as_ref();
+        allowlist.is_none_or(|allowlist| allowlist.contains(account))
     }
 
-    /// Whether the host carries spaces that pay for themselves: no account speaks for one.
-    pub fn takes_spaces(&self) -> bool {
-        self.named_accounts.is_none()
+    /// Whether the host accepts self-funded spaces. They have no account, so an allowlist excludes
+    /// them.
+    pub fn allows_self_funded(&self) -> bool {
+        self.allowlist.is_none()
     }
 }

@@ -1,54 +1,54 @@
-//! Requests that come a second time (08 §5.3).
+//! Replay protection for signed requests (08 §5.3).
 
 use crate::call::Call;
 use crate::request::SignedRequest;
 
-/// How long an accepted request is remembered after it was signed, in seconds: as long as it could
-/// come again, with clocks that differ by as much as they may.
-pub const REMEMBERED_SECONDS: u64 = 600;
+/// How long a replay key is stored, counted from the request's timestamp. This covers the whole
+/// period in which the request could be accepted again, including the permitted clock skew.
+pub const REPLAY_KEY_TTL_SECONDS: u64 = 600;
 
-/// What is known of an earlier request of the same text.
+/// The result of looking up a request's replay key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remembered {
-    /// There was none.
+pub enum ReplayLookup {
+    /// The request has not been seen.
     New,
-    /// It was accepted before.
-    Before,
-    /// Nobody can tell now.
+    /// The request was already accepted.
+    Seen,
+    /// The lookup is currently unavailable.
     Unknown,
 }
 
-/// What to do with a signed request.
+/// How to handle a signed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
-    /// It changes nothing: answer it, however often it comes.
-    Answer,
-    /// Do as it asks, and in the same transaction remember its key.
-    Do {
-        /// When its key may be forgotten, in seconds since 1970.
-        remember_until: u64,
+pub enum ReplayAction {
+    /// The request is read-only, so it is answered however often it is repeated.
+    Respond,
+    /// Execute the request and store its replay key in the same transaction.
+    Execute {
+        /// When the replay key expires, in Unix seconds.
+        expires_at: u64,
     },
-    /// Change nothing and answer with the subscription's status: a proxy sent it again.
-    AnswerStatus,
-    /// Refuse with this HTTP status.
-    Refuse(u16),
+    /// Change nothing and respond with the subscription's status. This handles retries by a proxy.
+    RespondWithStatus,
+    /// Reject the request with this HTTP status code.
+    Reject(u16),
 }
 
-impl Repeat {
-    /// Decides about a request whose signature held.
-    pub fn of(call: Call, request: &SignedRequest, remembered: Remembered) -> Repeat {
-        let has_no_effect_twice = match call {
-            Call::Status => return Repeat::Answer,
+impl ReplayAction {
+    /// Decides how to handle a request with a valid signature.
+    pub fn decide(call: Call, request: &SignedRequest, lookup: ReplayLookup) -> ReplayAction {
+        let is_idempotent = match call {
+            Call::Status => return ReplayAction::Respond,
             Call::Attach | Call::Detach => true,
             Call::Pay | Call::Remind => false,
         };
-        match remembered {
-            Remembered::New => Repeat::Do {
-                remember_until: request.at.saturating_add(REMEMBERED_SECONDS),
+        match lookup {
+            ReplayLookup::New => ReplayAction::Execute {
+                expires_at: request.signed_at.saturating_add(REPLAY_KEY_TTL_SECONDS),
             },
-            Remembered::Before if has_no_effect_twice => Repeat::AnswerStatus,
-            Remembered::Before => Repeat::Refuse(409),
-            Remembered::Unknown => Repeat::Refuse(503),
+            ReplayLookup::Seen if is_idempotent => ReplayAction::RespondWithStatus,
+            ReplayLookup::Seen => ReplayAction::Reject(409),
+            ReplayLookup::Unknown => ReplayAction::Reject(503),
         }
     }
 }

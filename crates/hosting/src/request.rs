@@ -1,4 +1,4 @@
-//! Requests signed by a subscription's key (08 §5.1, §5.2).
+//! Signs and verifies HTTP requests with a subscription key (08 §5.1, §5.2).
 
 use std::fmt;
 
@@ -9,78 +9,78 @@ use minca_record::signature::parse_signature;
 use minca_record::signing::SigningKey;
 use thiserror::Error;
 
-use crate::names::{REQUEST_LABEL, REQUEST_SCHEME};
+use crate::constants::{REQUEST_LABEL, REQUEST_SCHEME};
 
-/// How far the time in a request may be from the host's, in seconds.
+/// Maximum difference between a request's timestamp and the host's clock.
 pub const REQUEST_WINDOW_SECONDS: u64 = 300;
 
 const MAX_KEY_CHARACTERS: usize = 120;
 const MAX_TIME_DIGITS: usize = 12;
 const MAX_SIGNATURE_CHARACTERS: usize = 200;
 
-/// What of a request is signed.
+/// The parts of an HTTP request that the signature covers.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
-    /// Its method, in upper case.
+    /// The method, in upper case.
     pub method: &'a str,
-    /// Its path and query, byte for byte as they came.
+    /// The path and query string, exactly as sent.
     pub target: &'a str,
-    /// Its whole body.
+    /// The complete body.
     pub body: &'a [u8],
 }
 
-/// A request that a subscription's key signed.
+/// A request whose signature has been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedRequest {
-    /// The key.
+    /// The subscription key that signed the request.
     pub subscription: Did,
-    /// When it was signed, in seconds since 1970 by the device's clock.
-    pub at: u64,
-    /// What tells it from every other.
+    /// The signing time, in Unix seconds on the device's clock.
+    pub signed_at: u64,
+    /// Identifies the request for replay detection.
     pub replay_key: ReplayKey,
 }
 
-/// What a signed request is remembered by (08 §5.3): a hash of what was signed, since a signature
-/// has a second valid form.
+/// Identifies a signed request for replay detection (08 §5.3). It hashes the signed text instead of
+/// the signature, because ECDSA signatures are malleable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplayKey(pub [u8; 32]);
 
-/// Why a request isn't one of a subscription's. The HTTP status is 401 for all.
+/// Why a request failed authentication. All variants map to HTTP 401.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NotSigned {
-    /// The header isn't there or isn't written as it must be.
+pub enum RequestAuthError {
+    /// The `Authorization` header is missing or malformed.
     #[error("expected Authorization: {REQUEST_SCHEME} did=…, at=…, sig=…")]
     Malformed,
-    /// It was signed too long ago, or the clocks differ.
+    /// The timestamp is outside the accepted window.
     #[error(
         "the signature's timestamp must be within {REQUEST_WINDOW_SECONDS} s of the host's time; \
          check the device's clock"
     )]
     Stale,
-    /// Another key than that of the path signed.
+    /// The signing key is not the subscription key in the path.
     #[error("the request must be signed with the subscription's key")]
-    AnotherKey,
-    /// The signature isn't the key's over this request.
+    WrongKey,
+    /// The signature does not verify.
     #[error("invalid signature")]
     BadSignature,
 }
 
 impl Request<'_> {
-    /// What is signed at `at`.
+    /// The text to sign, for the timestamp `at` in Unix seconds.
     pub fn signed_text(&self, at: u64) -> String {
         let body = base64url::encode(&sha256(self.body));
         let (method, target) = (self.method, self.target);
         format!("{REQUEST_LABEL}\n{method}\n{target}\n{at}\n{body}")
     }
 
-    /// What the request is remembered by, signed by `subscription` at `at`.
+    /// The replay key of this request when signed by `subscription` at `at`.
     pub fn replay_key(&self, subscription: &Did, at: u64) -> ReplayKey {
         let did = subscription.to_string();
         let signed = self.signed_text(at);
         ReplayKey(sha256_of_parts(&[did.as_bytes(), b"\n", signed.as_bytes()]))
     }
 
-    /// The `Authorization` that a device sends with it.
+    /// Signs the request and returns the `Authorization` header value.
     pub fn authorize(&self, key: &SigningKey, at: u64) -> String {
         let signature = base64url::encode(&key.sign(self.signed_text(at).as_bytes()));
         format!(
@@ -89,41 +89,42 @@ impl Request<'_> {
         )
     }
 
-    /// Whether `subscription` signed the request. `now` is in seconds since 1970.
+    /// Verifies that `subscription` signed the request. `now` is in Unix seconds.
     ///
     /// # Errors
-    /// The first check that fails.
-    pub fn check(
+    /// Returns the first check that failed.
+    pub fn verify(
         &self,
         authorization: Option<&str>,
         subscription: &Did,
         now: u64,
-    ) -> Result<SignedRequest, NotSigned> {
-        let header = authorization.and_then(Header::read);
-        let header = header.ok_or(NotSigned::Malformed)?;
+    ) -> Result<SignedRequest, RequestAuthError> {
+        let header = authorization.and_then(Header::parse);
+        let header = header.ok_or(RequestAuthError::Malformed)?;
         if now.abs_diff(header.at) > REQUEST_WINDOW_SECONDS {
-            return Err(NotSigned::Stale);
+            return Err(RequestAuthError::Stale);
         }
         if header.did != subscription.to_string() {
-            return Err(NotSigned::AnotherKey);
+            return Err(RequestAuthError::WrongKey);
         }
-        let signature = parse_signature(header.signature).map_err(|_| NotSigned::BadSignature)?;
+        let signature =
+            parse_signature(header.signature).map_err(|_| RequestAuthError::BadSignature)?;
         let signed = self.signed_text(header.at);
         if !subscription
             .public_key()
             .verify(signed.as_bytes(), &signature)
         {
-            return Err(NotSigned::BadSignature);
+            return Err(RequestAuthError::BadSignature);
         }
         Ok(SignedRequest {
             subscription: *subscription,
-            at: header.at,
+            signed_at: header.at,
             replay_key: self.replay_key(subscription, header.at),
         })
     }
 }
 
-/// An `Authorization`, taken apart.
+/// A parsed `Authorization` header.
 struct Header<'a> {
     did: &'a str,
     at: u64,
@@ -132,19 +133,19 @@ struct Header<'a> {
 
 impl<'a> Header<'a> {
     /// `^Minca did=(did:key:z[1-9A-HJ-NP-Za-km-z]{1,120}), at=(\d{1,12}), sig=([A-Za-z0-9_-]{1,200})$`
-    fn read(text: &'a str) -> Option<Header<'a>> {
+    fn parse(text: &'a str) -> Option<Header<'a>> {
         let text = text.strip_prefix(REQUEST_SCHEME)?.strip_prefix(" did=")?;
         let (did, text) = text.split_once(", at=")?;
         let (at, signature) = text.split_once(", sig=")?;
         let is_base58 = |byte: u8| byte.is_ascii_alphanumeric() && !b"0OIl".contains(&byte);
         let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        let is_good = is_made_of(
+        let is_valid = consists_of(
             did.strip_prefix("did:key:z")?,
             MAX_KEY_CHARACTERS,
             is_base58,
-        ) && is_made_of(at, MAX_TIME_DIGITS, |byte| byte.is_ascii_digit())
-            && is_made_of(signature, MAX_SIGNATURE_CHARACTERS, is_base64url);
-        if !is_good {
+        ) && consists_of(at, MAX_TIME_DIGITS, |byte| byte.is_ascii_digit())
+            && consists_of(signature, MAX_SIGNATURE_CHARACTERS, is_base64url);
+        if !is_valid {
             return None;
         }
         let at = at.parse().ok()?;
@@ -152,8 +153,8 @@ impl<'a> Header<'a> {
     }
 }
 
-fn is_made_of(text: &str, most: usize, of: impl Fn(u8) -> bool) -> bool {
-    (1..=most).contains(&text.len()) && text.bytes().all(of)
+fn consists_of(text: &str, max_len: usize, is_allowed: impl Fn(u8) -> bool) -> bool {
+    (1..=max_len).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
 impl fmt::Display for ReplayKey {

@@ -1,50 +1,50 @@
-//! Signed statuses: how a subscription stands, in the host's own words (08 §7).
+//! Builds, signs and verifies subscription status reports (08 §7).
 
 use minca_record::base64url;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::signature::{Signature, parse_signature};
 use minca_record::signing::SigningKey;
 use thiserror::Error;
 
-use crate::names::STATUS_LABEL;
-use crate::ordered::{Ordered, text_of};
+use crate::constants::STATUS_LABEL;
+use crate::json_writer::{ObjectWriter, canonical_string};
 use crate::policy::Policy;
-use crate::room::{Fullness, Room};
+use crate::quota::{QuotaLevel, QuotaReport};
 use crate::subscription::{State, Subscription, SubscriptionId};
 
-/// How a subscription stands.
+/// A subscription's status, as reported by the host.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Status {
-    /// The subscription.
+    /// The subscription id.
     pub subscription: SubscriptionId,
-    /// The host that says so.
+    /// The reporting host.
     pub host: Did,
-    /// How it stands.
+    /// The lifecycle state.
     pub state: State,
-    /// Until when it is paid, in seconds since 1970; 0 before any payment.
+    /// End of the paid period, in Unix seconds, or 0 before any payment.
     pub paid_until: u64,
-    /// Whether it is paid through something that renews by itself.
+    /// Whether payment renews automatically.
     pub renews: bool,
-    /// Whether a carry space is attached; of a space's own, whether the space is carried.
+    /// Whether a carry space is attached or, for a self-funded space, whether the space is hosted.
     pub is_carrying: bool,
-    /// How many spaces it has carried, its carry space aside.
+    /// Number of hosted spaces, excluding the carry space.
     pub spaces: u64,
-    /// When the host said it, in seconds since 1970.
+    /// When the status was issued, in Unix seconds.
     pub at: u64,
-    /// What its spaces take, in bytes.
+    /// Storage used by the subscription's spaces.
     pub bytes: Option<u64>,
-    /// What they may take, in bytes.
+    /// The storage quota, in bytes.
     pub quota: Option<u64>,
-    /// Set while its spaces are at or over the quota.
+    /// Set while usage is at or over the quota.
     pub full: Option<QuotaNotice>,
     /// For a private space's own subscription: the current read key in the host's history (08 §7).
     pub read_key: Option<Did>,
-    /// The balance, at a host that takes payments.
+    /// The balance, if the host accepts payments.
     pub fund: Option<Fund>,
 }
 
-/// The `full` member of a status (08 §17.1). Times are in seconds since 1970.
+/// The `full` member of a status (08 §17.1). Times are in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaNotice {
     /// When the quota was reached.
@@ -58,43 +58,46 @@ pub struct QuotaNotice {
 pub struct Fund {
     /// Negative when overdrawn.
     pub balance: i64,
-    /// What is spent in a day.
+    /// Daily cost.
     pub daily: u64,
 }
 
-/// A status as the host signed it.
+/// A serialized status and the host's signature over it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedStatus {
-    /// The status, byte for byte as it was signed.
+    /// The status JSON, exactly as signed.
     pub payload: String,
     /// The host key's signature.
     pub signature: Signature,
 }
 
-/// Why a device doesn't take a status.
+/// Why a signed status failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum StatusRefusal {
-    /// The host didn't sign it.
+pub enum StatusError {
+    /// The signature does not verify against the host key.
     #[error("the host's signature on the status is invalid")]
     Signature,
-    /// It isn't written as a status is.
+    /// The payload is malformed.
     #[error("the status is malformed")]
     Malformed,
-    /// It is of another host.
+    /// The status names a different host.
     #[error("the status is from a different host")]
-    Host,
-    /// It is of another subscription.
+    WrongHost,
+    /// The status names a different subscription.
     #[error("the status is for a different subscription")]
-    Subscription,
+    WrongSubscription,
 }
 
 impl Status {
-    /// The status at `now`, in seconds since 1970, of `id`, which may have no `subscription` here.
-    /// `room` is as last measured, and told of an account's alone. The caller sets `full` and `read_key`.
-    pub fn of(
+    /// Builds the status of `id` at `now`, in Unix seconds. `subscription` is `None` if it does not
+    /// exist.
+    ///
+    /// `usage` is the latest measurement, and is reported only for account subscriptions. The
+    /// caller sets `full` and `read_key`.
+    pub fn new(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
-        room: Option<&Room>,
+        usage: Option<&QuotaReport>,
         policy: &Policy,
         host: Did,
         now: u64,
@@ -122,13 +125,13 @@ impl Status {
         match id {
             SubscriptionId::Account(_) => {
                 status.is_carrying = subscription.carry.is_some();
-                if let Some(room) = room.filter(|_| subscription.carry.is_some()) {
-                    status.spaces = room.carried.len() as u64;
-                    status.bytes = Some(room.bytes);
-                    status.quota = room.quota;
+                if let Some(usage) = usage.filter(|_| subscription.carry.is_some()) {
+                    status.spaces = usage.hosted.len() as u64;
+                    status.bytes = Some(usage.bytes);
+                    status.quota = usage.quota;
                 }
             }
-            // Whoever knows the space's id may ask, and is told nothing of how large it is.
+            // Anyone who knows the space id can request this status, so it omits the size.
             SubscriptionId::Space(_) => {
                 status.is_carrying = subscription.pass.is_some() && status.state != State::Lapsed;
                 status.spaces = status.is_carrying.into();
@@ -137,57 +140,58 @@ impl Status {
         status
     }
 
-    /// How much the spaces take of what they may, as far as it was told.
-    pub fn fullness(&self) -> Fullness {
-        Fullness::of(self.quota, self.bytes.unwrap_or_default())
+    /// Usage relative to the quota. Unreported usage counts as zero.
+    pub fn quota_level(&self) -> QuotaLevel {
+        QuotaLevel::classify(self.quota, self.bytes.unwrap_or_default())
     }
 
-    /// The text that is signed.
+    /// Serializes the status as the JSON payload to sign.
     pub fn payload(&self) -> String {
-        let mut out = Ordered::new();
+        let mut out = ObjectWriter::new();
         out.add("subscription", self.subscription.to_string());
         out.add("host", self.host.to_string());
-        out.add("state", self.state.word());
+        out.add("state", self.state.as_str());
         out.add("paidUntil", self.paid_until);
         out.add("renews", self.renews);
         out.add("carrying", self.is_carrying);
         out.add("spaces", self.spaces);
         out.add("at", self.at);
-        out.add_some("bytes", self.bytes);
-        out.add_some("quota", self.quota);
-        let notice = |it: QuotaNotice| Object::from([("since", it.since), ("until", it.until)]);
-        out.add_some("full", self.full.map(notice));
-        out.add_some("readKey", self.read_key.map(|key| key.to_string()));
+        out.add_optional("bytes", self.bytes);
+        out.add_optional("quota", self.quota);
+        let to_object =
+            |notice: QuotaNotice| Object::from([("since", notice.since), ("until", notice.until)]);
+        out.add_optional("full", self.full.map(to_object));
+        out.add_optional("readKey", self.read_key.map(|key| key.to_string()));
         if let Some(fund) = self.fund {
-            out.add_json("balance", &fund.balance.to_string());
+            out.add_raw("balance", &fund.balance.to_string());
             out.add("daily", fund.daily);
         }
         out.finish()
     }
 
-    /// Signs it with the host key.
+    /// Signs the status with the host key.
     pub fn sign(&self, host: &SigningKey) -> SignedStatus {
         let payload = self.payload();
         let signature = host.sign(signed_text(&payload).as_bytes());
         SignedStatus { payload, signature }
     }
 
-    fn read(payload: &str) -> Option<Status> {
-        let payload = json::read(payload.as_bytes(), MESSAGE_DEPTH).ok()?;
+    fn parse(payload: &str) -> Option<Status> {
+        let payload = json::from_slice(payload.as_bytes(), MAX_MESSAGE_DEPTH).ok()?;
         let payload: &Object = payload.as_object()?;
         let string = |name| payload.get(name)?.as_str();
-        let number = |name| payload.get(name)?.whole_number();
+        let number = |name| payload.get(name)?.as_u64();
         let boolean = |name| payload.get(name)?.as_bool();
-        let full = |name| payload.get("full")?.as_object()?.get(name)?.whole_number();
+        let full = |name| payload.get("full")?.as_object()?.get(name)?.as_u64();
         let notice = |(since, until)| QuotaNotice { since, until };
         let balance = payload
             .get("balance")
-            .and_then(|it| text_of(it).parse().ok());
+            .and_then(|balance| canonical_string(balance).parse().ok());
         let fund = |(balance, daily)| Fund { balance, daily };
         Some(Status {
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
-            state: State::of_word(string("state")?)?,
+            state: State::parse(string("state")?)?,
             paid_until: number("paidUntil")?,
             renews: boolean("renews")?,
             is_carrying: boolean("carrying")?,
@@ -203,21 +207,21 @@ impl Status {
 }
 
 impl SignedStatus {
-    /// As it is answered.
+    /// Serializes the signed status as an HTTP response body.
     pub fn to_json(&self) -> String {
-        let mut out = Ordered::new();
+        let mut out = ObjectWriter::new();
         out.add("payload", &*self.payload);
         out.add("sig", base64url::encode(&self.signature));
         out.finish()
     }
 
-    /// Reads an answer. Nothing of it is checked yet.
+    /// Parses an HTTP response body without verifying it.
     pub fn parse(text: &[u8]) -> Option<SignedStatus> {
-        SignedStatus::read(&json::read(text, MESSAGE_DEPTH).ok()?)
+        SignedStatus::from_json(&json::from_slice(text, MAX_MESSAGE_DEPTH).ok()?)
     }
 
-    /// Reads one that was kept as JSON. Nothing of it is checked yet.
-    pub fn read(signed: &Value) -> Option<SignedStatus> {
+    /// Converts a JSON value without verifying it.
+    pub fn from_json(signed: &Value) -> Option<SignedStatus> {
         let string = |name| signed.as_object()?.get(name)?.as_str();
         Some(SignedStatus {
             payload: string("payload")?.to_owned(),
@@ -225,25 +229,21 @@ impl SignedStatus {
         })
     }
 
-    /// The status, if it is `host`'s about `subscription`: what a device checks.
+    /// Verifies that `host` issued this status for `subscription`, and returns it.
     ///
     /// # Errors
-    /// The first check that fails.
-    pub fn check(
-        &self,
-        host: &Did,
-        subscription: &SubscriptionId,
-    ) -> Result<Status, StatusRefusal> {
+    /// Returns the first check that failed.
+    pub fn verify(&self, host: &Did, subscription: &SubscriptionId) -> Result<Status, StatusError> {
         let signed = signed_text(&self.payload);
         if !host.public_key().verify(signed.as_bytes(), &self.signature) {
-            return Err(StatusRefusal::Signature);
+            return Err(StatusError::Signature);
         }
-        let status = Status::read(&self.payload).ok_or(StatusRefusal::Malformed)?;
+        let status = Status::parse(&self.payload).ok_or(StatusError::Malformed)?;
         if status.host != *host {
-            return Err(StatusRefusal::Host);
+            return Err(StatusError::WrongHost);
         }
         if status.subscription != *subscription {
-            return Err(StatusRefusal::Subscription);
+            return Err(StatusError::WrongSubscription);
         }
         Ok(status)
     }

@@ -1,114 +1,115 @@
-//! Subscriptions: what a host knows of one payer (08 §4, §8).
+//! The subscription model and its lifecycle states (08 §4, §8).
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use thiserror::Error;
 
-use crate::ordered::text_of;
+use crate::json_writer::canonical_string;
 use crate::pass::Pass;
 use crate::policy::Policy;
 
-const SPACE: &str = "space:";
+const SPACE_PREFIX: &str = "space:";
 
-/// How long a payment that was asked for may be made, in seconds.
-pub const INVOICE_SECONDS: u64 = 7 * 24 * 60 * 60;
+/// How long an invoice remains payable.
+pub const INVOICE_TTL_SECONDS: u64 = 7 * 24 * 60 * 60;
 
-/// Who a subscription is of.
+/// Identifies a subscription by its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SubscriptionId {
-    /// A key that an account made for this host alone.
+    /// A key that an account created for this host only.
     Account(Did),
-    /// A space that pays for itself.
+    /// A self-funded space.
     Space(ContentId),
 }
 
-/// A text names no subscription.
+/// The input is not a valid subscription id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("expected a P-256 DID or space:<space id>")]
-pub struct NoSubscriptionId;
+pub struct SubscriptionIdError;
 
-/// What a host knows of one payer.
+/// The host's record of one subscriber.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subscription {
-    /// Who it is of.
+    /// The subscription id.
     pub id: SubscriptionId,
-    /// Until when it is paid, in seconds since 1970; 0 before any payment.
+    /// End of the paid period, in Unix seconds, or 0 before any payment.
     pub paid_until: u64,
-    /// When it was made, in seconds since 1970.
-    pub since: u64,
-    /// Counts its changes, so that the bucket's copy never goes back.
+    /// Creation time, in Unix seconds.
+    pub created_at: u64,
+    /// Incremented on every change, so that an older backup never overwrites a newer one.
     pub revision: u64,
-    /// What its spaces may take, in bytes, where the operator said something else than for all.
+    /// The operator's override of the default quota, in bytes.
     pub quota: Option<u64>,
-    /// The carry space attached to it.
+    /// The attached carry space.
     pub carry: Option<Carry>,
-    /// The pass of a space that pays for itself.
+    /// The pass of a self-funded space.
     pub pass: Option<JsonText>,
-    /// A payment that was asked for.
+    /// The outstanding invoice.
     pub invoice: Option<Invoice>,
-    /// Members of its document that this host doesn't know, to be written back.
+    /// Unrecognized members of the backup document, preserved when it is rewritten.
     pub unknown: BTreeMap<Box<str>, UnknownMember>,
 }
 
 /// An attached carry space.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Carry {
-    /// The account whose it is.
+    /// The account that owns the carry space.
     pub account: Did,
-    /// The carry space.
+    /// The carry space's id.
     pub space: ContentId,
-    /// The invite to it, which holds its key.
+    /// The invite, which contains the space key.
     pub invite: Box<str>,
 }
 
-/// A payment that was asked for, as the document has it, and when that was.
+/// A requested payment, as stored in the backup document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invoice {
-    /// In seconds since 1970.
-    pub at: u64,
-    /// The whole member.
+    /// When the invoice was issued, in Unix seconds.
+    pub issued_at: u64,
+    /// The complete `invoice` member.
     pub json: JsonText,
 }
 
-/// A member of a document that this host doesn't know.
+/// An unrecognized member of a backup document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownMember {
-    /// Its value.
+    /// The raw value.
     pub json: JsonText,
-    /// Whether it was sealed.
+    /// Whether the member was in the encrypted part.
     pub is_sealed: bool,
 }
 
-/// A JSON value as it was written. What a host only keeps it keeps so.
+/// Raw JSON text, for values that the host stores verbatim.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JsonText(Box<str>);
 
-/// How a subscription stands (08 §8.1). Worked out whenever it is asked for, never kept.
+/// A subscription's lifecycle state (08 §8.1). Computed on demand and never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum State {
     /// The host has no such subscription.
     None,
-    /// It is paid, or the host is free.
+    /// The subscription is paid, or the host is free.
     Active,
-    /// It isn't, but lately was: all goes on.
+    /// The paid period ended recently. Service continues.
     Grace,
-    /// It is over, or was never paid.
+    /// The grace period has ended, or the subscription was never paid.
     Lapsed,
 }
 
 impl Subscription {
-    /// A subscription that was never paid, made at `now`. Its revision begins with that time: the
-    /// bucket may have the document of one that was forgotten, or lost with the database, and
-    /// whose revisions were lower.
+    /// Creates an unpaid subscription at `now`, in Unix seconds.
+    ///
+    /// The revision starts at `now` so that it exceeds that of any document left in the bucket by
+    /// an earlier subscription with this id, which may have been deleted or lost with the database.
     pub fn new(id: SubscriptionId, now: u64) -> Subscription {
         Subscription {
             id,
             paid_until: 0,
-            since: now,
+            created_at: now,
             revision: now,
             quota: None,
             carry: None,
@@ -118,9 +119,9 @@ impl Subscription {
         }
     }
 
-    /// How it stands at `now`, in seconds since 1970.
+    /// The state at `now`, in Unix seconds.
     pub fn state(&self, policy: &Policy, now: u64) -> State {
-        let was_free = self.since < policy.charges_since;
+        let was_free = self.created_at < policy.charges_since;
         let free_until = if was_free { policy.charges_since } else { 0 };
         let paid_until = self.paid_until.max(free_until);
         if policy.is_free || paid_until >= now {
@@ -133,20 +134,22 @@ impl Subscription {
         State::Lapsed
     }
 
-    /// What its spaces may take, in bytes; `None` for any.
+    /// The effective quota in bytes. `None` means unlimited.
     pub fn quota(&self, policy: &Policy) -> Option<u64> {
         self.quota.or(policy.quota)
     }
 
-    /// Whether there is a payment that was asked for and may still be made.
+    /// Whether there is an unexpired invoice.
     pub fn awaits_payment(&self, now: u64) -> bool {
         let invoice = self.invoice.as_ref();
-        invoice.is_some_and(|invoice| invoice.at.saturating_add(INVOICE_SECONDS) >= now)
+        invoice.is_some_and(|invoice| invoice.issued_at.saturating_add(INVOICE_TTL_SECONDS) >= now)
     }
 
-    /// A payment says that it is paid until `until`. Such words may come late, twice and in any
-    /// order: the date never goes back (08 §8.2). Whether it moved.
-    pub fn pay_until(&mut self, until: u64) -> bool {
+    /// Extends the paid period to `until` and returns whether it changed.
+    ///
+    /// Payment notifications can be late, duplicated or reordered, so the date never moves
+    /// backwards (08 §8.2).
+    pub fn extend_paid_until(&mut self, until: u64) -> bool {
         if until <= self.paid_until {
             return false;
         }
@@ -155,49 +158,53 @@ impl Subscription {
         true
     }
 
-    /// Takes from it what it asks to have carried by: its carry space, or the pass of a space that
-    /// pays for itself. The subscription and its date stay. Whether there was any.
+    /// Removes the carry space, or the pass of a self-funded space, and returns whether there was
+    /// one. The paid period is unaffected.
     pub fn detach(&mut self) -> bool {
-        let had = (self.carry.take(), self.pass.take());
-        if had == (None, None) {
+        let removed = (self.carry.take(), self.pass.take());
+        if removed == (None, None) {
             return false;
         }
         self.revision += 1;
         true
     }
 
-    /// The pass of a space that pays for itself, if it holds one that opens.
-    pub fn own_pass(&self) -> Option<Pass> {
+    /// The pass of a self-funded space, if a valid one is stored.
+    pub fn self_funded_pass(&self) -> Option<Pass> {
         let SubscriptionId::Space(space) = self.id else {
             return None;
         };
-        let pass = Pass::read(&self.pass.as_ref()?.value()).ok()?;
+        let pass = Pass::from_json(&self.pass.as_ref()?.value()).ok()?;
         (pass.space().id() == space).then_some(pass)
     }
 
-    /// The id by which a host notes for whom it carries spaces: that of the carry space attached. A
-    /// space that pays for itself has none; it goes by an id that no space has, while it holds a pass.
-    /// `None` where nothing is asked for.
-    pub fn asks_by(&self) -> Option<ContentId> {
+    /// The id under which this subscription's references are stored, or `None` if it has neither a
+    /// carry space nor a pass.
+    ///
+    /// This is the id of the attached carry space. A self-funded space has no carry space, so it
+    /// uses a synthetic id that no real space can have.
+    pub fn referrer_id(&self) -> Option<ContentId> {
         if let Some(carry) = &self.carry {
             return Some(carry.space);
         }
-        let is_own = matches!(self.id, SubscriptionId::Space(_)) && self.pass.is_some();
-        // A space's id is the hash of a constitution, and none begins as this text does.
-        is_own.then(|| ContentId::of(self.id.to_string().as_bytes()))
+        let is_self_funded = matches!(self.id, SubscriptionId::Space(_)) && self.pass.is_some();
+        // A space id is the hash of a constitution, and no constitution starts with `space:`.
+        is_self_funded.then(|| ContentId::of(self.id.to_string().as_bytes()))
     }
 }
 
-/// What a carry space may take that several subscriptions have attached, in bytes: as much as any
-/// of them. `None` for any.
-pub fn greatest_quota(of: &[Subscription], policy: &Policy) -> Option<u64> {
-    let mut quotas = of.iter().map(|subscription| subscription.quota(policy));
-    quotas.try_fold(0, |most: u64, quota| Some(most.max(quota?)))
+/// The quota of a carry space that is attached to several subscriptions: the largest of their
+/// quotas, in bytes. `None` means unlimited.
+pub fn max_quota(subscriptions: &[Subscription], policy: &Policy) -> Option<u64> {
+    let mut quotas = subscriptions
+        .iter()
+        .map(|subscription| subscription.quota(policy));
+    quotas.try_fold(0, |max: u64, quota| Some(max.max(quota?)))
 }
 
 impl State {
-    /// As a status has it.
-    pub fn word(self) -> &'static str {
+    /// The state's name in a status payload.
+    pub fn as_str(self) -> &'static str {
         match self {
             State::None => "none",
             State::Active => "active",
@@ -206,24 +213,24 @@ impl State {
         }
     }
 
-    /// The state that `word` says.
-    pub fn of_word(word: &str) -> Option<State> {
+    /// The inverse of [`State::as_str`].
+    pub fn parse(name: &str) -> Option<State> {
         let all = [State::None, State::Active, State::Grace, State::Lapsed];
-        all.into_iter().find(|state| state.word() == word)
+        all.into_iter().find(|state| state.as_str() == name)
     }
 }
 
 impl SubscriptionId {
-    /// Reads an id in its one spelling.
+    /// Parses an id in canonical form.
     ///
     /// # Errors
-    /// [`NoSubscriptionId`].
-    pub fn parse(text: &str) -> Result<SubscriptionId, NoSubscriptionId> {
-        let id = match text.strip_prefix(SPACE) {
+    /// Returns [`SubscriptionIdError`] for any other input.
+    pub fn parse(text: &str) -> Result<SubscriptionId, SubscriptionIdError> {
+        let id = match text.strip_prefix(SPACE_PREFIX) {
             Some(space) => ContentId::parse(space).ok().map(SubscriptionId::Space),
             None => Did::parse(text).ok().map(SubscriptionId::Account),
         };
-        id.ok_or(NoSubscriptionId)
+        id.ok_or(SubscriptionIdError)
     }
 }
 
@@ -231,43 +238,43 @@ impl fmt::Display for SubscriptionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SubscriptionId::Account(did) => did.fmt(f),
-            SubscriptionId::Space(space) => write!(f, "{SPACE}{space}"),
+            SubscriptionId::Space(space) => write!(f, "{SPACE_PREFIX}{space}"),
         }
     }
 }
 
 impl JsonText {
-    /// Takes a text that is JSON of the protocol (02 §1).
+    /// Wraps `text` if it is valid protocol JSON (02 §1).
     pub fn parse(text: &str) -> Option<JsonText> {
-        json::read(text.as_bytes(), MESSAGE_DEPTH).ok()?;
+        json::from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).ok()?;
         Some(JsonText(text.into()))
     }
 
-    /// The text.
+    /// The raw text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The value it says.
+    /// The parsed value.
     pub fn value(&self) -> Value {
-        json::read(self.0.as_bytes(), MESSAGE_DEPTH).unwrap_or(Value::Null)
+        json::from_slice(self.0.as_bytes(), MAX_MESSAGE_DEPTH).unwrap_or(Value::Null)
     }
 }
 
 impl From<&Value> for JsonText {
     fn from(value: &Value) -> JsonText {
-        JsonText(text_of(value).into())
+        JsonText(canonical_string(value).into())
     }
 }
 
-/// Shows nothing: what the text says may be a secret.
+/// Redacted, because the text may contain a secret.
 impl fmt::Debug for JsonText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("JsonText(..)")
     }
 }
 
-/// Shows nothing: the invite is a secret, and whose spaces are carried for whom is nobody's business.
+/// Redacted, because the invite is a secret and the account and space are private.
 impl fmt::Debug for Carry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Carry(..)")

@@ -109,10 +109,10 @@ mod tests {
         let metrics = OperationMetrics::register(&registry, total, duration, &["get", "put"]);
         let metrics = metrics.unwrap();
         let series = registry.gather().into_iter();
-        assert!(series.map(|it| it.get_metric().len()).eq([2, 6]));
+        assert!(series.map(|family| family.get_metric().len()).eq([2, 6]));
 
         for is_ok in [true, true, false] {
-            let call = metrics.observe("get", Span::none(), async { is_ok }, |it| *it);
+            let call = metrics.observe("get", Span::none(), async { is_ok }, |is_ok| *is_ok);
             assert_eq!(call.now_or_never(), Some(is_ok));
         }
         let hanging = metrics.observe("get", Span::none(), std::future::pending(), |()| true);

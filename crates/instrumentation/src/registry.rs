@@ -123,7 +123,7 @@ fn initialized<B: MetricVecBuilder>(metric: MetricVec<B>, labels: &[Label]) -> M
     for (_, values) in labels {
         combinations = combinations
             .iter()
-            .flat_map(|prefix| values.iter().map(|it| [&prefix[..], &[*it]].concat()))
+            .flat_map(|prefix| values.iter().map(|value| [&prefix[..], &[*value]].concat()))
             .collect();
     }
     for values in combinations {

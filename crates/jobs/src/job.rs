@@ -18,10 +18,10 @@ pub enum Next {
     Continue,
 }
 
-/// Unlimited retries with a delay that doubles from `first` to `max`, plus up to 100% jitter.
-pub fn backoff(first: Duration, max: Duration) -> ExponentialBuilder {
+/// Unlimited retries with a delay that doubles from `initial` to `max`, plus up to 100% jitter.
+pub fn backoff(initial: Duration, max: Duration) -> ExponentialBuilder {
     ExponentialBuilder::new()
-        .with_min_delay(first)
+        .with_min_delay(initial)
         .with_max_delay(max)
         .with_jitter()
         .without_max_times()
@@ -47,15 +47,16 @@ impl Job {
         }
     }
 
-    /// Runs up to `keys` keys at once. Retries get at most half of these slots, rounded up.
-    pub fn concurrency(mut self, keys: usize) -> Job {
-        self.concurrency = keys.max(1);
+    /// Runs up to `max_keys` keys concurrently. Retries get at most half of these slots, rounded
+    /// up.
+    pub fn concurrency(mut self, max_keys: usize) -> Job {
+        self.concurrency = max_keys.max(1);
         self
     }
 
     /// Sets the retry delays; see [`backoff`].
-    pub fn backoff(mut self, first: Duration, max: Duration) -> Job {
-        self.backoff = backoff(first, max);
+    pub fn backoff(mut self, initial: Duration, max: Duration) -> Job {
+        self.backoff = backoff(initial, max);
         self
     }
 

@@ -1,6 +1,6 @@
 //! Per-job metrics. The label is `name`, because Prometheus reserves `job` for the scrape target.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use instrumentation::Registry;
 use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
@@ -69,7 +69,7 @@ impl JobMetrics {
         let duration = self.duration.with_label_values(&[name]);
         duration.observe(elapsed.as_secs_f64());
         if result == "ok" {
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+            let now = clock::UnixTime::now().milliseconds() as f64 / 1000.0;
             self.last_success.with_label_values(&[name]).set(now);
         }
     }

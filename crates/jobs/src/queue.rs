@@ -15,7 +15,7 @@ use crate::job::{Job, Next};
 const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
 /// A scan adds about this many keys, once fewer than this many are waiting.
-const PAGE: usize = 64;
+const PAGE_SIZE: usize = 64;
 const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Identifies one item of a job's work. A job without items uses `()`.
@@ -88,8 +88,9 @@ impl<K: Key> Queue<K> {
         }
     }
 
-    /// Triggers `key` even if it is backing off. The future tells whether the next run to start
-    /// succeeded, including all its [`Next::Continue`] slices; false if the job has stopped.
+    /// Triggers `key` even if it is backing off. The future resolves to whether the next run to
+    /// start succeeded, including all its [`Next::Continue`] slices. It resolves to false if the
+    /// job has stopped.
     pub fn run_now(&self, key: K) -> impl Future<Output = bool> + use<K> {
         let (waiter, succeeded) = oneshot::channel();
         let mut state = self.state.lock();
@@ -107,7 +108,7 @@ impl<K: Key> Queue<K> {
     /// shortly if it reached the limit.
     ///
     /// # Errors
-    /// Those of `find`.
+    /// If `find` fails.
     pub async fn refill<E, R>(
         &self,
         interval: Duration,
@@ -116,7 +117,7 @@ impl<K: Key> Queue<K> {
     where
         R: Future<Output = Result<Vec<K>, E>>,
     {
-        while self.state.lock().scheduled.len() >= PAGE {
+        while self.state.lock().scheduled.len() >= PAGE_SIZE {
             sleep(REFILL_INTERVAL).await;
         }
         let limit = self.scan_limit();
@@ -133,7 +134,7 @@ impl<K: Key> Queue<K> {
 
     /// A query limit that reaches past all queued keys, so that failing keys cannot fill every page.
     pub fn scan_limit(&self) -> usize {
-        self.state.lock().entries.len() + PAGE
+        self.state.lock().entries.len() + PAGE_SIZE
     }
 
     /// Waits for a due key and marks it as running. Cancel-safe.

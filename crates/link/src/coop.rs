@@ -22,13 +22,13 @@ mod tests {
     use std::cell::Cell;
 
     /// Counts the calls that one task makes before another task runs.
-    async fn in_a_row(bytes: usize) -> usize {
+    async fn calls_before_yield(bytes: usize) -> usize {
         // Resets the budget.
         tokio::task::yield_now().await;
-        let (done, is_other_done) = (Cell::new(0), Cell::new(false));
+        let (calls, is_other_done) = (Cell::new(0), Cell::new(false));
         let working = async {
             while !is_other_done.get() {
-                done.set(done.get() + 1);
+                calls.set(calls.get() + 1);
                 consume_budget_for(bytes).await;
             }
         };
@@ -37,14 +37,20 @@ mod tests {
             is_other_done.set(true);
         };
         tokio::join!(biased; working, other);
-        done.get()
+        calls.get()
     }
 
     #[tokio::test]
     async fn larger_inputs_yield_sooner() {
-        assert_eq!(in_a_row(BYTES_PER_UNIT * TASK_BUDGET / 4).await, 5);
-        assert_eq!(in_a_row(BYTES_PER_UNIT).await, TASK_BUDGET + 1);
+        assert_eq!(
+            calls_before_yield(BYTES_PER_UNIT * TASK_BUDGET / 4).await,
+            5
+        );
+        assert_eq!(calls_before_yield(BYTES_PER_UNIT).await, TASK_BUDGET + 1);
         // One call yields at most once.
-        assert_eq!(in_a_row(100 * BYTES_PER_UNIT * TASK_BUDGET).await, 2);
+        assert_eq!(
+            calls_before_yield(100 * BYTES_PER_UNIT * TASK_BUDGET).await,
+            2
+        );
     }
 }

@@ -27,12 +27,12 @@ impl Window {
     }
 
     /// Records a sent message.
-    pub fn sent(&mut self, bytes: usize) {
+    pub fn record_sent(&mut self, bytes: usize) {
         self.outstanding = self.outstanding.saturating_add(bytes);
     }
 
     /// Records credit from the receiver. Excess credit is ignored.
-    pub fn returned(&mut self, bytes: usize) {
+    pub fn add_credit(&mut self, bytes: usize) {
         self.outstanding = self.outstanding.saturating_sub(bytes);
     }
 
@@ -61,23 +61,23 @@ mod tests {
     fn a_message_bigger_than_the_window_is_sent_alone() {
         let mut window = Window::new(10 * UNIT);
         assert!(window.may_send(100 * UNIT));
-        window.sent(100 * UNIT);
+        window.record_sent(100 * UNIT);
         assert!(!window.may_send(1));
-        window.returned(99 * UNIT);
+        window.add_credit(99 * UNIT);
         assert!(window.may_send(9 * UNIT));
         assert!(!window.may_send(9 * UNIT + 1));
         // The receiver may withhold the remaining credit.
-        window.returned(1);
+        window.add_credit(1);
         assert!(window.may_send(100 * UNIT));
     }
 
     #[test]
     fn excess_credit_is_ignored() {
         let mut window = Window::new(10);
-        window.sent(4);
-        window.returned(1000);
+        window.record_sent(4);
+        window.add_credit(1000);
         assert_eq!(window.outstanding(), 0);
-        window.sent(10);
+        window.record_sent(10);
         assert!(window.is_full());
     }
 
@@ -91,10 +91,10 @@ mod tests {
             let mut in_flight: VecDeque<usize> = VecDeque::new();
             for (send, bytes) in steps {
                 if send && window.may_send(bytes) {
-                    window.sent(bytes);
+                    window.record_sent(bytes);
                     in_flight.push_back(bytes);
                 } else if let Some(done) = in_flight.pop_front() {
-                    window.returned(done);
+                    window.add_credit(done);
                 }
                 let sum: usize = in_flight.iter().sum();
                 let biggest = in_flight.iter().copied().max().unwrap_or(0);

@@ -271,7 +271,7 @@ impl State {
                 let count = self
                     .connections_by_address
                     .get(&address)
-                    .map_or(0, |it| *it);
+                    .map_or(0, |count| *count);
                 if count >= self.limits.connections_per_address {
                     self.enqueue(origin, ToFront::Limited { connection });
                     return None;
@@ -346,8 +346,8 @@ impl State {
 
     fn shed_inbound(&mut self) {
         while self.inbound_bytes > self.limits.inbound_bytes
-            && self.sessions.values().any(|it| it.is_remote)
-            && let Some(id) = self.victim(|it| it.inbound_bytes)
+            && self.sessions.values().any(|session| session.is_remote)
+            && let Some(id) = self.victim(|connection| connection.inbound_bytes)
         {
             self.evict(id, "the worker has too many unprocessed messages");
         }
@@ -356,10 +356,13 @@ impl State {
     fn shed_outbound(&mut self) {
         let queued = |session: &SessionState| session.queue.bytes();
         while self.sessions.values().map(queued).sum::<usize>() > self.limits.outbound_bytes
-            && let Some((&longest, session)) = self.sessions.iter().max_by_key(|(_, it)| queued(it))
+            && let Some((&longest, session)) = self
+                .sessions
+                .iter()
+                .max_by_key(|(_, session)| queued(session))
         {
-            let victim = self.victim(|it| match it.origin.session == longest {
-                true => session.queue.data_bytes(it.origin.id),
+            let victim = self.victim(|connection| match connection.origin.session == longest {
+                true => session.queue.data_bytes(connection.origin.id),
                 false => 0,
             });
             if let Some(id) = victim {
@@ -373,12 +376,16 @@ impl State {
 
     /// The largest connection of the address with the most bytes. `None` if all are empty.
     fn victim(&self, bytes: impl Fn(&Connection) -> usize) -> Option<u64> {
-        let candidates = self.connections.iter().filter(|(_, it)| bytes(it) > 0);
+        let candidates = self
+            .connections
+            .iter()
+            .filter(|(_, connection)| bytes(connection) > 0);
         let mut totals = HashMap::<u64, usize>::new();
         for (_, connection) in candidates.clone() {
             *totals.entry(connection.address).or_default() += bytes(connection);
         }
-        let largest = candidates.max_by_key(|(_, it)| (totals[&it.address], bytes(it)));
+        let largest = candidates
+            .max_by_key(|(_, connection)| (totals[&connection.address], bytes(connection)));
         largest.map(|(id, _)| *id)
     }
 

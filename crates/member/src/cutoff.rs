@@ -1,35 +1,35 @@
-//! Cutoffs as a member writes them: what it holds of the lines of an account it takes power from
-//! (03 §6.3).
+//! Computes cutoffs: the stored line positions that keep standing when an account or key loses
+//! permissions (03 §6.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_access::MAX_PLACES;
+use minca_access::MAX_CUTOFF_POSITIONS;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::line::Line;
 
-use crate::gatekeeper::root_of;
+use crate::gatekeeper::author_account;
 use crate::replica::Replica;
 
-/// The cutoff of a change that takes power from an account: for each of its keys and each
-/// collection, the end of the unbroken line that is held.
-pub fn of_account(replica: &Replica, account: &Did) -> Object {
-    let held = replica.holdings().versions();
-    let theirs = held.filter(|version| root_of(version) == Some(*account));
-    let keys: BTreeSet<String> = theirs
+/// Returns the cutoff for a change that reduces an account's permissions. It lists the end of the
+/// unbroken stored line for each of the account's keys and each collection.
+pub fn for_account(replica: &Replica, account: &Did) -> Object {
+    let versions = replica.store().versions();
+    let authored = versions.filter(|version| author_account(version) == Some(*account));
+    let keys: BTreeSet<String> = authored
         .filter_map(|version| version.author().as_str().map(str::to_owned))
         .collect();
-    of_keys(replica, &keys)
+    for_keys(replica, &keys)
 }
 
-/// The cutoff of a change that revokes a key.
-pub fn of_key(replica: &Replica, key: &Did) -> Object {
-    of_keys(replica, &BTreeSet::from([key.to_string()]))
+/// Returns the cutoff for a change that revokes a key.
+pub fn for_key(replica: &Replica, key: &Did) -> Object {
+    for_keys(replica, &BTreeSet::from([key.to_string()]))
 }
 
-fn of_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
+fn for_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
     let mut lines: BTreeMap<(&str, &str), Line> = BTreeMap::new();
-    for version in replica.holdings().versions() {
+    for version in replica.store().versions() {
         let author = version.author().as_str();
         if let Some(author) = author.filter(|author| keys.contains(*author)) {
             let line = lines.entry((version.collection(), author)).or_default();
@@ -44,12 +44,12 @@ fn of_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
     let ends = lines
         .into_iter()
         .filter_map(|((collection, key), line)| Some((collection, key, line.unbroken_end()?)));
-    first_places(ends, is_defined)
+    build_cutoff(ends, is_defined)
 }
 
-/// Defined collections first, then the others, each in name order and within one by key; as many as
-/// a cutoff may name.
-fn first_places<'a>(
+/// Builds a cutoff of at most `MAX_CUTOFF_POSITIONS` entries. Defined collections take priority; ties are
+/// ordered by collection name, then key.
+fn build_cutoff<'a>(
     ends: impl Iterator<Item = (&'a str, &'a str, u64)>,
     is_defined: impl Fn(&str) -> bool,
 ) -> Object {
@@ -58,7 +58,7 @@ fn first_places<'a>(
         .collect();
     ends.sort_unstable();
     let mut by_key: BTreeMap<&str, Object> = BTreeMap::new();
-    for (_, collection, key, end) in ends.into_iter().take(MAX_PLACES) {
+    for (_, collection, key, end) in ends.into_iter().take(MAX_CUTOFF_POSITIONS) {
         by_key.entry(key).or_default().insert(collection, end);
     }
     let mut cutoff = Object::new();
@@ -73,17 +73,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_more_places_than_fit_defined_collections_come_first_each_in_name_order() {
-        let names: Vec<String> = (0..MAX_PLACES)
+    fn truncation_prefers_defined_collections_then_name_order() {
+        let names: Vec<String> = (0..MAX_CUTOFF_POSITIONS)
             .map(|number| format!("app.a{number:04}"))
             .collect();
         let mut ends: Vec<(&str, &str, u64)> =
             names.iter().map(|name| (&**name, "one", 3)).collect();
         ends.push(("app.z", "one", 7));
         ends.push(("app.z", "two", 8));
-        let cutoff = first_places(ends.into_iter().rev(), |name| name == "app.z");
+        let cutoff = build_cutoff(ends.into_iter().rev(), |name| name == "app.z");
         let lines = |key: &str| cutoff.get(key).and_then(Value::as_object).unwrap();
-        assert_eq!(lines("one").len() + lines("two").len(), MAX_PLACES);
+        assert_eq!(
+            lines("one").len() + lines("two").len(),
+            MAX_CUTOFF_POSITIONS
+        );
         assert_eq!(lines("one").get("app.z"), Some(&Value::from(7_u64)));
         assert_eq!(lines("two").get("app.z"), Some(&Value::from(8_u64)));
         assert!(lines("one").contains("app.a1021"));

@@ -1,4 +1,4 @@
-//! What a member's folder keeps with a space, beside what is held of it.
+//! Per-space settings in a member's folder (keys, hosts and invite data), saved as a space card.
 
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
@@ -11,21 +11,22 @@ const INVITED_NODES: &str = "inviteNodes";
 const INVITE_SECRET: &str = "inviteSecret";
 const PURPOSE: &str = "purpose";
 
-/// What a space is to the account that has it in its folder.
+/// The role that a space plays for the account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Purpose {
-    /// People write in it.
+    /// An ordinary space with user records.
     #[default]
     Records,
-    /// The account keeps in it what its devices are to know.
+    /// The account registry, which shares settings between the account's devices.
     Registry,
-    /// It tells one host what to carry (08 §10), and is synced with no other.
+    /// A carry space, which lists the spaces for one host (08 §10) and is synced only with that
+    /// host.
     Carry,
 }
 
 impl Purpose {
-    /// What a card says; nothing of a space for people.
-    pub fn word(self) -> Option<&'static str> {
+    /// Returns the value of a card's `purpose` field, which ordinary spaces omit.
+    pub fn as_str(self) -> Option<&'static str> {
         match self {
             Purpose::Records => None,
             Purpose::Registry => Some("registry"),
@@ -33,30 +34,33 @@ impl Purpose {
         }
     }
 
-    fn of_word(word: Option<&str>) -> Purpose {
-        let own = [Purpose::Registry, Purpose::Carry];
-        let found = own.into_iter().find(|purpose| purpose.word() == word);
+    fn parse(name: Option<&str>) -> Purpose {
+        let candidates = [Purpose::Registry, Purpose::Carry];
+        let found = candidates
+            .into_iter()
+            .find(|purpose| purpose.as_str() == name);
         found.unwrap_or_default()
     }
 }
 
-/// A space in a folder.
+/// A space in a member's folder, with its sync settings.
 #[derive(Clone)]
 pub struct SpaceEntry {
     /// The space, with its keys.
     pub space: Space,
-    /// The nodes it is synced with, as given.
+    /// URLs of the nodes to sync with.
     pub nodes: Vec<String>,
-    /// The nodes an invite named. They are the inviter's word, never passed on (03 §7.4).
+    /// URLs of the nodes listed in an invite. Only the inviter vouches for them, so they are never
+    /// passed on (03 §7.4).
     pub invited_nodes: Vec<String>,
-    /// The secret to join with, until this account has joined (03 §7.3).
+    /// The invite secret, stored until this account has joined (03 §7.3).
     pub invite_secret: Option<[u8; 32]>,
-    /// What it is to this account.
+    /// The role that the space plays for the account.
     pub purpose: Purpose,
 }
 
 impl SpaceEntry {
-    /// A space nobody invited to.
+    /// Creates an entry for an ordinary space without invite data.
     pub fn new(space: Space, nodes: Vec<String>) -> SpaceEntry {
         SpaceEntry {
             space,
@@ -67,12 +71,12 @@ impl SpaceEntry {
         }
     }
 
-    /// Whether it is synced with a node.
+    /// Returns whether the space is synced with `node`.
     pub fn is_synced_with(&self, node: &str) -> bool {
         self.nodes.iter().any(|known| is_same_node(known, node))
     }
 
-    /// Syncs it with a node from now on. Whether that is new.
+    /// Adds a node to sync with. Returns `false` if it was already present.
     pub fn add_node(&mut self, node: &str) -> bool {
         let is_new = !self.is_synced_with(node);
         if is_new {
@@ -81,40 +85,39 @@ impl SpaceEntry {
         is_new
     }
 
-    /// Syncs it with a node no more. Whether it did.
-    pub fn drop_node(&mut self, node: &str) -> bool {
+    /// Removes a node. Returns whether it was present.
+    pub fn remove_node(&mut self, node: &str) -> bool {
         let before = self.nodes.len();
         self.nodes.retain(|known| !is_same_node(known, node));
         self.nodes.len() < before
     }
 
-    /// The card as it is kept: [`Space::card`] and the rest.
+    /// Serializes the entry for local storage: [`Space::to_card`] plus this entry's settings.
     pub fn to_card(&self) -> Object {
-        let mut card = self.space.card();
-        card.insert(NODES, texts(&self.nodes));
+        let mut card = self.space.to_card();
+        card.insert(NODES, to_json_strings(&self.nodes));
         if !self.invited_nodes.is_empty() {
-            card.insert(INVITED_NODES, texts(&self.invited_nodes));
+            card.insert(INVITED_NODES, to_json_strings(&self.invited_nodes));
         }
         if let Some(secret) = &self.invite_secret {
             card.insert(INVITE_SECRET, base64url::encode(secret));
         }
-        if let Some(purpose) = self.purpose.word() {
+        if let Some(purpose) = self.purpose.as_str() {
             card.insert(PURPOSE, purpose);
         }
         card
     }
 
-    /// The card as it is given to another device: without what came with an invite.
-    pub fn to_handed_on_card(&self) -> Object {
-        let handed_on = SpaceEntry {
+    /// Serializes the entry for another device, leaving out the invite data.
+    pub fn to_exported_card(&self) -> Object {
+        let exported = SpaceEntry {
             purpose: self.purpose,
             ..SpaceEntry::new(self.space.clone(), self.nodes.clone())
         };
-        handed_on.to_card()
+        exported.to_card()
     }
 
-    /// Reads a card, kept here or written by another device. Members it doesn't know are ignored,
-    /// and nodes that are no text.
+    /// Parses a local or exported card. Unknown fields and non-string nodes are ignored.
     ///
     /// # Errors
     /// [`SpaceError`].
@@ -122,19 +125,19 @@ impl SpaceEntry {
         let secret = card.get(INVITE_SECRET).map(|secret| {
             let secret = secret.as_str();
             let secret = secret.and_then(|secret| base64url::decode_exact(secret).ok());
-            secret.ok_or(SpaceError::Card)
+            secret.ok_or(SpaceError::InvalidCard)
         });
         Ok(SpaceEntry {
             space: Space::from_card(card)?,
-            nodes: list(card, NODES),
-            invited_nodes: list(card, INVITED_NODES),
+            nodes: string_list(card, NODES),
+            invited_nodes: string_list(card, INVITED_NODES),
             invite_secret: secret.transpose()?,
-            purpose: Purpose::of_word(card.get(PURPOSE).and_then(Value::as_str)),
+            purpose: Purpose::parse(card.get(PURPOSE).and_then(Value::as_str)),
         })
     }
 }
 
-/// Shows the space: secrets belong in no log.
+/// Omits secrets so that they cannot reach a log.
 impl std::fmt::Debug for SpaceEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SpaceEntry")
@@ -144,19 +147,19 @@ impl std::fmt::Debug for SpaceEntry {
     }
 }
 
-/// Whether two node URLs are of one node: both are pinned to it, or they have one address.
+/// Returns whether two URLs refer to the same node, by address or by pin.
 pub fn is_same_node(a: &str, b: &str) -> bool {
-    let (Ok(a), Ok(b)) = (NodeUrl::parse_typed(a), NodeUrl::parse_typed(b)) else {
+    let (Ok(a), Ok(b)) = (NodeUrl::parse_user_input(a), NodeUrl::parse_user_input(b)) else {
         return a == b;
     };
     a.address() == b.address() || (a.pin().is_some() && a.pin() == b.pin())
 }
 
-fn texts(list: &[String]) -> Vec<Value> {
+fn to_json_strings(list: &[String]) -> Vec<Value> {
     list.iter().map(|text| text.as_str().into()).collect()
 }
 
-fn list(card: &Object, name: &str) -> Vec<String> {
+fn string_list(card: &Object, name: &str) -> Vec<String> {
     let list = card.get(name).and_then(Value::as_array);
     let texts = list.unwrap_or_default().iter().filter_map(Value::as_str);
     texts.map(str::to_owned).collect()
@@ -165,17 +168,17 @@ fn list(card: &Object, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::UnixTime;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use crate::space::Visibility;
+    use clock::UnixTime;
 
     #[test]
-    fn what_came_with_an_invite_is_kept_and_not_handed_on() {
+    fn invite_data_is_saved_but_not_exported() {
         let founder = crate::identity::Account::from_seed([5; 16])
             .did()
             .to_string();
         let now = UnixTime::from_milliseconds(0);
-        let mut randomness = FixedRandomness::new(1);
+        let mut randomness = SeededRandomness::new(1);
         let space = Space::found("Notes", Visibility::Private, &founder, now, &mut randomness);
         let entry = SpaceEntry {
             invited_nodes: vec!["wss://theirs.example/peer".to_owned()],
@@ -183,20 +186,23 @@ mod tests {
             purpose: Purpose::Registry,
             ..SpaceEntry::new(space.unwrap(), vec!["wss://ours.example/peer".to_owned()])
         };
-        let kept = SpaceEntry::from_card(&entry.to_card()).unwrap();
-        assert_eq!(kept.to_card(), entry.to_card());
-        assert_eq!(kept.invited_nodes, entry.invited_nodes);
-        assert_eq!(kept.invite_secret, entry.invite_secret);
-        assert_eq!(kept.purpose, Purpose::Registry);
-        let handed_on = SpaceEntry::from_card(&entry.to_handed_on_card()).unwrap();
-        assert_eq!(handed_on.nodes, entry.nodes);
-        assert!(handed_on.invited_nodes.is_empty() && handed_on.invite_secret.is_none());
-        let mut bad = entry.to_card();
-        bad.insert("inviteSecret", "short");
-        assert!(matches!(SpaceEntry::from_card(&bad), Err(SpaceError::Card)));
+        let restored = SpaceEntry::from_card(&entry.to_card()).unwrap();
+        assert_eq!(restored.to_card(), entry.to_card());
+        assert_eq!(restored.invited_nodes, entry.invited_nodes);
+        assert_eq!(restored.invite_secret, entry.invite_secret);
+        assert_eq!(restored.purpose, Purpose::Registry);
+        let exported = SpaceEntry::from_card(&entry.to_exported_card()).unwrap();
+        assert_eq!(exported.nodes, entry.nodes);
+        assert!(exported.invited_nodes.is_empty() && exported.invite_secret.is_none());
+        let mut invalid = entry.to_card();
+        invalid.insert("inviteSecret", "short");
+        assert!(matches!(
+            SpaceEntry::from_card(&invalid),
+            Err(SpaceError::InvalidCard)
+        ));
     }
     #[test]
-    fn a_node_is_known_by_its_address_or_by_its_pin() {
+    fn nodes_match_by_address_or_pin() {
         let did = crate::identity::Account::from_seed([6; 16]).did();
         let other = crate::identity::Account::from_seed([7; 16]).did();
         let a = |pin| format!("wss://a.example/peer#{pin}");

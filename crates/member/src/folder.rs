@@ -1,17 +1,16 @@
-//! A member's folder on disk: its account, and the spaces it is in.
+//! A member's data directory, which contains its account and spaces.
 //!
 //! ```text
-//! account.json               the account's seed and the device's key
-//! lock                       held by the one process that has the folder open
-//! spaces/<space id>/card.json      the space, its keys, the nodes it is synced with, and what it
-//!                                  was invited with
-//! spaces/<space id>/versions.jsonl what is held of it
-//! spaces/<space id>/files/         its files, as stored: see [`FolderFiles`]
+//! account.json                      the account's seed and the device's key
+//! lock                              locked by the process that has the folder open
+//! spaces/<space id>/card.json       the constitution, keys, node URLs and invite data
+//! spaces/<space id>/versions.jsonl  the journal of stored versions
+//! spaces/<space id>/files/          encrypted files, see `DiskFileStore`
 //! ```
 //!
-//! Nothing in it is sealed: **whoever reads the folder is the account, and reads its spaces.** It is
-//! made so that only its owner may enter it, and its files with secrets so that only their owner
-//! may read them.
+//! Keys are stored unencrypted, so **anyone who can read the folder controls the account and can
+//! read its spaces.** The folder and the files with secrets are created with owner-only
+//! permissions.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -19,15 +18,15 @@ use std::path::{Path, PathBuf};
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 use thiserror::Error;
 
 use crate::entry::SpaceEntry;
-use crate::files::FolderFiles;
-use crate::holdings::{Holdings, JournalError};
+use crate::files::DiskFileStore;
 use crate::identity::{Account, Device};
+use crate::local_store::{JournalError, LocalStore};
 use crate::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::replica::Replica;
 use crate::space::{Space, SpaceError};
@@ -39,7 +38,7 @@ const CARD: &str = "card.json";
 const VERSIONS: &str = "versions.jsonl";
 const FILES: &str = "files";
 
-/// Why a folder can't be used.
+/// An error accessing a member's folder.
 #[derive(Debug, Error)]
 pub enum FolderError {
     /// Reading or writing failed.
@@ -47,44 +46,44 @@ pub enum FolderError {
     Io {
         /// The file or folder.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         error: io::Error,
     },
-    /// There is no account in it.
+    /// The folder has no account.
     #[error("{0}: this folder has no account")]
     NoAccount(PathBuf),
-    /// There is an account in it already.
+    /// The folder already has an account.
     #[error("{0}: this folder already has an account")]
     AccountExists(PathBuf),
-    /// Another process has it open.
+    /// Another process has the folder open.
     #[error("{0}: another process has this folder open")]
     InUse(PathBuf),
-    /// A file in it is not what it should be.
+    /// A file in the folder is malformed.
     #[error("{path}: expected {expected}")]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What it should be.
+        /// A description of the expected content.
         expected: &'static str,
     },
-    /// The space is not in it.
+    /// The space is not in the folder.
     #[error("this member has not joined the space {0}")]
     NoSpace(ContentId),
-    /// The space is in it already.
+    /// The space is already in the folder.
     #[error("this member has already joined the space {0}")]
     SpaceExists(ContentId),
-    /// The space's card.
+    /// A space's card is invalid.
     #[error(transparent)]
     Space(#[from] SpaceError),
-    /// The space's versions.
+    /// A space's journal cannot be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// There were no random bytes.
+    /// Generating a key failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
-/// A member's folder, which no other process has open.
+/// An open member folder, locked against other processes.
 #[derive(Debug)]
 pub struct MemberFolder {
     path: PathBuf,
@@ -94,7 +93,7 @@ pub struct MemberFolder {
 }
 
 impl MemberFolder {
-    /// Makes a folder for `account`, with a fresh device key.
+    /// Creates a folder for `account` with a new device key.
     ///
     /// # Errors
     /// [`FolderError`].
@@ -103,10 +102,10 @@ impl MemberFolder {
         account: Account,
         randomness: &mut dyn Randomness,
     ) -> Result<MemberFolder, FolderError> {
-        make_folder(path).map_err(|error| at(path, error))?;
+        create_private_dir(path).map_err(|error| io_error(path, error))?;
         let lock = lock(path)?;
         let file = path.join(ACCOUNT);
-        if fs::exists(&file).map_err(|error| at(&file, error))? {
+        if fs::exists(&file).map_err(|error| io_error(&file, error))? {
             return Err(FolderError::AccountExists(path.to_owned()));
         }
         let device_key = account.new_device(randomness)?.key().clone();
@@ -126,7 +125,7 @@ impl MemberFolder {
     /// [`FolderError`].
     pub fn open(path: &Path) -> Result<MemberFolder, FolderError> {
         let file = path.join(ACCOUNT);
-        if !fs::exists(&file).map_err(|error| at(&file, error))? {
+        if !fs::exists(&file).map_err(|error| io_error(&file, error))? {
             return Err(FolderError::NoAccount(path.to_owned()));
         }
         let lock = lock(path)?;
@@ -148,26 +147,29 @@ impl MemberFolder {
         })
     }
 
-    /// The account.
+    /// Returns the account.
     pub fn account(&self) -> &Account {
         &self.account
     }
 
-    /// The device.
+    /// Returns the device.
     pub fn device(&self) -> Device {
         Device::with_key(self.account.clone(), self.device_key.clone())
     }
 
-    /// Goes on under a fresh device key, in every space.
+    /// Replaces the device key, which all spaces share.
     ///
     /// # Errors
     /// [`FolderError`].
-    pub fn take_fresh_key(&mut self, randomness: &mut dyn Randomness) -> Result<(), FolderError> {
+    pub fn rotate_device_key(
+        &mut self,
+        randomness: &mut dyn Randomness,
+    ) -> Result<(), FolderError> {
         self.device_key = self.account.new_device(randomness)?.key().clone();
         self.save_account()
     }
 
-    /// Takes a space in, with the nodes to sync it with.
+    /// Adds a space and the nodes to sync it with.
     ///
     /// # Errors
     /// [`FolderError`].
@@ -175,21 +177,21 @@ impl MemberFolder {
         self.add_entry(&SpaceEntry::new(space.clone(), nodes))
     }
 
-    /// As [`add_space`](Self::add_space), with all that is kept with the space.
+    /// Like [`add_space`](Self::add_space), but takes a complete entry.
     ///
     /// # Errors
     /// [`FolderError`].
     pub fn add_entry(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         let id = entry.space.id();
         let folder = self.space_folder(id);
-        if fs::exists(folder.join(CARD)).map_err(|error| at(&folder, error))? {
+        if fs::exists(folder.join(CARD)).map_err(|error| io_error(&folder, error))? {
             return Err(FolderError::SpaceExists(id));
         }
-        fs::create_dir_all(&folder).map_err(|error| at(&folder, error))?;
+        fs::create_dir_all(&folder).map_err(|error| io_error(&folder, error))?;
         self.save_space(entry)
     }
 
-    /// Writes a space's card anew.
+    /// Overwrites a space's card.
     ///
     /// # Errors
     /// [`FolderError`].
@@ -198,7 +200,7 @@ impl MemberFolder {
         write_secret(&card, &entry.to_card())
     }
 
-    /// The spaces in it, by id.
+    /// Returns all spaces, sorted by id.
     ///
     /// # Errors
     /// [`FolderError`].
@@ -207,10 +209,10 @@ impl MemberFolder {
         let mut ids = Vec::new();
         match fs::read_dir(&folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(at(&folder, error)),
+            Err(error) => return Err(io_error(&folder, error)),
             Ok(entries) => {
                 for entry in entries {
-                    let name = entry.map_err(|error| at(&folder, error))?.file_name();
+                    let name = entry.map_err(|error| io_error(&folder, error))?.file_name();
                     ids.extend(name.to_str().and_then(|name| ContentId::parse(name).ok()));
                 }
             }
@@ -219,7 +221,7 @@ impl MemberFolder {
         let mut spaces = Vec::with_capacity(ids.len());
         for id in ids {
             match self.space(id) {
-                // What is left of taking one in, or of letting one go, that was cut off.
+                // Left over from an interrupted add or removal.
                 Err(FolderError::NoSpace(_)) => {}
                 space => spaces.push(space?),
             }
@@ -227,48 +229,48 @@ impl MemberFolder {
         Ok(spaces)
     }
 
-    /// A space in it.
+    /// Loads one space's entry.
     ///
     /// # Errors
-    /// [`FolderError::NoSpace`] where it isn't.
+    /// [`FolderError::NoSpace`] if the space is not in the folder.
     pub fn space(&self, id: ContentId) -> Result<SpaceEntry, FolderError> {
         let file = self.space_folder(id).join(CARD);
-        if !fs::exists(&file).map_err(|error| at(&file, error))? {
+        if !fs::exists(&file).map_err(|error| io_error(&file, error))? {
             return Err(FolderError::NoSpace(id));
         }
         let card = read_object(&file, "a space card as JSON")?;
         Ok(SpaceEntry::from_card(&card)?)
     }
 
-    /// Lets go of a space and all that is held of it.
+    /// Deletes a space and all of its local data.
     ///
     /// # Errors
     /// [`FolderError::Io`].
-    pub fn forget_space(&self, id: ContentId) -> Result<(), FolderError> {
+    pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
         let folder = self.space_folder(id);
-        // Without its card it is none, whatever else is left.
+        // Remove the card first: a directory without one is ignored.
         let removed = fs::remove_file(folder.join(CARD)).and_then(|()| fs::remove_dir_all(&folder));
         match removed {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(&folder, error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(&folder, error)),
             _ => Ok(()),
         }
     }
 
-    /// Opens what is held of a space.
+    /// Opens the local replica of a space.
     ///
     /// # Errors
     /// [`FolderError`].
     pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
         let folder = self.space_folder(entry.space.id());
-        let holdings = Holdings::open(&folder.join(VERSIONS))?;
+        let store = LocalStore::open(&folder.join(VERSIONS))?;
         let randomness = Box::new(SystemRandomness);
-        let mut replica = Replica::new(entry.space.clone(), self.device(), holdings, randomness);
+        let mut replica = Replica::new(entry.space.clone(), self.device(), store, randomness);
         let path = folder.join(FILES);
-        let files = FolderFiles::open(path.clone()).map_err(|error| at(&path, error))?;
-        replica.sync_mut().keep_files_in(Box::new(files));
+        let files = DiskFileStore::open(path.clone()).map_err(|error| io_error(&path, error))?;
+        replica.sync_mut().set_file_store(Box::new(files));
         replica
-            .drop_unnamed_files()
-            .map_err(|error| at(&path, error))?;
+            .remove_unreferenced_files()
+            .map_err(|error| io_error(&path, error))?;
         Ok(replica)
     }
 
@@ -285,18 +287,18 @@ impl MemberFolder {
     }
 }
 
-/// A node URL as it is kept: pinned to the node that was met there, where it wasn't pinned before.
-pub fn pinned(url: &NodeUrl, node: minca_record::did::Did) -> String {
+/// Formats `url` with `node` as its pin.
+pub fn pinned_url(url: &NodeUrl, node: minca_record::did::Did) -> String {
     format!("{}#{node}", url.address())
 }
 
-/// Reads a file that holds a JSON object.
+/// Reads a file that contains a JSON object.
 ///
 /// # Errors
-/// [`FolderError::Malformed`] with what was `expected`.
+/// [`FolderError::Io`], or [`FolderError::Malformed`] with the description `expected`.
 pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, FolderError> {
-    let bytes = fs::read(path).map_err(|error| at(path, error))?;
-    read(&bytes, MESSAGE_DEPTH)
+    let bytes = fs::read(path).map_err(|error| io_error(path, error))?;
+    from_slice(&bytes, MAX_MESSAGE_DEPTH)
         .ok()
         .and_then(Value::into_object)
         .ok_or_else(|| FolderError::Malformed {
@@ -305,32 +307,33 @@ pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, Folder
         })
 }
 
-/// Writes a file that only its owner may read, whole or not at all.
+/// Atomically writes a file that only its owner can read.
 ///
 /// # Errors
 /// [`FolderError::Io`].
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
-    let fresh = path.with_extension("new");
-    let writing = || {
+    let temp_path = path.with_extension("new");
+    let write = || {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&fresh)?;
+        let mut file = options.open(&temp_path)?;
         file.write_all(&object.canonical())?;
         file.write_all(b"\n")?;
         file.sync_all()?;
-        fs::rename(&fresh, path)?;
+        fs::rename(&temp_path, path)?;
         match path.parent() {
             Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
             _ => File::open(".")?.sync_all(),
         }
     };
-    writing().map_err(|error| at(path, error))
+    write().map_err(|error| io_error(path, error))
 }
 
-/// Makes a folder, and what it is in, for its owner alone; one that is there stays as it is.
-fn make_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory and its parents with owner-only permissions. An existing directory is left
+/// unchanged.
+fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
@@ -345,15 +348,15 @@ fn lock(path: &Path) -> Result<File, FolderError> {
         .create(true)
         .truncate(false)
         .open(&file);
-    let lock = options.map_err(|error| at(&file, error))?;
+    let lock = options.map_err(|error| io_error(&file, error))?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(FolderError::InUse(path.to_owned())),
-        Err(TryLockError::Error(error)) => Err(at(&file, error)),
+        Err(TryLockError::Error(error)) => Err(io_error(&file, error)),
     }
 }
 
-fn at(path: &Path, error: io::Error) -> FolderError {
+fn io_error(path: &Path, error: io::Error) -> FolderError {
     FolderError::Io {
         path: path.to_owned(),
         error,
@@ -363,47 +366,50 @@ fn at(path: &Path, error: io::Error) -> FolderError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::UnixTime;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use crate::space::Visibility;
+    use clock::UnixTime;
 
     fn now() -> UnixTime {
         UnixTime::from_milliseconds(1_790_424_000_000)
     }
 
     #[test]
-    fn a_folder_opened_again_has_its_account_its_key_its_spaces_and_what_was_written() {
+    fn reopened_folder_keeps_account_key_spaces_and_records() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("member");
-        let mut randomness = FixedRandomness::new(1);
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
         let did = account.did().to_string();
-        let made = MemberFolder::init(&path, account, &mut randomness).unwrap();
+        let created = MemberFolder::init(&path, account, &mut randomness).unwrap();
         let space =
             Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
         let nodes = vec!["ws://localhost:1/peer".to_owned()];
-        made.add_space(&space, nodes.clone()).unwrap();
-        let entry = made.space(space.id()).unwrap();
-        let mut replica = made.replica(&entry).unwrap();
+        created.add_space(&space, nodes.clone()).unwrap();
+        let entry = created.space(space.id()).unwrap();
+        let mut replica = created.replica(&entry).unwrap();
         let first = replica
             .create("app.note", Value::from("one"), now())
             .unwrap();
-        let device = made.device().did();
-        drop((replica, made));
+        let device = created.device().did();
+        drop((replica, created));
 
-        let opened = MemberFolder::open(&path).unwrap();
+        let reopened = MemberFolder::open(&path).unwrap();
         assert_eq!(
-            (opened.account().did().to_string(), opened.device().did()),
+            (
+                reopened.account().did().to_string(),
+                reopened.device().did()
+            ),
             (did, device)
         );
-        let spaces = opened.spaces().unwrap();
+        let spaces = reopened.spaces().unwrap();
         assert_eq!(spaces.len(), 1);
         assert_eq!(
             (spaces[0].space.id(), &spaces[0].nodes),
             (space.id(), &nodes)
         );
-        let mut replica = opened.replica(&spaces[0]).unwrap();
-        assert!(!replica.needs_fresh_key());
+        let mut replica = reopened.replica(&spaces[0]).unwrap();
+        assert!(!replica.needs_key_rotation());
         assert_eq!(replica.records(None).len(), 1);
         let second = replica
             .create("app.note", Value::from("two"), now())
@@ -412,38 +418,41 @@ mod tests {
     }
 
     #[test]
-    fn one_process_has_it_at_a_time_and_a_second_account_does_not_move_in() {
+    fn folder_is_locked_and_cannot_be_initialized_twice() {
         let folder = tempfile::tempdir().unwrap();
-        let mut randomness = FixedRandomness::new(1);
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
         let missing = MemberFolder::open(folder.path());
         assert!(matches!(missing, Err(FolderError::NoAccount(_))));
-        let made = MemberFolder::init(folder.path(), account.clone(), &mut randomness).unwrap();
+        let created = MemberFolder::init(folder.path(), account.clone(), &mut randomness).unwrap();
         assert!(matches!(
             MemberFolder::open(folder.path()),
             Err(FolderError::InUse(_))
         ));
-        drop(made);
+        drop(created);
         let again = MemberFolder::init(folder.path(), account, &mut randomness);
         assert!(matches!(again, Err(FolderError::AccountExists(_))));
     }
 
     #[cfg(unix)]
     #[test]
-    fn files_with_secrets_are_for_their_owner_alone() {
+    fn secret_files_have_owner_only_permissions() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
-        let mut randomness = FixedRandomness::new(1);
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
         let did = account.did().to_string();
         let path = folder.path().join("member");
-        let made = MemberFolder::init(&path, account, &mut randomness).unwrap();
+        let created = MemberFolder::init(&path, account, &mut randomness).unwrap();
         let space =
             Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
-        made.add_space(&space, Vec::new()).unwrap();
+        created.add_space(&space, Vec::new()).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
-        for file in [path.join(ACCOUNT), made.space_folder(space.id()).join(CARD)] {
+        for file in [
+            path.join(ACCOUNT),
+            created.space_folder(space.id()).join(CARD),
+        ] {
             assert_eq!(mode(&file), 0o600, "{}", file.display());
         }
     }

@@ -1,94 +1,93 @@
-//! Finding keys whose lines aren't one among what a device holds, to prove it (03 §6.5).
+//! Detects forked and broken lines among the stored versions and writes proofs for them (03 §6.5).
 
 use std::collections::{BTreeMap, HashMap};
 
+use clock::UnixTime;
 use minca_record::did::Did;
 use minca_record::fork::judge_pair;
 use minca_record::json::{Object, Text, Value};
 use minca_record::version::Version;
 
 use crate::access;
-use crate::clock::UnixTime;
 use crate::replica::{Replica, Write, WriteError};
 
-/// A line that isn't one.
+/// A fork or break in a writer's line.
 #[derive(Clone, Debug)]
-pub struct Found {
-    /// The key.
+pub struct DetectedFork {
+    /// The signing key.
     pub writer: Did,
     /// The line's collection.
     pub collection: Box<str>,
-    /// The place from which on it is withdrawn.
+    /// The first line position that the proof withdraws.
     pub from: u64,
-    /// The change that proves it.
+    /// The access change that proves the fork.
     pub proof: Write,
 }
 
-/// The forks and breaks among what is held that no applied proof covers yet: of each line the one
-/// at the earliest place.
-pub fn unproven(replica: &Replica) -> Vec<Found> {
-    let mut earliest: BTreeMap<(Did, Box<str>), Found> = BTreeMap::new();
-    for (one, other) in suspects(replica) {
-        let Some(found) = judged(replica, one, other) else {
+/// Returns the earliest fork or break of each line, unless an applied proof already covers it.
+pub fn find_unproven(replica: &Replica) -> Vec<DetectedFork> {
+    let mut earliest: BTreeMap<(Did, Box<str>), DetectedFork> = BTreeMap::new();
+    for (one, other) in candidate_pairs(replica) {
+        let Some(fork) = check_pair(replica, one, other) else {
             continue;
         };
-        let line = (found.writer, found.collection.clone());
+        let line = (fork.writer, fork.collection.clone());
         let known = earliest.get(&line).map(|known| known.from);
-        if known.is_none_or(|known| found.from < known) {
-            earliest.insert(line, found);
+        if known.is_none_or(|known| fork.from < known) {
+            earliest.insert(line, fork);
         }
     }
     let proven = replica.gatekeeper().history().forks();
-    let is_proven = |found: &Found| {
-        let writer = Text::from(found.writer.to_string());
+    let is_proven = |fork: &DetectedFork| {
+        let writer = Text::from(fork.writer.to_string());
         proven.iter().any(|(key, collection, from, _)| {
-            *key == writer && *collection == *found.collection && *from <= found.from
+            *key == writer && *collection == *fork.collection && *from <= fork.from
         })
     };
-    let found = earliest.into_values();
-    found.filter(|found| !is_proven(found)).collect()
+    let forks = earliest.into_values();
+    forks.filter(|fork| !is_proven(fork)).collect()
 }
 
-/// Writes a proof of each; what was written.
+/// Writes a proof for each fork and returns the new versions.
 ///
 /// # Errors
-/// [`WriteError`]: those before it are written.
+/// [`WriteError`]. Proofs before the failing one remain written.
 pub fn prove(
     replica: &mut Replica,
-    found: &[Found],
+    forks: &[DetectedFork],
     now: UnixTime,
 ) -> Result<Vec<Version>, WriteError> {
-    let proofs = found.iter();
+    let proofs = forks.iter();
     proofs
-        .map(|found| replica.write(found.proof.clone(), now))
+        .map(|fork| replica.write(fork.proof.clone(), now))
         .collect()
 }
 
-/// Pairs that may prove something: two versions at one place, and a version with the one it names
-/// as before it where that is at no place before.
-fn suspects(replica: &Replica) -> Vec<(&Version, &Version)> {
-    let holdings = replica.holdings();
-    let mut at_place: HashMap<(&Text, &str, u64), &Version> = HashMap::new();
+/// Returns candidate pairs: two versions at the same line position, or a version whose `log.prev`
+/// is not its predecessor in the line.
+fn candidate_pairs(replica: &Replica) -> Vec<(&Version, &Version)> {
+    let store = replica.store();
+    let mut by_position: HashMap<(&Text, &str, u64), &Version> = HashMap::new();
     let mut pairs = Vec::new();
-    for version in holdings.versions() {
-        let place = (version.author(), version.collection(), version.log().n);
-        if let Some(other) = at_place.insert(place, version) {
+    for version in store.versions() {
+        let position = (version.author(), version.collection(), version.log().n);
+        if let Some(other) = by_position.insert(position, version) {
             pairs.push((other, &**version));
         }
-        let before = version.log().prev.and_then(|prev| holdings.get(&prev));
-        if let Some(before) = before {
-            let is_before = before.author() == version.author()
-                && before.collection() == version.collection()
-                && before.log().n + 1 == version.log().n;
-            if !is_before {
-                pairs.push((before, version));
+        let previous = version.log().prev.and_then(|prev| store.get(&prev));
+        if let Some(previous) = previous {
+            let is_predecessor = previous.author() == version.author()
+                && previous.collection() == version.collection()
+                && previous.log().n + 1 == version.log().n;
+            if !is_predecessor {
+                pairs.push((previous, version));
             }
         }
     }
     pairs
 }
 
-fn judged(replica: &Replica, one: &Version, other: &Version) -> Option<Found> {
+fn check_pair(replica: &Replica, one: &Version, other: &Version) -> Option<DetectedFork> {
     let (a, b) = match one.id() < other.id() {
         true => (one, other),
         false => (other, one),
@@ -96,7 +95,7 @@ fn judged(replica: &Replica, one: &Version, other: &Version) -> Option<Found> {
     let (a, b) = (without_body(a), without_body(b));
     let (a_value, b_value) = (Value::from(a.clone()), Value::from(b.clone()));
     let proof = judge_pair(&a_value, &b_value, replica.space().id()).ok()?;
-    Some(Found {
+    Some(DetectedFork {
         writer: proof.writer,
         collection: proof.collection,
         from: proof.from,

@@ -1,196 +1,204 @@
-//! A member's gatekeeper: what it takes in and what it drops (02 §9), and whether what it took in
-//! counts (03 §5).
+//! The member's gatekeeper. It decides whether to accept a version (02 §9) and whether an accepted
+//! version stands (03 §5).
 //!
-//! It holds the space and the replay of its access history, made of the access versions that are
-//! held. Of the rules of a definition (02 §7, §8) it checks what a host does; in a private space
-//! it reads definitions, which a host can't, but checks tags, `onePer` keys and `fixed` fields no
-//! more than one.
+//! It owns the space and the access history, replayed from the stored access versions. It checks
+//! the same definition rules as a host (02 §7, §8). Unlike a host it can read the definitions of a
+//! private space, but it still does not verify tags, `onePer` keys or `fixed` fields there.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use minca_access::history::{
-    Admission, Asked, Body, History, Judgement, Record, RecordInvocation, Status, Verdict,
+    Admission, Body, History, Judgement, Record, RecordInvocation, Requirement, Status, Verdict,
 };
-use minca_access::{Event, NoEvent, event_of, event_of_kept};
+use minca_access::{Event, EventError, parse_event, parse_stored_event};
 use minca_record::content_id::ContentId;
 use minca_record::definition::DefinitionStatus;
-use minca_record::did::{Did, Dids};
+use minca_record::did::{Did, DidCache};
 use minca_record::json::{Object, Value};
 use minca_record::note::UnverifiedNote;
-use minca_record::required::{ACCESS_COLLECTIONS, is_access_collection};
-use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules};
+use minca_record::requirement::{ACCESS_COLLECTIONS, is_access_collection};
+use minca_record::rules::{BodyAccess, FirstVersion, RuleError, check_final, check_rules};
 use minca_record::topics::TagKey;
-use minca_record::version::{self, ChainRefusal, Checked, Held, Missing, Version, follows};
+use minca_record::version::{
+    self, ChainEntry, ChainError, ChainStatus, VerifiedVersion, Version, check_chain_links,
+};
 use thiserror::Error;
 
-use crate::holdings::Holdings;
-use crate::space::{Opened, Space};
+use crate::local_store::LocalStore;
+use crate::space::{OpenedBody, Space};
 
-/// Why a version is dropped.
+/// The reason that a version was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Something is wrong with the copy itself, whatever is held.
+    /// The version is invalid on its own, regardless of local state.
     #[error(transparent)]
-    Copy(#[from] version::Refusal),
-    /// It doesn't follow the version it names.
+    Invalid(#[from] version::VersionError),
+    /// The version is not a valid successor of its `prev`.
     #[error(transparent)]
-    Chain(#[from] ChainRefusal),
-    /// It is in an access collection and changes nothing (03 §3.3).
+    Chain(#[from] ChainError),
+    /// The version is in an access collection but is not a valid access change (03 §3.3).
     #[error("invalid access change: {0}")]
-    NoEvent(#[from] NoEvent),
-    /// Its account might not write it, as of what it saw (03 §5.2 step 7).
+    InvalidChange(#[from] EventError),
+    /// The author's account lacked permission as of the version's `seen` heads (03 §5.2 step 7).
     #[error("the author's account was not allowed to write the version")]
     NotAllowed,
-    /// It breaks a rule of the definition in force as of what it saw.
+    /// The version breaks a rule of the definition in force as of its `seen` heads.
     #[error(transparent)]
-    Rule(#[from] RuleRefusal),
+    Rule(#[from] RuleError),
 }
 
-/// What is to be done with a version whose copy is good.
+/// The gatekeeper's decision on a well-formed, correctly signed version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// It is stored, whether or not it counts.
-    Take,
-    /// It waits.
+pub enum Decision {
+    /// Store the version, whether or not it stands.
+    Accept,
+    /// Keep the version pending.
     Wait {
-        /// What brings it back.
-        first: WaitsFor,
-        /// Versions it names in its own record that aren't held, to be asked for.
-        ask: Vec<ContentId>,
+        /// The dependency whose arrival triggers a retry.
+        dependency: Dependency,
+        /// Missing versions of the same record, to request from the peer.
+        missing: Vec<ContentId>,
     },
-    /// It is dropped.
+    /// Discard the version.
     Refuse(Refusal),
 }
 
-/// What a version waits for.
+/// A dependency of a pending version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum WaitsFor {
-    /// This version.
+pub enum Dependency {
+    /// The version with this id.
     Version(ContentId),
-    /// An access change that names its account, which any may.
-    AnyChange,
+    /// Any access change, since it might mention the author's account.
+    AnyAccessChange,
 }
 
-/// A space, and who may do what in it as far as this device knows.
+/// A space and its access history as known to this device.
 #[derive(Debug)]
 pub struct Gatekeeper {
     space: Space,
-    /// Asking it works things out, which reading records must be able to do. It is large.
+    /// Behind a mutex because queries update internal caches and must work through `&self`. Boxed
+    /// because it is large.
     history: Box<Mutex<History>>,
 }
 
 impl Gatekeeper {
-    /// Of a space of which this is held.
-    pub fn new(space: Space, holdings: &Holdings) -> Gatekeeper {
-        let history = Box::new(Mutex::new(history_of(&space, holdings)));
+    /// Creates a gatekeeper by replaying the access versions in `store`.
+    pub fn new(space: Space, store: &LocalStore) -> Gatekeeper {
+        let history = Box::new(Mutex::new(replay_history(&space, store)));
         Gatekeeper { space, history }
     }
 
-    /// The space.
+    /// Returns the space.
     pub fn space(&self) -> &Space {
         &self.space
     }
 
-    /// The space, to change the keys that are held.
+    /// Returns the space mutably, to update its keys.
     pub fn space_mut(&mut self) -> &mut Space {
         &mut self.space
     }
 
-    /// The replay of the access history.
+    /// Locks and returns the access history.
     pub fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks everything that needs nothing held (02 §9, steps 1 to 6).
+    /// Runs the checks that need no local state (02 §9, steps 1 to 6).
     ///
     /// # Errors
     /// The first check that fails.
-    pub fn check(&self, object: Object) -> Result<Checked, Refusal> {
+    pub fn check(&self, object: Object) -> Result<VerifiedVersion, Refusal> {
         Ok(version::check(Value::from(object), self.space.id())?)
     }
 
     /// Judges a version that passed [`check`](Gatekeeper::check): steps 7 and 8 of 02 §9.
-    pub fn judge(&self, checked: &Checked, holdings: &Holdings) -> Answer {
+    pub fn judge(&self, checked: &VerifiedVersion, store: &LocalStore) -> Decision {
         let version = &checked.version;
-        match chain(version, holdings) {
-            Err(why) => return Answer::Refuse(why.into()),
-            Ok(Missing::Prev(missing) | Missing::Genesis(missing)) => {
-                let named = [version.prev(), version.genesis()].into_iter().flatten();
-                return Answer::Wait {
-                    first: WaitsFor::Version(missing),
-                    ask: named.filter(|id| !holdings.holds(id)).collect(),
+        match check_chain(version, store) {
+            Err(reason) => return Decision::Refuse(reason.into()),
+            Ok(ChainStatus::MissingPrev(missing) | ChainStatus::MissingGenesis(missing)) => {
+                let ancestors = [version.prev(), version.genesis()].into_iter().flatten();
+                return Decision::Wait {
+                    dependency: Dependency::Version(missing),
+                    missing: ancestors.filter(|id| !store.contains(id)).collect(),
                 };
             }
-            Ok(Missing::Nothing) => {}
+            Ok(ChainStatus::Complete) => {}
         }
-        let waits = |first| Answer::Wait {
-            first,
-            ask: Vec::new(),
+        let wait_for = |dependency| Decision::Wait {
+            dependency,
+            missing: Vec::new(),
         };
-        let event = match self.event(checked) {
+        let event = match self.parse_event(checked) {
             None => {
-                let judgement = self.judge_record(version, &checked.root, holdings);
+                let judgement = self.judge_record(version, &checked.root, store);
                 return match (judgement.verdict, judgement.missing.first()) {
-                    (Verdict::Refused, _) => Answer::Refuse(Refusal::NotAllowed),
-                    (Verdict::NotYet, Some(missing)) => waits(WaitsFor::Version(*missing)),
+                    (Verdict::Refused, _) => Decision::Refuse(Refusal::NotAllowed),
+                    (Verdict::NotYet, Some(missing)) => wait_for(Dependency::Version(*missing)),
                     // A stub that can't be judged without its body is stored, if its key and
                     // collection are acceptable.
                     (Verdict::NotYet, None) => {
-                        let status =
-                            self.definition(version.collection(), version.seen(), holdings);
-                        status
-                            .check(version)
-                            .map_or_else(|why| Answer::Refuse(why.into()), |()| Answer::Take)
+                        let status = self.definition(version.collection(), version.seen(), store);
+                        status.check(version).map_or_else(
+                            |reason| Decision::Refuse(reason.into()),
+                            |()| Decision::Accept,
+                        )
                     }
                     (Verdict::Stands | Verdict::Withdrawn, _) => {
-                        match self.check_rules(version, &checked.root, holdings) {
-                            Ok(()) => Answer::Take,
-                            Err(why) => Answer::Refuse(why.into()),
+                        match self.check_rules(version, &checked.root, store) {
+                            Ok(()) => Decision::Accept,
+                            Err(reason) => Decision::Refuse(reason.into()),
                         }
                     }
                 };
             }
-            Some(Err(why)) => return Answer::Refuse(why.into()),
+            Some(Err(reason)) => return Decision::Refuse(reason.into()),
             Some(Ok(event)) => event,
         };
         match self.history().admit(&event) {
-            Admission::Admitted => Answer::Take,
+            Admission::Admitted => Decision::Accept,
             Admission::SeenMissing(missing) => match missing.first() {
-                Some(missing) => waits(WaitsFor::Version(*missing)),
-                None => Answer::Take,
+                Some(missing) => wait_for(Dependency::Version(*missing)),
+                None => Decision::Accept,
             },
-            Admission::RootNotNamed => waits(WaitsFor::AnyChange),
+            Admission::RootNotNamed => wait_for(Dependency::AnyAccessChange),
         }
     }
 
-    /// A version was taken in, or written here. True where it is a change of access.
-    pub fn took_in(&self, checked: &Checked) -> bool {
-        match self.event(checked) {
+    /// Adds an accepted or locally written version to the history. Returns `true` if it is a new
+    /// access change.
+    pub fn add_to_history(&self, checked: &VerifiedVersion) -> bool {
+        match self.parse_event(checked) {
             Some(Ok(event)) => self.history().add(event),
             _ => false,
         }
     }
 
-    /// The change a version of an access collection makes, or why it is none; `None` for a version
-    /// of another collection.
-    pub fn event(&self, checked: &Checked) -> Option<Result<Event, NoEvent>> {
-        is_change(&checked.version).then(|| event_of(checked, self.space.id()))
+    /// Parses the access change in a version. Returns `None` if the version is not in an access
+    /// collection.
+    pub fn parse_event(&self, checked: &VerifiedVersion) -> Option<Result<Event, EventError>> {
+        is_access_change(&checked.version).then(|| parse_event(checked, self.space.id()))
     }
 
-    /// What would become of a change, were it made on top of what is held, and what it asks for
-    /// (`None` where it waits).
-    pub fn would_become(&self, event: Event, holdings: &Holdings) -> (Status, Option<Asked>) {
+    /// Evaluates a change against a copy of the history. Returns its status and the permission it
+    /// requires, which is `None` if the change is waiting.
+    pub fn dry_run(&self, event: Event, store: &LocalStore) -> (Status, Option<Requirement>) {
         let id = event.id;
-        let mut scratch = history_of(&self.space, holdings);
-        scratch.add(event);
+        let mut scratch_history = replay_history(&self.space, store);
+        scratch_history.add(event);
         // It was just added, so it has a status.
-        let status = scratch.status(&id).unwrap_or(Status::Waiting);
-        (status, scratch.judged_in(&id).map(|judged| judged.asked))
+        let status = scratch_history.status(&id).unwrap_or(Status::Waiting);
+        (
+            status,
+            scratch_history
+                .explain_event(&id)
+                .map(|judged| judged.requirement),
+        )
     }
 
-    /// Whether a version counts: one that is held, or one this device is about to write.
-    pub fn stands(&self, version: &Version, holdings: &Holdings) -> Verdict {
-        if is_change(version) {
+    /// Returns the verdict on a stored version, or on one that this device is about to write.
+    pub fn verdict(&self, version: &Version, store: &LocalStore) -> Verdict {
+        if is_access_change(version) {
             return match self.history().status(&version.id()) {
                 Some(Status::Applied) => Verdict::Stands,
                 Some(Status::Struck { .. }) => Verdict::Withdrawn,
@@ -198,30 +206,30 @@ impl Gatekeeper {
                 Some(Status::Refused(_)) | None => Verdict::Refused,
             };
         }
-        match root_of(version) {
-            Some(root) => self.judge_record(version, &root, holdings).verdict,
+        match author_account(version) {
+            Some(root) => self.judge_record(version, &root, store).verdict,
             None => Verdict::Refused,
         }
     }
 
-    /// The standing of a record's version as far as it is the history's (03 §5.2).
-    pub fn judge_record(&self, version: &Version, root: &Did, holdings: &Holdings) -> Judgement {
-        // No author that signed is anything but a key.
+    /// Judges a record version against the access history alone (03 §5.2).
+    pub fn judge_record(&self, version: &Version, root: &Did, store: &LocalStore) -> Judgement {
+        // The author of a signed version is always a valid key.
         let author = version
             .author()
             .as_str()
             .and_then(|did| Did::parse(did).ok());
         let author = author.unwrap_or(*root);
-        let first = version.genesis().and_then(|first| holdings.get(&first));
-        let creator = first.and_then(|first| root_of(first));
+        let first = version.genesis().and_then(|first| store.get(&first));
+        let creator = first.and_then(|first| author_account(first));
         let is_creator = version.seq() == 0 || creator == Some(*root);
         let opened = self.space.open(version);
         let body = match &opened {
-            Opened::Body(body) => Body::Read(Some(body)),
-            Opened::Deleted => Body::Read(None),
-            Opened::Unreadable => Body::Sealed,
-            Opened::Absent if self.reads() => Body::Stub,
-            Opened::Absent => Body::Sealed,
+            OpenedBody::Body(body) => Body::Readable(Some(body)),
+            OpenedBody::Deleted => Body::Readable(None),
+            OpenedBody::Unreadable => Body::Sealed,
+            OpenedBody::Stub if self.can_read() => Body::Stub,
+            OpenedBody::Stub => Body::Sealed,
         };
         let collection = version.collection();
         let invocation = RecordInvocation::new(collection, version.deleted(), is_creator, body);
@@ -230,47 +238,47 @@ impl Gatekeeper {
             author: &author,
             seen: version.seen(),
             collection,
-            place: version.log().n,
+            log_position: version.log().n,
             invocation: &invocation,
         };
         self.history().standing(&record, None)
     }
 
-    /// The definition in force for a collection, as a version that names `seen` is judged by it.
+    /// Returns the definition in force for a collection as of the heads `seen`.
     pub fn definition(
         &self,
         collection: &str,
         seen: &[ContentId],
-        holdings: &Holdings,
+        store: &LocalStore,
     ) -> DefinitionStatus {
         let ids = self.history().definition_candidates(collection, seen);
-        let versions = ids.iter().filter_map(|id| holdings.get(id));
+        let versions = ids.iter().filter_map(|id| store.get(id));
         DefinitionStatus::resolve(versions.map(|version| match self.space.open(version) {
-            Opened::Body(body) => DefinitionStatus::read(version, Some(&body)),
-            _ => DefinitionStatus::read(version, None),
+            OpenedBody::Body(body) => DefinitionStatus::from_version(version, Some(&body)),
+            _ => DefinitionStatus::from_version(version, None),
         }))
     }
 
-    /// Checks a version by the definition in force (02 §9.4 B, steps 4 and 6 to 9).
+    /// Checks a version against the definition in force (02 §9.4 B, steps 4 and 6 to 9).
     ///
     /// # Errors
-    /// The first rule it breaks.
+    /// The first rule that the version breaks.
     pub fn check_rules(
         &self,
         version: &Version,
         root: &Did,
-        holdings: &Holdings,
-    ) -> Result<(), RuleRefusal> {
-        let status = self.definition(version.collection(), version.seen(), holdings);
+        store: &LocalStore,
+    ) -> Result<(), RuleError> {
+        let status = self.definition(version.collection(), version.seen(), store);
         status.check(version)?;
         let Some(definition) = status.definition() else {
             return Ok(());
         };
         let sight = match self.space.is_private() {
-            true => Sight::Blind,
-            false => Sight::Public(TagKey::of_public_space(self.space.id())),
+            true => BodyAccess::Blind,
+            false => BodyAccess::Public(TagKey::for_public_space(self.space.id())),
         };
-        let first = version.genesis().and_then(|first| holdings.get(&first));
+        let first = version.genesis().and_then(|first| store.get(&first));
         let first = first.map_or(FirstVersion::default(), |first| {
             FirstVersion::from(&**first)
         });
@@ -278,31 +286,30 @@ impl Gatekeeper {
         check_rules(&sight, Some(definition), version, &root.to_string(), first)
     }
 
-    /// Whether this device reads the space: a public one, or a private one of which it holds the
-    /// current key.
-    fn reads(&self) -> bool {
+    /// Returns whether the space is public or this device has its current key.
+    fn can_read(&self) -> bool {
         !self.space.is_private() || self.space.current_key().is_some()
     }
 }
 
-/// Whether what the version follows is held (02 §4.7), and if not, what is missing.
+/// Checks a version against its stored predecessors (02 §4.7) and returns the missing one, if any.
 ///
 /// # Errors
-/// [`ChainRefusal`] where it follows nothing that could come.
-fn chain(version: &Version, holdings: &Holdings) -> Result<Missing, ChainRefusal> {
-    let held = |id: Option<ContentId>| holdings.get(&id?).map(|held| Held::from(&**held));
-    let (prev, genesis) = (held(version.prev()), held(version.genesis()));
-    follows(version, prev.as_ref(), genesis.as_ref())
+/// [`ChainError`] if the version's chain can never be valid.
+fn check_chain(version: &Version, store: &LocalStore) -> Result<ChainStatus, ChainError> {
+    let stored = |id: Option<ContentId>| store.get(&id?).map(|stored| ChainEntry::from(&**stored));
+    let (prev, genesis) = (stored(version.prev()), stored(version.genesis()));
+    check_chain_links(version, prev.as_ref(), genesis.as_ref())
 }
 
-/// The replay of the access versions that are held.
-pub(crate) fn history_of(space: &Space, holdings: &Holdings) -> History {
+/// Builds the access history from the stored access versions.
+pub(crate) fn replay_history(space: &Space, store: &LocalStore) -> History {
     let mut history = History::new(space.constitution());
-    let mut dids = Dids::default();
+    let mut dids = DidCache::default();
     for collection in ACCESS_COLLECTIONS {
-        for version in holdings.versions_in(collection) {
-            let kept = Checked::kept((**version).clone(), &mut dids);
-            let event = kept.and_then(|kept| event_of_kept(&kept, space.id()).ok());
+        for version in store.versions_in(collection) {
+            let checked = VerifiedVersion::from_stored((**version).clone(), &mut dids);
+            let event = checked.and_then(|checked| parse_stored_event(&checked, space.id()).ok());
             if let Some(event) = event {
                 history.add(event);
             }
@@ -311,15 +318,15 @@ pub(crate) fn history_of(space: &Space, holdings: &Holdings) -> History {
     history
 }
 
-fn is_change(version: &Version) -> bool {
+fn is_access_change(version: &Version) -> bool {
     is_access_collection(&version.collection().into())
 }
 
-/// The account a version speaks for that is held, and so was checked when it came: its note isn't
-/// verified again.
-pub fn root_of(version: &Version) -> Option<Did> {
+/// Returns the account that authored a stored version. The note is not verified again, since it was
+/// checked on receipt.
+pub fn author_account(version: &Version) -> Option<Did> {
     match version.proof() {
         None => Did::parse_author(version.author().as_str()?).ok(),
-        Some(proof) => Some(UnverifiedNote::read(proof).ok()?.issuer()),
+        Some(proof) => Some(UnverifiedNote::from_json(proof).ok()?.issuer()),
     }
 }

@@ -1,7 +1,8 @@
-//! Accounts, the devices that sign for them, and the notes they sign under (01 §2, §7.7).
+//! Accounts, their devices, and the notes that let a device sign for its account (01 §2, §7.7).
 
 use std::fmt;
 
+use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::derive::identity_key;
 use minca_record::did::Did;
@@ -9,17 +10,16 @@ use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
 
-use crate::clock::UnixTime;
 use crate::randomness::{Randomness, RandomnessError, random_bytes};
 
-/// Seconds before now that a note's `nbf` says: readers allow no slack (01 §7.6).
-const NOTE_SLACK: u64 = 300;
-/// Seconds a note lasts.
-const NOTE_LIFETIME: u64 = 3600;
-/// Seconds after which a device takes a new one.
-const NOTE_RENEWAL: u64 = NOTE_LIFETIME / 4 * 3;
+/// A note's `nbf` is backdated by this much, because verifiers allow no clock skew (01 §7.6).
+const NOTE_BACKDATE_SECS: u64 = 300;
+const NOTE_TTL_SECS: u64 = 3600;
+/// The age at which a device renews its note.
+const NOTE_RENEWAL_SECS: u64 = NOTE_TTL_SECS / 4 * 3;
 
-/// An account: 16 bytes, and the root key made from them. Whoever has the bytes is the account.
+/// An account: a 16-byte seed and the root key derived from it. The seed gives full control of the
+/// account.
 #[derive(Clone)]
 pub struct Account {
     seed: [u8; 16],
@@ -27,7 +27,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// The account with this seed.
+    /// Derives the account from its seed.
     pub fn from_seed(seed: [u8; 16]) -> Account {
         Account {
             seed,
@@ -35,7 +35,7 @@ impl Account {
         }
     }
 
-    /// A new account.
+    /// Generates a new account.
     ///
     /// # Errors
     /// [`RandomnessError`].
@@ -43,22 +43,22 @@ impl Account {
         Ok(Account::from_seed(random_bytes(randomness)?))
     }
 
-    /// The seed, which is the account.
+    /// Returns the secret seed.
     pub fn seed(&self) -> &[u8; 16] {
         &self.seed
     }
 
-    /// The account's DID: that of its root key.
+    /// Returns the account's DID, which is that of its root key.
     pub fn did(&self) -> Did {
         self.root.did()
     }
 
-    /// The root key. In ordinary use it signs notes and nothing else.
+    /// Returns the root key, which normally signs only notes.
     pub fn root_key(&self) -> &SigningKey {
         &self.root
     }
 
-    /// A device of the account, with a key of its own and no note yet.
+    /// Creates a device with a new key and no note yet.
     ///
     /// # Errors
     /// [`RandomnessError`].
@@ -67,14 +67,14 @@ impl Account {
         Ok(Device::with_key(self.clone(), key))
     }
 
-    /// Signs a note to a key (01 §7.7). `changes` are set over the payload's usual members, so
-    /// that any of them can be another.
+    /// Signs a note that delegates to the key `to` (01 §7.7). `overrides` replace or add payload
+    /// fields.
     pub fn note(
         &self,
         to: Did,
         nonce: [u8; 12],
         now: UnixTime,
-        changes: impl IntoIterator<Item = (&'static str, Value)>,
+        overrides: impl IntoIterator<Item = (&'static str, Value)>,
     ) -> Value {
         let account = self.did().to_string();
         let mut payload = Object::from([
@@ -84,10 +84,13 @@ impl Account {
             ("cmd", Value::from("/")),
             ("pol", Value::Array(Vec::new())),
             ("nonce", Value::from(base64url::encode(&nonce))),
-            ("nbf", Value::from(now.seconds().saturating_sub(NOTE_SLACK))),
-            ("exp", Value::from(now.seconds() + NOTE_LIFETIME)),
+            (
+                "nbf",
+                Value::from(now.seconds().saturating_sub(NOTE_BACKDATE_SECS)),
+            ),
+            ("exp", Value::from(now.seconds() + NOTE_TTL_SECS)),
         ]);
-        for (name, value) in changes {
+        for (name, value) in overrides {
             payload.insert(name, value);
         }
         sign_note(payload, &self.root)
@@ -100,9 +103,9 @@ impl fmt::Debug for Account {
     }
 }
 
-/// A device: a session key that signs for an account under a note.
+/// A session key that signs for an account under a note.
 ///
-/// It has the account's seed, as a person's own device does, and so renews its note itself.
+/// Like a user's own device, it has the account's seed and renews its note itself.
 #[derive(Clone, Debug)]
 pub struct Device {
     account: Account,
@@ -111,7 +114,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// The device with this session key. With the account's root key it signs without a note.
+    /// Creates a device with this session key. The account's root key signs without a note.
     pub fn with_key(account: Account, key: SigningKey) -> Device {
         Device {
             account,
@@ -120,29 +123,30 @@ impl Device {
         }
     }
 
-    /// The account's root key playing a device: what it signs carries no note.
-    pub fn of_root_key(account: Account) -> Device {
+    /// Creates a device that signs with the account's root key, and therefore without a note.
+    pub fn from_root_key(account: Account) -> Device {
         let key = account.root_key().clone();
         Device::with_key(account, key)
     }
 
-    /// The account it signs for.
+    /// Returns the account that the device signs for.
     pub fn account(&self) -> &Account {
         &self.account
     }
 
-    /// The session key's DID, which is the device's name on the wire and its versions' `author`.
+    /// Returns the session key's DID. It identifies the device on the wire and is the `author` of
+    /// its versions.
     pub fn did(&self) -> Did {
         self.key.did()
     }
 
-    /// The session key.
+    /// Returns the session key.
     pub fn key(&self) -> &SigningKey {
         &self.key
     }
 
-    /// The note it signs under at `now`, taken anew after three quarters of its time; `None` for
-    /// the account's own root key, which needs none.
+    /// Returns the device's note, renewing it after three quarters of its lifetime. Returns `None`
+    /// for the root key, which needs no note.
     ///
     /// # Errors
     /// [`RandomnessError`].
@@ -154,9 +158,9 @@ impl Device {
         if self.did() == self.account.did() {
             return Ok(None);
         }
-        if let Some((note, since)) = &self.note {
-            let age = now.seconds().checked_sub(since.seconds());
-            if age.is_some_and(|age| age < NOTE_RENEWAL) {
+        if let Some((note, issued_at)) = &self.note {
+            let age = now.seconds().checked_sub(issued_at.seconds());
+            if age.is_some_and(|age| age < NOTE_RENEWAL_SECS) {
                 return Ok(Some(note.clone()));
             }
         }
@@ -167,16 +171,16 @@ impl Device {
         Ok(Some(note))
     }
 
-    /// Shows this note from now on, whatever it says and however old it is. For tests.
-    pub fn set_note(&mut self, note: Value, since: UnixTime) {
-        self.note = Some((note, since));
+    /// Replaces the note without validating it. For tests.
+    pub fn set_note(&mut self, note: Value, issued_at: UnixTime) {
+        self.note = Some((note, issued_at));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use minca_record::note::Note;
 
     const NOW: u64 = 1_767_225_600;
@@ -186,28 +190,28 @@ mod tests {
     }
 
     #[test]
-    fn the_account_of_the_seed_1_to_16_is_the_founder_of_part_03() {
-        let seed = std::array::from_fn(|place| place as u8 + 1);
+    fn account_did_matches_the_founder_in_part_03() {
+        let seed = std::array::from_fn(|index| index as u8 + 1);
         let did = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
         assert_eq!(Account::from_seed(seed).did().to_string(), did);
     }
 
     #[test]
-    fn a_device_signs_under_a_note_that_checks_out_and_is_in_time() {
-        let mut randomness = FixedRandomness::new(1);
+    fn device_note_verifies_within_its_validity_period() {
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
         let mut device = account.new_device(&mut randomness).unwrap();
         let note = device.note(at(NOW), &mut randomness).unwrap().unwrap();
         let checked = Note::check(&note, &device.did()).unwrap();
         assert_eq!(checked.root(), account.did());
-        for (second, is_in_time) in [(NOW - 301, false), (NOW - 300, true), (NOW + 3600, false)] {
-            assert_eq!(checked.in_time(second), is_in_time);
+        for (second, is_valid) in [(NOW - 301, false), (NOW - 300, true), (NOW + 3600, false)] {
+            assert_eq!(checked.is_valid_at(second), is_valid);
         }
     }
 
     #[test]
-    fn a_note_is_renewed_after_three_quarters_of_its_time_and_when_the_clock_went_back() {
-        let mut randomness = FixedRandomness::new(1);
+    fn note_is_renewed_when_old_or_when_the_clock_goes_back() {
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
         let mut device = account.new_device(&mut randomness).unwrap();
         let mut note = |second| device.note(at(second), &mut randomness).unwrap().unwrap();
@@ -220,9 +224,9 @@ mod tests {
 
     #[test]
     fn the_root_key_signs_without_a_note() {
-        let mut randomness = FixedRandomness::new(1);
+        let mut randomness = SeededRandomness::new(1);
         let account = Account::new(&mut randomness).unwrap();
-        let mut device = Device::of_root_key(account);
+        let mut device = Device::from_root_key(account);
         assert_eq!(device.note(at(NOW), &mut randomness).unwrap(), None);
     }
 }

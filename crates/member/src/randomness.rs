@@ -1,8 +1,8 @@
-//! Where random bytes come from: the system's secure source, or a fixed one in tests.
+//! Sources of random bytes: the operating system's, and a deterministic one for tests.
 
 use thiserror::Error;
 
-/// The system gave no random bytes. Nothing that needs them can go on.
+/// The operating system's random number generator failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the system's random number generator failed")]
 pub struct RandomnessError;
@@ -12,11 +12,11 @@ pub trait Randomness {
     /// Fills `bytes`.
     ///
     /// # Errors
-    /// [`RandomnessError`] where the source is out of order.
+    /// [`RandomnessError`] if the source fails.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), RandomnessError>;
 }
 
-/// The system's secure source.
+/// The operating system's secure random number generator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemRandomness;
 
@@ -26,10 +26,10 @@ impl Randomness for SystemRandomness {
     }
 }
 
-/// `LENGTH` bytes from `randomness`.
+/// Returns `LENGTH` bytes from `randomness`.
 ///
 /// # Errors
-/// As [`Randomness::fill`].
+/// The errors of [`Randomness::fill`].
 pub fn random_bytes<const LENGTH: usize>(
     randomness: &mut dyn Randomness,
 ) -> Result<[u8; LENGTH], RandomnessError> {
@@ -38,26 +38,26 @@ pub fn random_bytes<const LENGTH: usize>(
     Ok(bytes)
 }
 
-/// The same bytes for the same number, and so **for tests only**: whoever knows the number knows
-/// every key made from it. (SHA-256 of the number and a counter.)
+/// A deterministic source **for tests only**: the seed determines every key generated from it. Each
+/// block is the SHA-256 of the seed and a counter.
 #[derive(Clone, Debug)]
-pub struct FixedRandomness {
-    number: u64,
+pub struct SeededRandomness {
+    seed: u64,
     counter: u64,
 }
 
-impl FixedRandomness {
-    /// The source with this number.
-    pub fn new(number: u64) -> FixedRandomness {
-        FixedRandomness { number, counter: 0 }
+impl SeededRandomness {
+    /// Creates a source from `seed`.
+    pub fn new(seed: u64) -> SeededRandomness {
+        SeededRandomness { seed, counter: 0 }
     }
 }
 
-impl Randomness for FixedRandomness {
+impl Randomness for SeededRandomness {
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), RandomnessError> {
         for chunk in bytes.chunks_mut(32) {
             let block = minca_record::hash::sha256_of_parts(&[
-                &self.number.to_be_bytes(),
+                &self.seed.to_be_bytes(),
                 &self.counter.to_be_bytes(),
             ]);
             self.counter += 1;
@@ -72,11 +72,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fixed_source_repeats_itself_and_another_number_gives_other_bytes() {
-        let bytes = |number| random_bytes::<40>(&mut FixedRandomness::new(number)).unwrap();
+    fn seeded_source_is_deterministic_per_seed() {
+        let bytes = |seed| random_bytes::<40>(&mut SeededRandomness::new(seed)).unwrap();
         assert_eq!(bytes(1), bytes(1));
         assert_ne!(bytes(1), bytes(2));
-        let mut source = FixedRandomness::new(1);
+        let mut source = SeededRandomness::new(1);
         assert_ne!(
             random_bytes::<16>(&mut source).unwrap(),
             random_bytes::<16>(&mut source).unwrap()
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_gives_different_bytes_each_time() {
+    fn system_source_does_not_repeat() {
         let bytes = || random_bytes::<32>(&mut SystemRandomness).unwrap();
         assert_ne!(bytes(), bytes());
     }

@@ -1,20 +1,21 @@
-//! Founding a space, and handing it to another device (03 §1.3, §8.1).
+//! A space's constitution and keys: founding, import and export as a card, and body encryption (03
+//! §1.3, §8.1).
 
+use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::envelope::{self, RECORD_BODY, SealError};
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
 use minca_record::version::Version;
 use thiserror::Error;
 
-use crate::clock::UnixTime;
 use crate::randomness::{Randomness, RandomnessError, random_bytes};
 
-/// Collections whose bodies are in the clear in a private space too (03 §8.2).
-const IN_THE_CLEAR: [&str; 13] = [
+/// Collections whose bodies are not encrypted, even in a private space (03 §8.2).
+const PLAINTEXT_COLLECTIONS: [&str; 13] = [
     "sys.role",
     "sys.assign",
     "sys.remove",
@@ -30,57 +31,57 @@ const IN_THE_CLEAR: [&str; 13] = [
     "sys.succeed",
 ];
 
-/// Why a space isn't one this device can open.
+/// An error founding or importing a space, or encrypting a body.
 #[derive(Debug, Error)]
 pub enum SpaceError {
-    /// The constitution is none, or one this device can't judge.
+    /// The constitution is invalid or unsupported.
     #[error(transparent)]
     Constitution(#[from] ConstitutionError),
-    /// A private space came without a key, or a public one with one.
+    /// A private space has no key, or a public space has one.
     #[error("a private space requires a space key, and a public space must not have one")]
     Key,
-    /// The key isn't the one the constitution names.
+    /// The key does not match the constitution.
     #[error("the space key does not match the constitution's `encryptionKeyId` and `readKey`")]
-    OtherKey,
-    /// The key changed, and this device wasn't given the new one.
+    KeyMismatch,
+    /// The key was changed and this device does not have the new one.
     #[error("this device does not have the space's current key")]
     CurrentKeyMissing,
-    /// A space card isn't formed as one.
+    /// The space card is malformed.
     #[error("invalid space card: expected JSON with `space` and, for a private space, `spaceKey`")]
-    Card,
-    /// A body is longer than can be sealed.
+    InvalidCard,
+    /// The body is too long to encrypt.
     #[error(transparent)]
     TooLong(#[from] SealError),
-    /// There were no random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
-/// Whether a space's bodies are sealed.
+/// Whether a space's bodies are encrypted.
 pub use minca_record::constitution::Visibility;
 
-/// A space as a member holds it: its constitution and, in a private one, its keys.
+/// A space's constitution and, if it is private, the keys that this device has.
 #[derive(Clone, Debug)]
 pub struct Space {
     constitution: Constitution,
-    /// Those that are held, oldest first; none in a public space.
-    keys: Vec<Keys>,
-    /// The id of the key to seal with, held or not; `None` in a public space.
+    /// Oldest first. Empty in a public space.
+    keys: Vec<DerivedKeys>,
+    /// The id of the key for new bodies, which this device may not have. `None` in a public space.
     current_key_id: Option<String>,
 }
 
-/// A private space's key and what is derived from it.
+/// A space key and the values derived from it.
 #[derive(Clone, Debug)]
-struct Keys {
+struct DerivedKeys {
     space_key: SpaceKey,
     key_id: String,
     seal_key: [u8; 32],
     read_key: SigningKey,
 }
 
-impl Keys {
-    fn new(space_key: SpaceKey) -> Keys {
-        Keys {
+impl DerivedKeys {
+    fn new(space_key: SpaceKey) -> DerivedKeys {
+        DerivedKeys {
             key_id: space_key.key_id(),
             seal_key: space_key.seal_key(),
             read_key: space_key.read_key(),
@@ -103,12 +104,13 @@ impl Space {
         now: UnixTime,
         randomness: &mut dyn Randomness,
     ) -> Result<Space, SpaceError> {
-        let members = Space::founding_members(name, founder);
-        Space::found_with(members, visibility, now, randomness)
+        let constitution = Space::default_constitution(name, founder);
+        Space::found_with(constitution, visibility, now, randomness)
     }
 
-    /// What [`found`](Space::found) founds a space with, for [`found_with`](Space::found_with).
-    pub fn founding_members(name: &str, founder: &str) -> Object {
+    /// Returns the constitution fields that [`found`](Space::found) uses, as a starting point for
+    /// [`found_with`](Space::found_with).
+    pub fn default_constitution(name: &str, founder: &str) -> Object {
         let grant = |command: &str| {
             let grant = [
                 ("cmd", Value::from(command)),
@@ -132,11 +134,11 @@ impl Space {
         ])
     }
 
-    /// Founds a space with these members of its constitution, and the ones every space has anew:
-    /// `visibility`, `createdAt`, `nonce` and, in a private one, the first keys.
+    /// Founds a space from these constitution fields, adding `visibility`, `createdAt`, `nonce`
+    /// and, for a private space, the first keys.
     ///
     /// # Errors
-    /// [`SpaceError::Constitution`] where the members make none; [`SpaceError::Randomness`].
+    /// [`SpaceError::Constitution`] if the result is invalid, or [`SpaceError::Randomness`].
     pub fn found_with(
         constitution: Object,
         visibility: Visibility,
@@ -148,15 +150,15 @@ impl Space {
             Visibility::Public => None,
             Visibility::Private => Some(SpaceKey::new(random_bytes(randomness)?)),
         };
-        Space::found_as(constitution, space_key, now, nonce)
+        Space::found_deterministic(constitution, space_key, now, nonce)
     }
 
-    /// As [`found_with`](Space::found_with), with nothing drawn: the same arguments are the same
-    /// space. It is private where it has a key.
+    /// Like [`found_with`](Space::found_with), but the same arguments always give the same space.
+    /// The space is private if `space_key` is given.
     ///
     /// # Errors
-    /// [`SpaceError::Constitution`] where the members make none.
-    pub fn found_as(
+    /// [`SpaceError::Constitution`] if the result is invalid.
+    pub fn found_deterministic(
         mut constitution: Object,
         space_key: Option<SpaceKey>,
         created_at: UnixTime,
@@ -177,67 +179,72 @@ impl Space {
         Space::import(Value::from(constitution), space_key)
     }
 
-    /// Takes a space as it is handed around, its constitution with its `id`, and its key.
+    /// Imports a space from its constitution, including `id`, and its first key.
     ///
     /// # Errors
-    /// [`SpaceError`] where the constitution is none, or the key isn't the one it names.
+    /// [`SpaceError`] if the constitution is invalid or the key does not match it.
     pub fn import(space: Value, space_key: Option<SpaceKey>) -> Result<Space, SpaceError> {
         let constitution = Constitution::check(space)?;
         match (constitution.first_keys(), &space_key) {
             (None, None) => {}
             (Some(first), Some(key)) => {
-                let is_named = *first.encryption_key_id == *key.key_id()
+                let is_match = *first.encryption_key_id == *key.key_id()
                     && first.read_key == key.read_key().did();
-                if !is_named {
-                    return Err(SpaceError::OtherKey);
+                if !is_match {
+                    return Err(SpaceError::KeyMismatch);
                 }
             }
             _ => return Err(SpaceError::Key),
         }
-        Ok(Space::holding(constitution, space_key))
+        Ok(Space::with_keys(constitution, space_key))
     }
 
-    /// The space with these of its keys, of which none need be the first: an invitation carries
-    /// the one that was current (03 §7.6). They are passed over in a public space.
-    pub fn holding(constitution: Constitution, keys: impl IntoIterator<Item = SpaceKey>) -> Space {
+    /// Creates a space with any subset of its keys. The first key is not required, since an
+    /// invitation contains only the key that was current (03 §7.6). Keys are ignored for a public
+    /// space.
+    pub fn with_keys(
+        constitution: Constitution,
+        keys: impl IntoIterator<Item = SpaceKey>,
+    ) -> Space {
         let mut space = Space {
             current_key_id: constitution.encryption_key_id().map(str::to_owned),
             constitution,
             keys: Vec::new(),
         };
         for key in keys {
-            space.hold_key(key);
+            space.add_key(key);
         }
         space
     }
 
-    /// The space's id.
+    /// Returns the space's id.
     pub fn id(&self) -> ContentId {
         self.constitution.id()
     }
 
-    /// Its constitution.
+    /// Returns the constitution.
     pub fn constitution(&self) -> &Constitution {
         &self.constitution
     }
 
-    /// Its constitution with its `id`, as it is handed to a host.
-    pub fn as_handed_around(&self) -> Value {
-        Value::from(self.constitution.as_handed_around())
+    /// Returns the constitution with its `id`, in the form that a host accepts.
+    pub fn constitution_json(&self) -> Value {
+        Value::from(self.constitution.to_object_with_id())
     }
 
-    /// The key that proves one may read it, the newest; `None` in a public one.
+    /// Returns the newest read key, or `None` for a public space.
     pub fn read_key(&self) -> Option<&SigningKey> {
         self.read_keys().next()
     }
 
-    /// All read keys, newest first.
+    /// Returns all read keys, newest first.
     pub fn read_keys(&self) -> impl Iterator<Item = &SigningKey> {
         self.keys.iter().rev().map(|keys| &keys.read_key)
     }
 
-    /// The read keys as they are proven to a host: the newest, the oldest, and the others from the newer
-    /// on. A hello has room for a few alone, and a host may go by the oldest until it has the history.
+    /// Returns the read keys in handshake order: the newest, the oldest, then the rest from newest
+    /// to oldest. A hello fits only a few proofs, and a host may expect the oldest key until it has
+    /// the history.
     pub fn read_keys_to_prove(&self) -> Vec<&SigningKey> {
         let mut keys: Vec<&SigningKey> = self.read_keys().collect();
         if keys.len() > 2 {
@@ -246,108 +253,109 @@ impl Space {
         keys
     }
 
-    /// Whether the bodies of its records are sealed.
+    /// Returns whether record bodies are encrypted.
     pub fn is_private(&self) -> bool {
         self.constitution.is_private()
     }
 
-    /// The key bodies are sealed with; `None` where it isn't held, and in a public one.
+    /// Returns the key for new bodies, or `None` if the space is public or this device lacks the
+    /// key.
     pub fn current_key(&self) -> Option<&SpaceKey> {
-        self.held_key(self.current_key_id.as_deref()?)
+        self.key_by_id(self.current_key_id.as_deref()?)
     }
 
-    /// The key with this id, if it is held.
-    pub fn held_key(&self, key_id: &str) -> Option<&SpaceKey> {
-        let held = self.keys.iter().find(|keys| keys.key_id == key_id);
-        held.map(|keys| &keys.space_key)
+    /// Returns the key with this id, if this device has it.
+    pub fn key_by_id(&self, key_id: &str) -> Option<&SpaceKey> {
+        let found = self.keys.iter().find(|keys| keys.key_id == key_id);
+        found.map(|keys| &keys.space_key)
     }
 
-    /// All its keys that are held, oldest first.
+    /// Returns the keys that this device has, oldest first.
     pub fn space_keys(&self) -> impl Iterator<Item = &SpaceKey> {
         self.keys.iter().map(|keys| &keys.space_key)
     }
 
-    /// Holds another key of the space, as its newest until [`go_by`](Space::go_by) says more;
-    /// `false` where it is held already, or the space is public.
-    pub fn hold_key(&mut self, key: SpaceKey) -> bool {
-        let keys = Keys::new(key);
-        if !self.is_private() || self.held_key(&keys.key_id).is_some() {
+    /// Adds a key, which counts as the newest until [`apply_key_order`](Space::apply_key_order) is
+    /// called. Returns `false` if the key is already present or the space is public.
+    pub fn add_key(&mut self, key: SpaceKey) -> bool {
+        let keys = DerivedKeys::new(key);
+        if !self.is_private() || self.key_by_id(&keys.key_id).is_some() {
             return false;
         }
         self.keys.push(keys);
         true
     }
 
-    /// Goes by the keys the space's history names, oldest first: the last is the one to seal
-    /// with (03 §8.3). Keys it doesn't name count as newer than all it does.
-    pub fn go_by(&mut self, named: &[String]) {
-        self.current_key_id = named.last().cloned();
-        let place = |keys: &Keys| named.iter().position(|id| *id == keys.key_id);
+    /// Orders the keys by the history's `key_ids`, oldest first, and makes the last one current (03
+    /// §8.3). Unlisted keys sort as the newest.
+    pub fn apply_key_order(&mut self, key_ids: &[String]) {
+        self.current_key_id = key_ids.last().cloned();
+        let rank = |keys: &DerivedKeys| key_ids.iter().position(|id| *id == keys.key_id);
         self.keys
-            .sort_by_key(|keys| place(keys).unwrap_or(usize::MAX));
+            .sort_by_key(|keys| rank(keys).unwrap_or(usize::MAX));
     }
 
-    /// The space card: what another device needs to open the space, as JSON in one line.
+    /// Returns the space card, which contains everything another device needs to open the space.
     ///
-    /// **In a private space it holds the space key:** whoever gets it reads everything. It is for
-    /// a local file that only its owner may read, or for a person's own way from one device to
-    /// the other; it is no invitation as part 03 has them.
-    pub fn card(&self) -> Object {
-        let mut card = Object::from([("space", self.constitution.as_handed_around())]);
-        let mut later: Vec<Value> = Vec::new();
+    /// **The card of a private space contains its keys** and gives full read access. Store it in an
+    /// owner-only file or transfer it directly between a user's devices. It is not an invitation as
+    /// defined in part 03.
+    pub fn to_card(&self) -> Object {
+        let mut card = Object::from([("space", self.constitution.to_object_with_id())]);
+        let mut later_keys: Vec<Value> = Vec::new();
         for keys in &self.keys {
             let key = base64url::encode(keys.space_key.bytes());
             if self.constitution.encryption_key_id() == Some(&*keys.key_id) {
                 card.insert("spaceKey", key);
             } else {
-                later.push(key.into());
+                later_keys.push(key.into());
             }
         }
-        if !later.is_empty() {
-            card.insert("laterKeys", later);
+        if !later_keys.is_empty() {
+            card.insert("laterKeys", later_keys);
         }
         card
     }
 
-    /// Reads a space card. Members it doesn't know are ignored.
+    /// Parses a space card. Unknown fields are ignored.
     ///
     /// # Errors
     /// [`SpaceError`].
     pub fn from_card(card: &Object) -> Result<Space, SpaceError> {
-        let space = card.get("space").ok_or(SpaceError::Card)?.clone();
+        let space = card.get("space").ok_or(SpaceError::InvalidCard)?.clone();
         let key = |key: &Value| {
             let bytes = key
                 .as_str()
                 .and_then(|key| base64url::decode_exact(key).ok());
-            bytes.map(SpaceKey::new).ok_or(SpaceError::Card)
+            bytes.map(SpaceKey::new).ok_or(SpaceError::InvalidCard)
         };
         let first = card.get("spaceKey").map(key).transpose()?;
-        let later = card.get("laterKeys").and_then(Value::as_array);
-        let later = later.unwrap_or_default();
+        let later_keys = card.get("laterKeys").and_then(Value::as_array);
+        let later_keys = later_keys.unwrap_or_default();
         let mut space = match first {
-            // Who was invited under a later key may hold no first one.
-            None if !later.is_empty() => {
+            // A member invited after a key change may not have the first key.
+            None if !later_keys.is_empty() => {
                 let constitution = Constitution::check(space)?;
                 if !constitution.is_private() {
                     return Err(SpaceError::Key);
                 }
-                Space::holding(constitution, [])
+                Space::with_keys(constitution, [])
             }
             first => Space::import(space, first)?,
         };
-        for later in later {
-            space.hold_key(key(later)?);
+        for later_key in later_keys {
+            space.add_key(key(later_key)?);
         }
         Ok(space)
     }
 
-    /// Whether bodies of this collection are sealed here (03 §8.2).
+    /// Returns whether bodies in this collection are encrypted (03 §8.2).
     pub fn seals(&self, collection: &str) -> bool {
-        self.is_private() && !IN_THE_CLEAR.contains(&collection)
+        self.is_private() && !PLAINTEXT_COLLECTIONS.contains(&collection)
     }
 
-    /// Seals a body under the current key (03 §8.3), with its links inside. The body as it is
-    /// where it isn't sealed.
+    /// Encrypts a body and its links with the current key (03 §8.3). Returns the body unchanged if
+    /// the collection is not encrypted.
     ///
     /// # Errors
     /// [`SpaceError::CurrentKeyMissing`], [`SpaceError::Randomness`], [`SpaceError::TooLong`].
@@ -368,17 +376,17 @@ impl Space {
             .iter()
             .find(|keys| current == Some(&*keys.key_id))
             .ok_or(SpaceError::CurrentKeyMissing)?;
-        let mut inside = Object::from([("body", body)]);
+        let mut plaintext = Object::from([("body", body)]);
         if !links.is_empty() {
-            inside.insert("links", links);
+            plaintext.insert("links", links);
         }
-        let bound = self.bound(collection, key, &keys.key_id);
+        let associated_data = self.associated_data(collection, key, &keys.key_id);
         let nonce = random_bytes(randomness)?;
         let sealed = envelope::seal(
             &keys.seal_key,
             RECORD_BODY,
-            &bound,
-            &inside.canonical(),
+            &associated_data,
+            &plaintext.canonical(),
             nonce,
         )?;
         Ok(Value::from(Object::from([
@@ -387,31 +395,33 @@ impl Space {
         ])))
     }
 
-    /// The body of a version as its members read it.
-    pub fn open(&self, version: &Version) -> Opened {
+    /// Returns a version's body, decrypting it if necessary.
+    pub fn open(&self, version: &Version) -> OpenedBody {
         if version.deleted() {
-            return Opened::Deleted;
+            return OpenedBody::Deleted;
         }
         let Some(body) = version.body() else {
-            return Opened::Absent;
+            return OpenedBody::Stub;
         };
         let text = |name| body.as_object().and_then(|body| body.get(name)?.as_str());
         let (Some(sealed), Some(key_id)) = (text("sealed"), text("keyId")) else {
-            return Opened::Body(body.clone());
+            return OpenedBody::Body(body.clone());
         };
         let Some(keys) = self.keys.iter().find(|keys| keys.key_id == key_id) else {
-            return Opened::Unreadable;
+            return OpenedBody::Unreadable;
         };
-        let bound = self.bound(version.collection(), version.key(), key_id);
+        let associated_data = self.associated_data(version.collection(), version.key(), key_id);
         let opened = base64url::decode(sealed)
             .ok()
-            .and_then(|sealed| envelope::open(&keys.seal_key, RECORD_BODY, &bound, &sealed).ok())
-            .and_then(|plaintext| read(&plaintext, MESSAGE_DEPTH).ok())
-            .and_then(|inside| inside.into_object()?.remove("body"));
-        opened.map_or(Opened::Unreadable, Opened::Body)
+            .and_then(|sealed| {
+                envelope::open(&keys.seal_key, RECORD_BODY, &associated_data, &sealed).ok()
+            })
+            .and_then(|bytes| from_slice(&bytes, MAX_MESSAGE_DEPTH).ok())
+            .and_then(|plaintext| plaintext.into_object()?.remove("body"));
+        opened.map_or(OpenedBody::Unreadable, OpenedBody::Body)
     }
 
-    fn bound(&self, collection: &str, key: &str, key_id: &str) -> Object {
+    fn associated_data(&self, collection: &str, key: &str, key_id: &str) -> Object {
         Object::from([
             ("space", self.id().to_string()),
             ("collection", collection.to_owned()),
@@ -421,25 +431,25 @@ impl Space {
     }
 }
 
-/// A body as a member reads it.
+/// The result of reading a version's body.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Opened {
-    /// The content.
+pub enum OpenedBody {
+    /// The plaintext content.
     Body(Value),
     /// The version deletes its record.
     Deleted,
-    /// The version is held as a stub.
-    Absent,
-    /// It is sealed, and doesn't open with the keys this device holds.
+    /// The version is a stub.
+    Stub,
+    /// The body cannot be decrypted with this device's keys.
     Unreadable,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use crate::write::{Draft, Position};
-    use minca_record::version::LogPlace;
+    use minca_record::version::LogPosition;
 
     const FOUNDER: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
@@ -450,16 +460,16 @@ mod tests {
             visibility,
             FOUNDER,
             now,
-            &mut FixedRandomness::new(7),
+            &mut SeededRandomness::new(7),
         )
         .unwrap()
     }
 
     #[test]
-    fn a_card_gives_the_space_back_with_its_key() {
+    fn card_round_trips_with_its_key() {
         for visibility in [Visibility::Public, Visibility::Private] {
             let founded = space(visibility);
-            let joined = Space::from_card(&founded.card()).unwrap();
+            let joined = Space::from_card(&founded.to_card()).unwrap();
             assert_eq!(joined.id(), founded.id());
             assert_eq!(
                 joined.read_key().map(SigningKey::did),
@@ -473,11 +483,11 @@ mod tests {
     }
 
     #[test]
-    fn the_first_read_key_is_proven_however_often_it_changed() {
+    fn first_read_key_is_proven_after_any_number_of_changes() {
         let mut space = space(Visibility::Private);
         let first = space.read_key().unwrap().did();
         for number in 1..=9 {
-            assert!(space.hold_key(SpaceKey::new([number; 32])));
+            assert!(space.add_key(SpaceKey::new([number; 32])));
             let proven = space.read_keys_to_prove().into_iter();
             let proven: Vec<_> = proven.map(SigningKey::did).collect();
             assert_eq!(proven[0], space.read_key().unwrap().did());
@@ -487,62 +497,65 @@ mod tests {
     }
 
     #[test]
-    fn a_private_space_without_its_key_or_with_another_is_refused() {
-        let mut card = space(Visibility::Private).card();
+    fn card_with_missing_wrong_or_unexpected_key_is_rejected() {
+        let mut card = space(Visibility::Private).to_card();
         card.insert("spaceKey", base64url::encode(&[7; 32]));
-        assert!(matches!(Space::from_card(&card), Err(SpaceError::OtherKey)));
+        assert!(matches!(
+            Space::from_card(&card),
+            Err(SpaceError::KeyMismatch)
+        ));
         card.remove("spaceKey");
         assert!(matches!(Space::from_card(&card), Err(SpaceError::Key)));
-        let mut public = space(Visibility::Public).card();
+        let mut public = space(Visibility::Public).to_card();
         public.insert("spaceKey", base64url::encode(&[7; 32]));
         assert!(matches!(Space::from_card(&public), Err(SpaceError::Key)));
     }
 
     #[test]
-    fn after_a_key_change_both_keys_open_and_a_card_carries_both() {
+    fn both_keys_decrypt_and_are_exported_after_a_key_change() {
         let mut space = space(Visibility::Private);
-        let mut randomness = FixedRandomness::new(8);
-        let sealed = |space: &Space, randomness: &mut FixedRandomness| {
+        let mut randomness = SeededRandomness::new(8);
+        let sealed = |space: &Space, randomness: &mut SeededRandomness| {
             let body = Value::from("hello");
             let sealed = space.seal("app.note", "k", body, Vec::new(), randomness);
-            let log = LogPlace { n: 0, prev: None };
+            let log = LogPosition { n: 0, prev: None };
             let now = UnixTime::from_milliseconds(0);
             let draft = Draft::new(space.id(), "app.note", "k", Position::FIRST, log, now);
             let object = draft.body(sealed.unwrap()).sign(space.read_key().unwrap());
-            Version::shape(object.into()).unwrap()
+            Version::from_json(object.into()).unwrap()
         };
         let before = sealed(&space, &mut randomness);
         let old = space.clone();
         let new = SpaceKey::new([9; 32]);
         let first = space.current_key().unwrap().key_id();
-        assert!(space.hold_key(new.clone()) && !space.hold_key(new.clone()));
-        space.go_by(&[first.clone(), new.key_id()]);
+        assert!(space.add_key(new.clone()) && !space.add_key(new.clone()));
+        space.apply_key_order(&[first.clone(), new.key_id()]);
         let after = sealed(&space, &mut randomness);
         assert_eq!(space.read_key().unwrap().did(), new.read_key().did());
-        let joined = Space::from_card(&space.card()).unwrap();
+        let joined = Space::from_card(&space.to_card()).unwrap();
         for space in [&space, &joined] {
-            assert_eq!(space.open(&before), Opened::Body("hello".into()));
-            assert_eq!(space.open(&after), Opened::Body("hello".into()));
+            assert_eq!(space.open(&before), OpenedBody::Body("hello".into()));
+            assert_eq!(space.open(&after), OpenedBody::Body("hello".into()));
         }
-        assert_eq!(old.open(&after), Opened::Unreadable);
+        assert_eq!(old.open(&after), OpenedBody::Unreadable);
 
-        // Who has no key that the history names as current seals nothing.
-        let mut behind = old;
-        behind.go_by(&[first, new.key_id()]);
-        let sealed = behind.seal("app.note", "k", "x".into(), Vec::new(), &mut randomness);
+        // Encryption fails without the current key.
+        let mut outdated = old;
+        outdated.apply_key_order(&[first, new.key_id()]);
+        let sealed = outdated.seal("app.note", "k", "x".into(), Vec::new(), &mut randomness);
         assert!(matches!(sealed, Err(SpaceError::CurrentKeyMissing)));
-        // Who was invited later may hold the later key alone.
-        let mut card = space.card();
+        // A member invited later may have only the newer key.
+        let mut card = space.to_card();
         card.remove("spaceKey");
         let invited = Space::from_card(&card).unwrap();
-        assert_eq!(invited.open(&before), Opened::Unreadable);
-        assert_eq!(invited.open(&after), Opened::Body("hello".into()));
-        assert_eq!(invited.card(), card);
+        assert_eq!(invited.open(&before), OpenedBody::Unreadable);
+        assert_eq!(invited.open(&after), OpenedBody::Body("hello".into()));
+        assert_eq!(invited.to_card(), card);
     }
 
     #[test]
-    fn a_changed_constitution_is_refused() {
-        let mut card = space(Visibility::Public).card();
+    fn tampered_constitution_is_rejected() {
+        let mut card = space(Visibility::Public).to_card();
         let mut changed = card.remove("space").unwrap().into_object().unwrap();
         changed.insert("name", "Another club");
         card.insert("space", changed);
@@ -553,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn only_private_spaces_seal_and_access_collections_stay_in_the_clear() {
+    fn only_private_spaces_encrypt_and_access_collections_are_exempt() {
         assert!(!space(Visibility::Public).seals("app.note"));
         let private = space(Visibility::Private);
         assert!(private.seals("app.note"));

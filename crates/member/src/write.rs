@@ -1,6 +1,7 @@
-//! Writing a version (02 §13): the draft, and its signature. Any member can be set to anything, as
-//! whoever tests a host needs.
+//! Builds and signs versions (02 §13). Fields can be set to arbitrary values, so tests can also
+//! build invalid versions.
 
+use clock::UnixTime;
 use data_encoding::BASE32_NOPAD;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
@@ -8,37 +9,36 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::record_key::owned_key;
 use minca_record::signing::SigningKey;
-use minca_record::version::{Chain, LogPlace, Version};
+use minca_record::version::{Chain, LogPosition, Version};
 
-use crate::clock::UnixTime;
 use crate::randomness::{Randomness, RandomnessError, random_bytes};
 
-/// The members of a version that its signature doesn't cover (02 §3.2).
-const UNSIGNED: [&str; 3] = ["id", "signature", "body"];
+/// The fields that a version's signature does not cover (02 §3.2).
+const UNSIGNED_FIELDS: [&str; 3] = ["id", "signature", "body"];
 
-/// A version that isn't signed yet.
+/// An unsigned version.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Draft {
     object: Object,
 }
 
-/// Where a version comes in its record (02 §4.2).
+/// A version's position in its record's chain (02 §4.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// 0 for a first version.
     pub seq: u64,
-    /// What it follows; `None` for a first version.
+    /// The previous and first versions, or `None` for a first version.
     pub chain: Option<Chain>,
 }
 
 impl Position {
-    /// That of a record's first version.
+    /// The position of a record's first version.
     pub const FIRST: Position = Position {
         seq: 0,
         chain: None,
     };
 
-    /// That of the version which replaces `current`.
+    /// Returns the position of the version that replaces `current`.
     pub fn after(current: &Version) -> Position {
         let chain = Chain {
             prev: current.id(),
@@ -52,13 +52,13 @@ impl Position {
 }
 
 impl Draft {
-    /// A version in `space`, which its writer knew nothing of but the constitution.
+    /// Creates a draft in `space` whose `seen` lists only the constitution.
     pub fn new(
         space: ContentId,
         collection: &str,
         key: &str,
         position: Position,
-        log: LogPlace,
+        log: LogPosition,
         created_at: UnixTime,
     ) -> Draft {
         let space = space.to_string();
@@ -74,15 +74,15 @@ impl Draft {
             object.insert("prev", chain.prev.to_string());
             object.insert("genesis", chain.genesis.to_string());
         }
-        let mut place = Object::from([("n", log.n)]);
+        let mut log_json = Object::from([("n", log.n)]);
         if let Some(prev) = log.prev {
-            place.insert("prev", prev.to_string());
+            log_json.insert("prev", prev.to_string());
         }
-        object.insert("log", place);
+        object.insert("log", log_json);
         Draft { object }
     }
 
-    /// Sets the body, as it is to be stored, and its hash.
+    /// Sets the body and its hash. The body must already be encrypted if required.
     pub fn body(mut self, body: Value) -> Draft {
         let hash = ContentId::of(&body.canonical());
         self.object.insert("bodyHash", hash.to_string());
@@ -90,31 +90,32 @@ impl Draft {
         self
     }
 
-    /// Makes it a delete.
+    /// Marks the version as a delete.
     pub fn delete(self) -> Draft {
         self.set("deleted", true)
     }
 
-    /// Sets the member `name`.
+    /// Sets the field `name`.
     pub fn set(mut self, name: &str, value: impl Into<Value>) -> Draft {
         self.object.insert(name, value);
         self
     }
 
-    /// Leaves the member `name` out.
+    /// Removes the field `name`.
     pub fn without(mut self, name: &str) -> Draft {
         self.object.remove(name);
         self
     }
 
-    /// Signs as `key`: sets `author`, unless it is set, then `id` and `signature` (02 §3.2). What
-    /// comes out need be no version; a reader will tell.
+    /// Sets `author` if it is missing, then computes `id` and `signature` (02 §3.2). The result is
+    /// not validated.
     pub fn sign(mut self, key: &SigningKey) -> Object {
         if !self.object.contains("author") {
             self.object.insert("author", key.did().to_string());
         }
         let mut payload = Vec::new();
-        self.object.write_canonical_without(&UNSIGNED, &mut payload);
+        self.object
+            .write_canonical_without(&UNSIGNED_FIELDS, &mut payload);
         self.object
             .insert("id", ContentId::of(&payload).to_string());
         self.object
@@ -123,8 +124,8 @@ impl Draft {
     }
 }
 
-/// A key for a new record of the account `root`: its owner part and 26 random base32 characters
-/// (02 §4.1).
+/// Generates a record key owned by the account `root`: its owner part and 26 random base32
+/// characters (02 §4.1).
 ///
 /// # Errors
 /// [`RandomnessError`].
@@ -142,7 +143,7 @@ pub fn new_record_key(
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use minca_record::record_key::{is_record_key, owner_part};
 
     const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
@@ -150,7 +151,7 @@ mod tests {
     fn draft(account: &Account) -> Draft {
         let did = account.did().to_string();
         let key = owned_key(&did, "mfrggzdfmztwq2lknnwg23tpoa");
-        let log = LogPlace { n: 0, prev: None };
+        let log = LogPosition { n: 0, prev: None };
         let created_at = UnixTime::from_milliseconds(1_790_424_000_000);
         let space = ContentId::parse(SPACE).unwrap();
         let body = Object::from([("text", Value::from("Buy milk")), ("done", false.into())]);
@@ -168,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_version_of_the_vectors_comes_out_byte_for_byte() {
-        let account = Account::from_seed(std::array::from_fn(|place| place as u8 + 1));
+    fn first_version_matches_the_vectors() {
+        let account = Account::from_seed(std::array::from_fn(|index| index as u8 + 1));
         let signed = draft(&account).sign(account.root_key());
         let text = |name| signed.get(name).and_then(Value::as_str).unwrap();
         assert_eq!(
@@ -183,9 +184,10 @@ mod tests {
     }
 
     #[test]
-    fn a_version_after_another_names_it_and_the_first_of_its_chain() {
+    fn next_position_links_to_prev_and_genesis() {
         let account = Account::from_seed([3; 16]);
-        let sign = |draft: Draft| Version::shape(draft.sign(account.root_key()).into()).unwrap();
+        let sign =
+            |draft: Draft| Version::from_json(draft.sign(account.root_key()).into()).unwrap();
         let first = sign(draft(&account));
         let second = Position::after(&first);
         let expected = Chain {
@@ -199,7 +201,7 @@ mod tests {
                 chain: Some(expected)
             }
         );
-        let log = LogPlace {
+        let log = LogPosition {
             n: 1,
             prev: Some(first.id()),
         };
@@ -221,9 +223,9 @@ mod tests {
     }
 
     #[test]
-    fn a_new_record_key_is_the_accounts_own() {
+    fn new_record_key_is_owned_by_the_account() {
         let did = Account::from_seed([3; 16]).did();
-        let key = new_record_key(&did, &mut FixedRandomness::new(1)).unwrap();
+        let key = new_record_key(&did, &mut SeededRandomness::new(1)).unwrap();
         assert!(is_record_key(&key));
         assert_eq!(
             owner_part(&key),

@@ -1,56 +1,56 @@
-//! Boxes: a space's key, sealed to one member's key (03 §9.4).
+//! Key boxes: a space key encrypted to one member's public key with HPKE (03 §9.4).
 
 use std::collections::BTreeSet;
 
-use minca_record::agreement::{AgreementKey, AgreementPublic};
+use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::envelope::SealError;
 use minca_record::hpke::{self, SPACE_KEY_BOX};
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 
-/// The collection of boxes.
+/// The collection that stores key boxes.
 pub const BOXES: &str = "sys.box";
 
-/// Why no key is taken from a box.
+/// Why a key box could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BoxRefusal {
-    /// It is somebody else's.
+pub enum KeyBoxError {
+    /// The box is addressed to another account.
     #[error("`to` must be the account that opens the box")]
-    NotTheirs,
-    /// It was sealed to another key, or bound to something else.
+    WrongRecipient,
+    /// The box was sealed to another member key or with another bound.
     #[error("`sealed` cannot be decrypted with the member key for this space, key id and account")]
-    NotOpened,
-    /// What is inside.
+    DecryptionFailed,
+    /// The decrypted payload does not contain a key.
     #[error("a box must contain a JSON object with a 32-byte `key`")]
-    NoKey,
-    /// The key inside has another id.
+    MalformedPayload,
+    /// The decrypted key does not match the box's key id.
     #[error("the key in the box does not match `keyId`")]
-    OtherKey,
-    /// The history doesn't name the key, or names it with another read key.
+    KeyIdMismatch,
+    /// The history does not list the key, or lists it with a different read key.
     #[error("the key in the box and its read key are not in the access history")]
-    NotNamed,
+    UnknownKey,
 }
 
-/// A box in a space.
+/// The parsed body of a `sys.box` record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyBox<'a> {
-    /// The space.
+    /// The space that contains the box.
     pub space: ContentId,
-    /// The id of the key inside.
+    /// The id of the sealed key.
     pub key_id: &'a str,
-    /// The account it is for.
+    /// The recipient account.
     pub to: &'a str,
-    /// The key, sealed; base64url.
+    /// The sealed key, in base64url.
     pub sealed: &'a str,
 }
 
 impl<'a> KeyBox<'a> {
-    /// Reads a box's body; `None` when it is none. That members it doesn't know are
-    /// ignored is ours.
-    pub fn read(space: ContentId, body: &'a Value) -> Option<KeyBox<'a>> {
+    /// Parses a box's body, or returns `None` if it is malformed. Ignoring unknown members is this
+    /// implementation's choice.
+    pub fn from_json(space: ContentId, body: &'a Value) -> Option<KeyBox<'a>> {
         let body = body.as_object()?;
         let text = |name| body.get(name).and_then(Value::as_str);
         Some(KeyBox {
@@ -61,52 +61,53 @@ impl<'a> KeyBox<'a> {
         })
     }
 
-    /// Opens it with `account`'s member key. `names` says whether the history
-    /// names a key id with a read key. Who sealed it doesn't matter.
+    /// Opens the box with `account`'s member key. `is_known_key` returns whether the history lists
+    /// a key id with the given read key. The box's author is irrelevant.
     ///
     /// # Errors
-    /// Why no key is taken.
+    /// [`KeyBoxError`] if the box is for another account, cannot be decrypted or holds the wrong
+    /// key.
     pub fn open(
         &self,
         account: &Did,
         member_key: &AgreementKey,
-        names: impl FnOnce(&str, &Did) -> bool,
-    ) -> Result<SpaceKey, BoxRefusal> {
+        is_known_key: impl FnOnce(&str, &Did) -> bool,
+    ) -> Result<SpaceKey, KeyBoxError> {
         if self.to != account.to_string() {
-            return Err(BoxRefusal::NotTheirs);
+            return Err(KeyBoxError::WrongRecipient);
         }
-        let sealed = base64url::decode(self.sealed).map_err(|_| BoxRefusal::NotOpened)?;
+        let sealed = base64url::decode(self.sealed).map_err(|_| KeyBoxError::DecryptionFailed)?;
         let bound = bound(self.space, self.key_id, self.to);
-        let opened = hpke::open(member_key, SPACE_KEY_BOX, &bound, &sealed)
-            .map_err(|_| BoxRefusal::NotOpened)?;
-        let key = key_inside(&opened).ok_or(BoxRefusal::NoKey)?;
+        let plaintext = hpke::open(member_key, SPACE_KEY_BOX, &bound, &sealed)
+            .map_err(|_| KeyBoxError::DecryptionFailed)?;
+        let key = parse_key(&plaintext).ok_or(KeyBoxError::MalformedPayload)?;
         if key.key_id() != self.key_id {
-            return Err(BoxRefusal::OtherKey);
+            return Err(KeyBoxError::KeyIdMismatch);
         }
-        if !names(self.key_id, &key.read_key().did()) {
-            return Err(BoxRefusal::NotNamed);
+        if !is_known_key(self.key_id, &key.read_key().did()) {
+            return Err(KeyBoxError::UnknownKey);
         }
         Ok(key)
     }
 }
 
-/// The body of a box of `key` for `to`, whose member key is `member_key`; its
-/// record is at [`keys::box_for`](crate::keys::box_for). `ephemeral` must be
-/// random, and never used twice.
+/// Builds the body of a box that seals `key` to account `to`, whose member key is `member_key`.
+/// Store it at [`record_keys::key_box`](crate::record_keys::key_box). `ephemeral` must be random
+/// and never reused.
 ///
 /// # Errors
-/// [`SealError`], which so short a text doesn't meet.
+/// [`SealError`], which a plaintext this short cannot trigger.
 pub fn seal_box(
     space: ContentId,
     key: &SpaceKey,
     to: &Did,
-    member_key: &AgreementPublic,
+    member_key: &AgreementPublicKey,
     ephemeral: &AgreementKey,
 ) -> Result<Object, SealError> {
     let (key_id, to) = (key.key_id(), to.to_string());
-    let inside = Object::from([("key", base64url::encode(key.bytes()))]).canonical();
+    let plaintext = Object::from([("key", base64url::encode(key.bytes()))]).canonical();
     let bound = bound(space, &key_id, &to);
-    let sealed = hpke::seal(member_key, SPACE_KEY_BOX, &bound, &inside, ephemeral)?;
+    let sealed = hpke::seal(member_key, SPACE_KEY_BOX, &bound, &plaintext, ephemeral)?;
     Ok(Object::from([
         ("keyId", key_id),
         ("to", to),
@@ -114,27 +115,29 @@ pub fn seal_box(
     ]))
 }
 
-/// The readers to whom somebody granted `/key/change` is to seal the key
-/// `key_id`: those with a member key who have no box of it, by themselves or by
-/// anyone `may_change_key` holds for. `boxes` are those that stand, each with the
-/// account it speaks for.
-pub fn lacking_boxes<'a>(
-    readers: impl IntoIterator<Item = (Did, AgreementPublic)>,
+/// Returns the readers that still need a box for `key_id` from a holder of `/key/change`.
+///
+/// `readers` lists each reader that has a member key. `boxes` lists the boxes that stand, each with
+/// its root account. A box counts if its root is the recipient or satisfies `may_change_key`.
+pub fn readers_without_box<'a>(
+    readers: impl IntoIterator<Item = (Did, AgreementPublicKey)>,
     key_id: &str,
     boxes: impl IntoIterator<Item = (Did, KeyBox<'a>)>,
     may_change_key: impl Fn(&Did) -> bool,
-) -> Vec<(Did, AgreementPublic)> {
-    let boxes = boxes.into_iter().filter(|(_, it)| it.key_id == key_id);
-    let served: BTreeSet<&str> = boxes
-        .filter(|(by, it)| by.to_string() == it.to || may_change_key(by))
-        .map(|(_, it)| it.to)
+) -> Vec<(Did, AgreementPublicKey)> {
+    let boxes = boxes
+        .into_iter()
+        .filter(|(_, key_box)| key_box.key_id == key_id);
+    let recipients: BTreeSet<&str> = boxes
+        .filter(|(author, key_box)| author.to_string() == key_box.to || may_change_key(author))
+        .map(|(_, key_box)| key_box.to)
         .collect();
-    let mut lacking: Vec<(Did, AgreementPublic)> = readers.into_iter().collect();
-    lacking.retain(|(reader, _)| !served.contains(&*reader.to_string()));
-    lacking
+    let mut remaining: Vec<(Did, AgreementPublicKey)> = readers.into_iter().collect();
+    remaining.retain(|(reader, _)| !recipients.contains(&*reader.to_string()));
+    remaining
 }
 
-/// What a box is bound to.
+/// The bound (associated data) that a box is sealed with.
 fn bound(space: ContentId, key_id: &str, to: &str) -> Object {
     Object::from([
         ("space", space.to_string()),
@@ -143,9 +146,9 @@ fn bound(space: ContentId, key_id: &str, to: &str) -> Object {
     ])
 }
 
-fn key_inside(opened: &[u8]) -> Option<SpaceKey> {
-    let inside = json::read(opened, MESSAGE_DEPTH).ok()?;
-    let key = inside.as_object()?.get("key")?;
+fn parse_key(plaintext: &[u8]) -> Option<SpaceKey> {
+    let payload = json::from_slice(plaintext, MAX_MESSAGE_DEPTH).ok()?;
+    let key = payload.as_object()?.get("key")?;
     let bytes = base64url::decode_exact(key.as_str()?).ok()?;
     Some(SpaceKey::new(bytes))
 }

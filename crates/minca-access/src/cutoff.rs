@@ -1,79 +1,76 @@
-//! Cutoffs: what of an account's lines a change that takes from it leaves
-//! standing (03 §6.3).
+//! Cutoffs: how much of an account's earlier writing survives a reduction (03 §6.3).
 
 use std::collections::BTreeMap;
 
 use minca_record::json::{Object, Text, Value};
 
+use crate::error::EventError;
 use crate::fields::is_did_key;
-use crate::no_event::NoEvent;
 
-/// The most places a cutoff names in all.
-pub const MAX_PLACES: usize = 1_024;
+/// The maximum number of positions in a cutoff, summed over all keys.
+pub const MAX_CUTOFF_POSITIONS: usize = 1_024;
 
-/// For a key and a collection, the last place of its line that a change
-/// leaves standing.
+/// Maps each signing key and collection to the last log position that a reduction leaves standing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cutoff {
     keys: BTreeMap<Text, BTreeMap<Text, u64>>,
 }
 
 impl Cutoff {
-    /// Whether the change leaves `place` of the line standing.
-    pub fn covers(&self, key: &Text, collection: &Text, place: u64) -> bool {
+    /// Whether the version at `position` in `key`'s line for `collection` is left standing.
+    pub fn covers(&self, key: &Text, collection: &Text, position: u64) -> bool {
         let covered = self.keys.get(key).and_then(|lines| lines.get(collection));
-        covered.is_some_and(|last| place <= *last)
+        covered.is_some_and(|last| position <= *last)
     }
 
-    /// Whether it names no key.
+    /// Whether the cutoff lists no keys.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Each key it names, with the last place covered of each collection. A
-    /// key may have none.
+    /// Each listed key with its last covered position per collection. A key's map may be empty.
     pub fn keys(&self) -> impl Iterator<Item = (&Text, &BTreeMap<Text, u64>)> {
         self.keys.iter()
     }
 
-    /// Reads `cutoff` of a body; absent, it is empty. Keys must start with `did:key:`, and
-    /// places must be integers from 0 to 2^53 − 1 (03 §3.3).
-    pub(crate) fn read(body: &Object) -> Result<Cutoff, NoEvent> {
+    /// Parses the `cutoff` member of a body. An absent cutoff is empty. Keys must start with
+    /// `did:key:`, and positions must be integers from 0 to 2^53 − 1 (03 §3.3).
+    pub(crate) fn from_body(body: &Object) -> Result<Cutoff, EventError> {
         let Some(cutoff) = body.get("cutoff") else {
             return Ok(Cutoff::default());
         };
-        read(cutoff).ok_or(NoEvent::Cutoff)
+        parse(cutoff).ok_or(EventError::InvalidCutoff)
     }
 
-    /// The cutoff of a kind that must not have one.
-    pub(crate) fn none_in(body: &Object) -> Result<Cutoff, NoEvent> {
+    /// Returns an empty cutoff, or an error if the body has one.
+    pub(crate) fn require_absent(body: &Object) -> Result<Cutoff, EventError> {
         if body.contains("cutoff") {
-            return Err(NoEvent::Cutoff);
+            return Err(EventError::InvalidCutoff);
         }
         Ok(Cutoff::default())
     }
 }
 
 impl From<BTreeMap<Text, BTreeMap<Text, u64>>> for Cutoff {
-    /// For each key and collection the last place covered. Whether there are at
-    /// most [`MAX_PLACES`] is for who writes it.
+    /// Wraps a map of last covered positions. The caller must keep it within
+    /// [`MAX_CUTOFF_POSITIONS`].
     fn from(keys: BTreeMap<Text, BTreeMap<Text, u64>>) -> Cutoff {
         Cutoff { keys }
     }
 }
 
-fn read(cutoff: &Value) -> Option<Cutoff> {
-    let mut places = 0;
+fn parse(cutoff: &Value) -> Option<Cutoff> {
+    let mut positions = 0;
     let mut keys = BTreeMap::new();
     for (key, lines) in cutoff.as_object()?.iter() {
         let lines = lines.as_object()?;
-        places += lines.len();
-        if places > MAX_PLACES || !is_did_key(key) {
+        positions += lines.len();
+        if positions > MAX_CUTOFF_POSITIONS || !is_did_key(key) {
             return None;
         }
         let lines = lines
             .iter()
-            .map(|(collection, place)| Some((collection.clone(), place.whole_number()?)))
+            .map(|(collection, position)| Some((collection.clone(), position.as_u64()?)))
             .collect::<Option<_>>()?;
         keys.insert(key.clone(), lines);
     }

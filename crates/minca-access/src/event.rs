@@ -1,4 +1,4 @@
-//! Events: the changes a space's access history is made of (03 §3.3).
+//! Events: the changes that make up a space's access history (03 §3.3).
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -7,8 +7,7 @@ use minca_record::policy::Policy;
 
 use crate::cutoff::Cutoff;
 
-/// A change of access, as one version says it. Whether it counts is for the
-/// replay.
+/// An access change parsed from one version. The replay decides whether it takes effect.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     /// The version's id.
@@ -19,32 +18,34 @@ pub struct Event {
     pub root: Did,
     /// The key that signed it.
     pub author: Did,
-    /// Heads of the history its writer knew; the space's id stands for the
-    /// constitution. As written; empty when absent.
+    /// The history heads that its writer knew, as written, or empty if absent. The space id stands
+    /// for the constitution.
     pub seen: Vec<ContentId>,
-    /// Its place in its author's line for its collection, which a cutoff counts in.
-    pub log_place: u64,
-    /// What of the account it takes from stands. Empty for most kinds.
+    /// Its position in the author's line for its collection (`log.n`). Cutoffs refer to this.
+    pub log_position: u64,
+    /// The versions of the affected account that still stand. Empty for most kinds.
     pub cutoff: Cutoff,
     /// The change itself.
     pub kind: Kind,
 }
 
-/// What an event changes. Accounts, keys and role names are what bodies say:
-/// where this has a [`Text`] it need be no P-256 key and no role that exists.
+/// The change that an event makes.
+///
+/// Values are copied from the body. A [`Text`] is not necessarily a valid P-256 key or the name of
+/// an existing role.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// `sys.role`.
     Role(RoleDefinition),
     /// `sys.assign`.
     Assign {
-        /// The account; begins `did:key:`.
+        /// The account. Starts with `did:key:`.
         did: Text,
         /// The role.
         role: Text,
-        /// Whether it is given or taken.
+        /// True to assign the role, false to unassign it.
         assigned: bool,
-        /// The invite whose key signed for the account to join.
+        /// For a join, the invite key that signed it.
         via_invite: Option<Did>,
     },
     /// `sys.remove`.
@@ -56,19 +57,19 @@ pub enum Kind {
     Invite {
         /// The invite's public key.
         invite_key: Text,
-        /// The role it gives.
+        /// The role that the invite grants.
         role: Text,
-        /// Whether it can be joined by.
+        /// Whether the invite accepts joins.
         open: bool,
     },
     /// `sys.revoke`.
     Revoke {
-        /// The key revoked; begins `did:key:`.
+        /// The revoked key. Starts with `did:key:`.
         target: Text,
     },
-    /// `sys.collection`. The body may be anything.
+    /// `sys.collection`. The body is not inspected.
     Definition {
-        /// The collection, definable or not.
+        /// The collection name, which is not validated.
         name: Box<str>,
         /// Whether the definition is deleted.
         deleted: bool,
@@ -77,28 +78,28 @@ pub enum Kind {
     Key {
         /// The new space key's id, at most 64 characters.
         key_id: Text,
-        /// The new read key; begins `did:key:`.
+        /// The new read key. Starts with `did:key:`.
         read_key: Text,
     },
     /// `sys.relays`.
     Relays {
-        /// At most 8, not yet looked at (03 §10).
+        /// At most 8 relay URLs, not yet validated (03 §10).
         relays: Vec<Text>,
     },
     /// `sys.keepers`.
     Keepers {
-        /// At most 16, no account twice.
+        /// At most 16 keepers with distinct DIDs.
         keepers: Vec<Keeper>,
-        /// How many a write should reach, 1 to 16.
+        /// The number of keepers that a write should reach, from 1 to 16.
         copies: Option<u8>,
     },
-    /// `sys.fork`, proven.
+    /// `sys.fork` with a verified proof.
     Fork {
-        /// The key whose line is not one.
+        /// The key whose line forked.
         writer: Did,
         /// The line's collection.
         collection: Box<str>,
-        /// The place from which on it is withdrawn.
+        /// The first withdrawn log position.
         from: u64,
     },
     /// `sys.stepdown`.
@@ -108,13 +109,13 @@ pub enum Kind {
     },
     /// `sys.succeed`.
     Succeed {
-        /// The successor, another space than this one.
+        /// The successor's id, which differs from this space's.
         space: ContentId,
     },
 }
 
 impl Kind {
-    /// The access collection its version is in (03 §3.1).
+    /// The access collection that stores events of this kind (03 §3.1).
     pub fn collection(&self) -> &'static str {
         match self {
             Kind::Role(_) => "sys.role",
@@ -151,36 +152,36 @@ impl Kind {
     }
 }
 
-/// What a role is from this definition on (03 §2.4).
+/// A role's definition: its grants and nested roles (03 §2.4).
 #[derive(Clone, Debug, PartialEq)]
 pub struct RoleDefinition {
-    /// The role.
+    /// The role's name.
     pub name: Box<str>,
-    /// What people read.
+    /// The display name.
     pub title: Option<Text>,
-    /// At most 64.
+    /// At most 64 grants.
     pub grants: Vec<Grant>,
-    /// At most 16 other roles.
+    /// The names of at most 16 other roles whose grants this role inherits.
     pub nests: Vec<Box<str>>,
 }
 
 /// A grant in a role's definition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
-    /// The command path, known or not.
+    /// The command path, which may be application-defined.
     pub cmd: Text,
-    /// What must hold of its arguments.
+    /// The policy that the command's arguments must satisfy.
     pub pol: Policy,
-    /// The canonical JSON of `{ cmd, pol }`, by which rival definitions'
-    /// grants are compared (03 §2.4).
+    /// The canonical JSON of `{ cmd, pol }`, used to compare the grants of rival definitions (03
+    /// §2.4).
     pub canonical: Vec<u8>,
 }
 
 /// A node that keeps the whole space (03 §10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keeper {
-    /// The node; begins `did:key:`.
+    /// The node's DID. Starts with `did:key:`.
     pub did: Text,
-    /// What people read.
+    /// The display name.
     pub name: Text,
 }

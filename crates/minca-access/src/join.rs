@@ -1,4 +1,4 @@
-//! Joining by an invite: its key signs for one account and one space (03 §7.3).
+//! Joining through an invite: the invite key signs the joining account and the space (03 §7.3).
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
@@ -7,17 +7,17 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 use minca_record::signature::{PublicKey, parse_signature};
 
-use crate::keys::in_utf8;
-use crate::no_event::NoEvent;
-use crate::read::Signatures;
+use crate::error::EventError;
+use crate::parse::SignatureCheck;
+use crate::record_keys::to_utf8_lossy;
 
-/// The body by which `account` joins `space` with the secret of an invite to
-/// `role`, for the record at [`keys::assign`](crate::keys::assign). Its `seen`
-/// must include the change that opened the invite, which must be open.
+/// Builds the assignment with which `account` joins `space` using the secret of an invite to
+/// `role`. Store it at [`record_keys::assign`](crate::record_keys::assign). The invite must be
+/// open, and the version's `seen` must include the event that opened it.
 pub fn join_body(space: ContentId, account: &Did, role: &str, secret: &[u8; 32]) -> Object {
     let key = invite_key(secret);
     let account = Text::from(account.to_string());
-    let signature = key.sign(signed_text(space, &account).as_bytes());
+    let signature = key.sign(join_message(space, &account).as_bytes());
     let invite = Object::from([
         ("key", key.did().to_string()),
         ("signature", base64url::encode(&signature)),
@@ -30,35 +30,37 @@ pub fn join_body(space: ContentId, account: &Did, role: &str, secret: &[u8; 32])
     ])
 }
 
-/// What an invite's key signs, so that `did` may join `space`.
-pub(crate) fn signed_text(space: ContentId, did: &Text) -> String {
-    format!("minca/space-invite/v1|{space}|{}", in_utf8(did))
+/// The message that an invite key signs to let `did` join `space`.
+pub(crate) fn join_message(space: ContentId, did: &Text) -> String {
+    format!("minca/space-invite/v1|{space}|{}", to_utf8_lossy(did))
 }
 
-/// The key in `invite` of an assignment of `did`, if there is one and it
-/// signed. Members but `key` and `signature` are ignored.
-pub(crate) fn read(
+/// Parses and verifies the optional `invite` member of an assignment to `did`, and returns the
+/// invite key. Members other than `key` and `signature` are ignored.
+pub(crate) fn parse_invite(
     body: &Object,
     space: ContentId,
     did: &Text,
-    signatures: Signatures,
-) -> Result<Option<Did>, NoEvent> {
+    signature_check: SignatureCheck,
+) -> Result<Option<Did>, EventError> {
     let Some(invite) = body.get("invite") else {
         return Ok(None);
     };
-    let invite = invite.as_object().ok_or(NoEvent::Invite)?;
+    let invite = invite.as_object().ok_or(EventError::InvalidInvite)?;
     let text = |name| invite.get(name).and_then(|value| value.as_text());
     let (Some(key), Some(signature)) = (text("key"), text("signature")) else {
-        return Err(NoEvent::Invite);
+        return Err(EventError::InvalidInvite);
     };
     let key = key.as_str().and_then(|key| PublicKey::parse(key).ok());
-    let signature = signature.as_str().and_then(|it| parse_signature(it).ok());
+    let signature = signature
+        .as_str()
+        .and_then(|encoded| parse_signature(encoded).ok());
     let (Some(key), Some(signature)) = (key, signature) else {
-        return Err(NoEvent::InviteSignature);
+        return Err(EventError::InvalidInviteSignature);
     };
-    let is_to_be_verified = signatures == Signatures::Verify;
-    if is_to_be_verified && !key.verify(signed_text(space, did).as_bytes(), &signature) {
-        return Err(NoEvent::InviteSignature);
+    let must_verify = signature_check == SignatureCheck::Verify;
+    if must_verify && !key.verify(join_message(space, did).as_bytes(), &signature) {
+        return Err(EventError::InvalidInviteSignature);
     }
     Ok(Some(key.did()))
 }

@@ -1,38 +1,38 @@
-//! Member keys: what a member's boxes are sealed to (03 §9.1).
+//! Member keys: the per-space public keys that key boxes are sealed to (03 §9.1).
 //!
-//! The private half is [`member_key`](minca_record::derive::member_key).
+//! [`member_key`](minca_record::derive::member_key) derives the private key.
 
-use minca_record::agreement::AgreementPublic;
+use minca_record::agreement::AgreementPublicKey;
 use minca_record::did::Did;
 use minca_record::json::Object;
-use minca_record::version::{Checked, supersedes};
+use minca_record::version::{VerifiedVersion, supersedes};
 
-use crate::keys;
+use crate::record_keys;
 
-/// The collection of member keys.
+/// The collection that stores member keys.
 pub const MEMBER_KEYS: &str = "sys.memberkey";
 
-/// The body that publishes a member key, for the record at
-/// [`keys::member_key`].
-pub fn member_key_body(key: &AgreementPublic) -> Object {
+/// Builds the body that publishes a member key. Store it at [`record_keys::member_key`].
+pub fn member_key_body(key: &AgreementPublicKey) -> Object {
     Object::from([("key", key.to_string())])
 }
 
-/// The member key of `account`: of its versions that count, the one that wins
-/// (02 §4.3). `standing` are versions that stand, current, first and retained,
-/// of any record; those of others are passed over.
-pub fn member_key_of<'a>(
+/// Returns the member key of `account`: the winner among its valid versions (02 §4.3).
+///
+/// `standing` lists current, first and retained versions that stand. Versions of other records or
+/// by other accounts are ignored.
+pub fn current_member_key<'a>(
     account: &Did,
-    standing: impl IntoIterator<Item = &'a Checked>,
-) -> Option<AgreementPublic> {
-    let record = keys::member_key(account);
-    let mut winner: Option<(&Checked, AgreementPublic)> = None;
+    standing: impl IntoIterator<Item = &'a VerifiedVersion>,
+) -> Option<AgreementPublicKey> {
+    let record_key = record_keys::member_key(account);
+    let mut winner: Option<(&VerifiedVersion, AgreementPublicKey)> = None;
     for checked in standing {
         let version = &checked.version;
-        let is_theirs = checked.root == *account
+        let is_own_record = checked.root == *account
             && version.collection() == MEMBER_KEYS
-            && version.key() == record;
-        let Some(key) = published(checked).filter(|_| is_theirs) else {
+            && version.key() == record_key;
+        let Some(key) = published_key(checked).filter(|_| is_own_record) else {
             continue;
         };
         let wins = winner.is_none_or(|(best, _)| {
@@ -46,12 +46,12 @@ pub fn member_key_of<'a>(
     winner.map(|(_, key)| key)
 }
 
-/// The valid point a version publishes. Other members of its body are ignored.
-fn published(checked: &Checked) -> Option<AgreementPublic> {
+/// The key that a version publishes, if it is a valid point. Other members are ignored.
+fn published_key(checked: &VerifiedVersion) -> Option<AgreementPublicKey> {
     let version = &checked.version;
     if version.deleted() {
         return None;
     }
     let key = version.body()?.as_object()?.get("key")?;
-    AgreementPublic::parse(key.as_str()?).ok()
+    AgreementPublicKey::parse(key.as_str()?).ok()
 }

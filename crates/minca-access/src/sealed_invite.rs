@@ -1,80 +1,81 @@
-//! Sealed invites: what a short link leads to (03 §7.7).
+//! Sealed invites: the compressed, encrypted invitations that short links point to (03 §7.7).
 
 use minca_record::base64url;
 use minca_record::derive::invite_link_seal_key;
 use minca_record::envelope::{SealError, open_bare, seal_bare};
 use minca_record::hash::sha256;
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::TINFLStatus;
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 
-use crate::invitation::{Invite, InviteRefusal};
+use crate::invitation::{Invite, InviteError};
 
-/// The longest blob that is made, in characters: what a mailbox takes (07 §5).
+/// The maximum length of a new blob, in characters. This is the mailbox limit (07 §5).
 pub const MAX_BLOB_CHARACTERS: usize = 12_000;
-/// The most a sealed invite inflates to, in bytes.
-pub const MAX_INFLATED: usize = 64 * 1024;
+/// The maximum decompressed size of a sealed invite.
+pub const MAX_INFLATED_BYTES: usize = 64 * 1024;
 
 /// The body's `v`.
 const BODY_VERSION: u64 = 2;
-/// What `CompressionStream` uses; a reader takes any.
+/// Matches `CompressionStream`. Readers accept any level.
 const COMPRESSION_LEVEL: u8 = 6;
 
-/// A sealed invite that was made, and the pin of the links to it.
+/// A sealed invite and its pin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedInvite {
-    /// What is left in mailboxes, exactly as it is.
+    /// The text to leave in mailboxes, unmodified.
     pub blob: String,
-    /// What a link names it by.
+    /// The hash prefix by which links identify the blob.
     pub pin: [u8; 16],
 }
 
-/// Why an invite can't be sealed.
+/// Why an invite could not be sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealInviteError {
-    /// No mailbox takes it: the long form is given instead.
+    /// The blob is too long for a mailbox. Share the long form instead.
     #[error("expected at most {MAX_BLOB_CHARACTERS} characters when sealed, got {0}")]
     TooLong(usize),
-    /// It is too long to seal at all.
+    /// The plaintext is too long to encrypt.
     #[error(transparent)]
     Seal(#[from] SealError),
 }
 
-/// Why a sealed invite is not taken, though it is the one a link names.
+/// Why a sealed invite that matches a link's pin could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SealedInviteError {
-    /// It was sealed under another key, or is nothing sealed.
+pub enum UnsealInviteError {
+    /// The blob is malformed or was sealed under another key.
     #[error("the invite is not base64url or cannot be decrypted with the link's key")]
-    NotOpened,
-    /// What is inside isn't deflated.
+    DecryptionFailed,
+    /// The plaintext is not a zlib stream.
     #[error("the decrypted invite is not a zlib stream")]
-    NotDeflated,
-    /// It inflates to too much.
-    #[error("the decompressed invite exceeds {MAX_INFLATED} bytes")]
+    InvalidCompression,
+    /// The decompressed data exceeds [`MAX_INFLATED_BYTES`].
+    #[error("the decompressed invite exceeds {MAX_INFLATED_BYTES} bytes")]
     TooLarge,
-    /// What was deflated.
+    /// The decompressed data is not a valid body.
     #[error("expected a JSON object with `v` set to 2 and an `invite` object")]
-    Body,
-    /// What its `invite` is.
+    InvalidBody,
+    /// The body's `invite` is not an invitation.
     #[error("invalid `invite` in a sealed invite: {0}")]
-    Invite(InviteRefusal),
+    InvalidInvite(InviteError),
 }
 
-/// The first 16 bytes of a blob's hash, the one a relay files it under.
-pub(crate) fn pin_of(blob: &str) -> [u8; 16] {
+/// The pin of a blob: the first 16 bytes of the hash that relays store it under.
+pub(crate) fn compute_pin(blob: &str) -> [u8; 16] {
     let hash = sha256(blob.as_bytes());
-    std::array::from_fn(|place| hash[place])
+    std::array::from_fn(|index| hash[index])
 }
 
-/// Seals an invitation for the link whose secret is `link`. `until` is when the
-/// inviter stops serving it, in milliseconds since the Unix epoch; `nonce` must be random.
-/// Links name this exact blob, so store it instead of sealing the invitation again.
+/// Seals an invitation under `link_secret`. `until` is when the inviter stops serving it, in
+/// milliseconds since the Unix epoch. `nonce` must be random.
+///
+/// Links identify this exact blob, so store it instead of sealing the invitation again.
 ///
 /// # Errors
-/// [`SealInviteError`].
+/// [`SealInviteError`] if the invitation is too long.
 pub fn seal_invite(
-    link: &[u8; 16],
+    link_secret: &[u8; 16],
     invitation: &Object,
     until: Option<u64>,
     nonce: [u8; 12],
@@ -87,38 +88,38 @@ pub fn seal_invite(
         body.insert("until", until);
     }
     let deflated = compress_to_vec_zlib(&body.canonical(), COMPRESSION_LEVEL);
-    let sealed = seal_bare(&invite_link_seal_key(link), &deflated, nonce)?;
+    let sealed = seal_bare(&invite_link_seal_key(link_secret), &deflated, nonce)?;
     let blob = base64url::encode(&sealed);
     if blob.len() > MAX_BLOB_CHARACTERS {
         return Err(SealInviteError::TooLong(blob.len()));
     }
-    let pin = pin_of(&blob);
+    let pin = compute_pin(&blob);
     Ok(SealedInvite { blob, pin })
 }
 
-/// Opens what was sealed for the link whose secret is `link`. The invite has no
-/// secret beside it.
-pub(crate) fn open(link: &[u8; 16], blob: &str) -> Result<Invite, SealedInviteError> {
-    let sealed = base64url::decode(blob).map_err(|_| SealedInviteError::NotOpened)?;
-    let deflated = open_bare(&invite_link_seal_key(link), &sealed)
-        .map_err(|_| SealedInviteError::NotOpened)?;
+/// Decrypts and parses a sealed invite. The result has no invite secret attached.
+pub(crate) fn open(link_secret: &[u8; 16], blob: &str) -> Result<Invite, UnsealInviteError> {
+    let sealed = base64url::decode(blob).map_err(|_| UnsealInviteError::DecryptionFailed)?;
+    let deflated = open_bare(&invite_link_seal_key(link_secret), &sealed)
+        .map_err(|_| UnsealInviteError::DecryptionFailed)?;
     let body = inflate(&deflated)?;
-    let body = json::read(&body, MESSAGE_DEPTH).map_err(|_| SealedInviteError::Body)?;
-    let body = body.as_object().ok_or(SealedInviteError::Body)?;
-    if body.get("v").and_then(Value::whole_number) != Some(BODY_VERSION) {
-        return Err(SealedInviteError::Body);
+    let body =
+        json::from_slice(&body, MAX_MESSAGE_DEPTH).map_err(|_| UnsealInviteError::InvalidBody)?;
+    let body = body.as_object().ok_or(UnsealInviteError::InvalidBody)?;
+    if body.get("v").and_then(Value::as_u64) != Some(BODY_VERSION) {
+        return Err(UnsealInviteError::InvalidBody);
     }
     let invite = body.get("invite").and_then(Value::as_object);
-    let invite = invite.ok_or(SealedInviteError::Body)?;
-    Invite::from_invitation(invite.clone()).map_err(SealedInviteError::Invite)
+    let invite = invite.ok_or(UnsealInviteError::InvalidBody)?;
+    Invite::from_invitation(invite.clone()).map_err(UnsealInviteError::InvalidInvite)
 }
 
-/// Inflates a whole zlib stream, never past [`MAX_INFLATED`]. As in a browser,
-/// nothing may follow it.
-fn inflate(deflated: &[u8]) -> Result<Vec<u8>, SealedInviteError> {
+/// Decompresses a complete zlib stream of up to [`MAX_INFLATED_BYTES`]. Trailing data is rejected,
+/// as in a browser.
+fn inflate(deflated: &[u8]) -> Result<Vec<u8>, UnsealInviteError> {
     let flags = inflate_flags::TINFL_FLAG_PARSE_ZLIB_HEADER
         | inflate_flags::TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
-    let mut inflated = vec![0; MAX_INFLATED];
+    let mut inflated = vec![0; MAX_INFLATED_BYTES];
     let mut state = Box::<DecompressorOxide>::default();
     let (status, read, written) = decompress(&mut state, deflated, &mut inflated, 0, flags);
     match status {
@@ -126,8 +127,8 @@ fn inflate(deflated: &[u8]) -> Result<Vec<u8>, SealedInviteError> {
             inflated.truncate(written);
             Ok(inflated)
         }
-        TINFLStatus::HasMoreOutput => Err(SealedInviteError::TooLarge),
-        _ => Err(SealedInviteError::NotDeflated),
+        TINFLStatus::HasMoreOutput => Err(UnsealInviteError::TooLarge),
+        _ => Err(UnsealInviteError::InvalidCompression),
     }
 }
 
@@ -136,27 +137,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_inflates_to_the_limit_is_taken_and_a_byte_more_is_not() {
+    fn inflate_enforces_the_size_limit_exactly() {
         for level in [0, 1, 6, 9] {
-            let text = vec![b'a'; MAX_INFLATED + 1];
-            let of = |length: usize| inflate(&compress_to_vec_zlib(&text[..length], level));
-            assert_eq!(of(MAX_INFLATED), Ok(text[1..].to_vec()));
-            assert_eq!(of(MAX_INFLATED + 1), Err(SealedInviteError::TooLarge));
-            assert_eq!(of(0), Ok(Vec::new()));
+            let text = vec![b'a'; MAX_INFLATED_BYTES + 1];
+            let round_trip = |length: usize| inflate(&compress_to_vec_zlib(&text[..length], level));
+            assert_eq!(round_trip(MAX_INFLATED_BYTES), Ok(text[1..].to_vec()));
+            assert_eq!(
+                round_trip(MAX_INFLATED_BYTES + 1),
+                Err(UnsealInviteError::TooLarge)
+            );
+            assert_eq!(round_trip(0), Ok(Vec::new()));
         }
     }
 
     #[test]
-    fn a_stream_cut_short_or_followed_by_something_is_no_stream() {
-        let whole = compress_to_vec_zlib(b"a text, a text, a text", 6);
-        for end in 0..whole.len() {
-            let cut = inflate(&whole[..end]);
-            assert_eq!(cut, Err(SealedInviteError::NotDeflated), "{end}");
+    fn inflate_rejects_truncated_padded_and_corrupt_streams() {
+        let stream = compress_to_vec_zlib(b"a text, a text, a text", 6);
+        for end in 0..stream.len() {
+            let truncated = inflate(&stream[..end]);
+            assert_eq!(
+                truncated,
+                Err(UnsealInviteError::InvalidCompression),
+                "{end}"
+            );
         }
-        let more = [&whole[..], b"x"].concat();
-        assert_eq!(inflate(&more), Err(SealedInviteError::NotDeflated));
-        let mut changed = whole;
-        *changed.last_mut().unwrap() ^= 1;
-        assert_eq!(inflate(&changed), Err(SealedInviteError::NotDeflated));
+        let padded = [&stream[..], b"x"].concat();
+        assert_eq!(inflate(&padded), Err(UnsealInviteError::InvalidCompression));
+        let mut corrupt = stream;
+        *corrupt.last_mut().unwrap() ^= 1;
+        assert_eq!(
+            inflate(&corrupt),
+            Err(UnsealInviteError::InvalidCompression)
+        );
     }
 }

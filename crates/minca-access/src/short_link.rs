@@ -1,4 +1,4 @@
-//! Short links: a secret, the hash of one sealed invite, and where it is kept (03
+//! Short links: a secret, the pin of a sealed invite and the relays ("places") that store it (03
 //! §7.7).
 
 use std::fmt;
@@ -8,14 +8,14 @@ use minca_record::derive::{invite_link_secret, invite_topic};
 use minca_record::url::RelayUrl;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use crate::invitation::{Invite, InviteRefusal, invite_in};
-use crate::sealed_invite::{self, SealedInviteError, pin_of};
+use crate::invitation::{Invite, InviteError, extract_invite};
+use crate::sealed_invite::{self, UnsealInviteError, compute_pin};
 
-/// The most places of a link that are read.
+/// The maximum number of places read from a link.
 pub const MAX_LINK_PLACES: usize = 2;
 
-/// What a place is written without.
-const ENCODED: &AsciiSet = &CONTROLS
+/// The characters that are percent-encoded in a place.
+const PLACE_ENCODE_SET: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'%')
     .add(b'@')
@@ -23,40 +23,42 @@ const ENCODED: &AsciiSet = &CONTROLS
     .add(b'#')
     .add(b'&');
 
-/// A text is no short link.
+/// The text is not a short link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected 43 base64url characters, optionally followed by `@` and locations")]
-pub struct NoShortLink;
+pub struct ParseShortLinkError;
 
-/// Why a link leads to no invite.
+/// Why a short link could not be resolved to an invite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LinkRefusal {
-    /// Nothing that was fetched is what it names.
+pub enum OpenLinkError {
+    /// No fetched blob matches the pin.
     #[error("no fetched invite matches the link's pin")]
     NotFound,
-    /// Two things are.
+    /// Two different blobs match the pin.
     #[error("two different sealed invites match the link's pin")]
-    Two,
-    /// What it names is no good.
+    Ambiguous,
+    /// The matching blob is invalid.
     #[error(transparent)]
-    Sealed(#[from] SealedInviteError),
+    Unseal(#[from] UnsealInviteError),
 }
 
-impl LinkRefusal {
-    /// One word for it, or two.
+impl OpenLinkError {
+    /// A short machine-readable reason.
     pub fn reason(&self) -> &'static str {
         match self {
-            LinkRefusal::NotFound => "none",
-            LinkRefusal::Two => "two",
-            LinkRefusal::Sealed(SealedInviteError::NotOpened) => "decrypt",
-            LinkRefusal::Sealed(SealedInviteError::NotDeflated) => "inflate",
-            LinkRefusal::Sealed(SealedInviteError::TooLarge) => "too large",
-            LinkRefusal::Sealed(SealedInviteError::Body | SealedInviteError::Invite(_)) => "body",
+            OpenLinkError::NotFound => "none",
+            OpenLinkError::Ambiguous => "two",
+            OpenLinkError::Unseal(UnsealInviteError::DecryptionFailed) => "decrypt",
+            OpenLinkError::Unseal(UnsealInviteError::InvalidCompression) => "inflate",
+            OpenLinkError::Unseal(UnsealInviteError::TooLarge) => "too large",
+            OpenLinkError::Unseal(
+                UnsealInviteError::InvalidBody | UnsealInviteError::InvalidInvite(_),
+            ) => "body",
         }
     }
 }
 
-/// A short link.
+/// A link that identifies and decrypts one sealed invite.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ShortLink {
     secret: [u8; 16],
@@ -65,8 +67,8 @@ pub struct ShortLink {
 }
 
 impl ShortLink {
-    /// A link to the sealed invite with this pin, sealed for `secret`, which must
-    /// be random. Of `places`, no more than [`MAX_LINK_PLACES`] are named.
+    /// Creates a link to the invite with this `pin`, sealed under `secret`. The secret must be
+    /// random. Only the first [`MAX_LINK_PLACES`] places are kept.
     pub fn new(secret: [u8; 16], pin: [u8; 16], places: &[RelayUrl]) -> ShortLink {
         let places = places.iter().take(MAX_LINK_PLACES).cloned().collect();
         ShortLink {
@@ -76,134 +78,134 @@ impl ShortLink {
         }
     }
 
-    /// Reads a bare link. [`invite_in`] finds it in another. A place that is no
-    /// relay's URL is passed over.
+    /// Parses a bare link. Use [`extract_invite`] first if it may be inside a URL. Places that are
+    /// not relay URLs are skipped.
     ///
     /// # Errors
-    /// [`NoShortLink`].
-    pub fn parse(text: &str) -> Result<ShortLink, NoShortLink> {
+    /// [`ParseShortLinkError`] if the code is not 32 bytes in base64url.
+    pub fn parse(text: &str) -> Result<ShortLink, ParseShortLinkError> {
         let (code, places) = match text.split_once('@') {
             Some((code, places)) => (code, Some(places)),
             None => (text, None),
         };
-        let bytes: [u8; 32] = base64url::decode_exact(code).map_err(|_| NoShortLink)?;
+        let bytes: [u8; 32] = base64url::decode_exact(code).map_err(|_| ParseShortLinkError)?;
         let (secret, pin) = (&bytes[..16], &bytes[16..]);
         let places = places.into_iter().flat_map(|places| places.split(','));
         Ok(ShortLink {
-            secret: std::array::from_fn(|place| secret[place]),
-            pin: std::array::from_fn(|place| pin[place]),
+            secret: std::array::from_fn(|index| secret[index]),
+            pin: std::array::from_fn(|index| pin[index]),
             places: places
                 .take(MAX_LINK_PLACES)
-                .filter_map(read_place)
+                .filter_map(parse_place)
                 .collect(),
         })
     }
 
-    /// The secret of the invite it leads to, with which that was opened and is
-    /// joined and closed.
+    /// The invite secret (03 §7.1), which is used to open, join and close the invite.
     pub fn invite_secret(&self) -> [u8; 32] {
         invite_link_secret(&self.secret)
     }
 
-    /// The mailbox topic its sealed invite is left under.
+    /// The mailbox topic under which the sealed invite is stored.
     pub fn topic(&self) -> String {
         base64url::encode(&invite_topic(&self.pin))
     }
 
-    /// Where its sealed invite is kept; it may be on relays the reader uses itself
-    /// as well.
+    /// The relays that store the sealed invite. The reader's own relays may also have it.
     pub fn places(&self) -> &[RelayUrl] {
         &self.places
     }
 
-    /// The invite it leads to, of all that was fetched from its topic, on every
-    /// relay. It is to be checked like any other.
+    /// Finds and decrypts the pinned invite among the blobs fetched from the link's topic on all
+    /// relays. The result still needs to be validated.
     ///
     /// # Errors
-    /// [`LinkRefusal`].
+    /// [`OpenLinkError`] unless exactly one distinct blob matches the pin and can be opened.
     pub fn open<'a>(
         &self,
         fetched: impl IntoIterator<Item = &'a str>,
-    ) -> Result<Invite, LinkRefusal> {
-        let pinned = fetched.into_iter().filter(|blob| pin_of(blob) == self.pin);
-        let invite = sealed_invite::open(&self.secret, only_one(pinned)?)?;
-        Ok(invite.with_secret_for_a_role(self.invite_secret()))
+    ) -> Result<Invite, OpenLinkError> {
+        let pinned = fetched
+            .into_iter()
+            .filter(|blob| compute_pin(blob) == self.pin);
+        let invite = sealed_invite::open(&self.secret, unique_blob(pinned)?)?;
+        Ok(invite.with_role_secret(self.invite_secret()))
     }
 }
 
-/// As it is handed around.
+/// Encodes the link for sharing.
 impl fmt::Display for ShortLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&base64url::encode(&[self.secret, self.pin].concat()))?;
-        for (before, place) in ['@', ','].iter().zip(&self.places) {
-            write!(f, "{before}{}", write_place(place))?;
+        for (separator, place) in ['@', ','].iter().zip(&self.places) {
+            write!(f, "{separator}{}", encode_place(place))?;
         }
         Ok(())
     }
 }
 
-/// Shows nothing: who has a link can open what it leads to.
+/// Redacted, because the link decrypts the invite.
 impl fmt::Debug for ShortLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ShortLink(..)")
     }
 }
 
-/// An invite in either form.
+/// An invite in its long or short form.
 #[derive(Clone, Debug, PartialEq)]
-pub enum GivenInvite {
-    /// The long one.
+pub enum AnyInvite {
+    /// A self-contained invite.
     Long(Invite),
-    /// A short link, to be fetched and opened.
+    /// A short link, which must be fetched and opened.
     Short(ShortLink),
 }
 
-/// Reads an invite wherever one is accepted: either form, bare or in a link.
+/// Parses an invite in either form, bare or inside a URL.
 ///
 /// # Errors
-/// As [`Invite::parse`].
-pub fn read_invite(text: &str) -> Result<GivenInvite, InviteRefusal> {
-    let invite = invite_in(text);
+/// See [`Invite::parse`].
+pub fn parse_any_invite(text: &str) -> Result<AnyInvite, InviteError> {
+    let invite = extract_invite(text);
     match ShortLink::parse(invite) {
-        Ok(link) => Ok(GivenInvite::Short(link)),
-        Err(NoShortLink) => Invite::parse(invite).map(GivenInvite::Long),
+        Ok(link) => Ok(AnyInvite::Short(link)),
+        Err(ParseShortLinkError) => Invite::parse(invite).map(AnyInvite::Long),
     }
 }
 
-/// The one blob that was pinned, however often it was fetched.
-fn only_one<'a>(pinned: impl Iterator<Item = &'a str>) -> Result<&'a str, LinkRefusal> {
+/// Returns the only distinct blob. Duplicates are allowed.
+fn unique_blob<'a>(pinned: impl Iterator<Item = &'a str>) -> Result<&'a str, OpenLinkError> {
     let mut found = None;
     for blob in pinned {
         if found.is_some_and(|found| found != blob) {
-            return Err(LinkRefusal::Two);
+            return Err(OpenLinkError::Ambiguous);
         }
         found = Some(blob);
     }
-    found.ok_or(LinkRefusal::NotFound)
+    found.ok_or(OpenLinkError::NotFound)
 }
 
-fn read_place(text: &str) -> Option<RelayUrl> {
+fn parse_place(text: &str) -> Option<RelayUrl> {
     let place = percent_decode_str(text).decode_utf8().ok()?;
     if has_scheme(&place) {
         return place.parse().ok();
     }
-    // `ws://` is read for this machine alone.
+    // `ws://` parses only for loopback hosts.
     let plain = format!("ws://{place}").parse();
     plain.or_else(|_| format!("wss://{place}").parse()).ok()
 }
 
-/// The place as it is written, without its scheme where a reader adds the same.
-fn write_place(place: &RelayUrl) -> String {
-    let whole = place.to_string();
-    let bare = whole.split_once("://").map(|(_, bare)| bare);
+/// Encodes a place, omitting the scheme if a reader would infer the same one.
+fn encode_place(place: &RelayUrl) -> String {
+    let url = place.to_string();
+    let bare = url.split_once("://").map(|(_, bare)| bare);
     let bare = bare.filter(|bare| {
-        let encoded = utf8_percent_encode(bare, ENCODED).to_string();
-        read_place(&encoded).as_ref() == Some(place)
+        let encoded = utf8_percent_encode(bare, PLACE_ENCODE_SET).to_string();
+        parse_place(&encoded).as_ref() == Some(place)
     });
-    utf8_percent_encode(bare.unwrap_or(&whole), ENCODED).to_string()
+    utf8_percent_encode(bare.unwrap_or(&url), PLACE_ENCODE_SET).to_string()
 }
 
-/// Whether a place names its scheme; `://` may be in a path too.
+/// Whether a place starts with a scheme. `://` can also occur in a path.
 fn has_scheme(place: &str) -> bool {
     place.split_once("://").is_some_and(|(scheme, _)| {
         scheme
@@ -216,13 +218,13 @@ fn has_scheme(place: &str) -> bool {
 mod tests {
     use super::*;
 
-    // Nobody can make two texts with one pin.
+    // Tested directly, because finding two blobs with the same pin is infeasible.
     #[test]
-    fn one_blob_fetched_twice_is_one_and_two_are_refused() {
-        let of = |blobs: &[&'static str]| only_one(blobs.iter().copied());
-        assert_eq!(of(&[]), Err(LinkRefusal::NotFound));
-        assert_eq!(of(&["a", "a", "a"]), Ok("a"));
-        assert_eq!(of(&["a", "a", "b"]), Err(LinkRefusal::Two));
-        assert_eq!(of(&["b", "a"]), Err(LinkRefusal::Two));
+    fn duplicate_blobs_are_accepted_and_distinct_blobs_are_ambiguous() {
+        let select = |blobs: &[&'static str]| unique_blob(blobs.iter().copied());
+        assert_eq!(select(&[]), Err(OpenLinkError::NotFound));
+        assert_eq!(select(&["a", "a", "a"]), Ok("a"));
+        assert_eq!(select(&["a", "a", "b"]), Err(OpenLinkError::Ambiguous));
+        assert_eq!(select(&["b", "a"]), Err(OpenLinkError::Ambiguous));
     }
 }

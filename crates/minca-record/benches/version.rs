@@ -1,7 +1,7 @@
-//! What reading and hashing a version costs beside verifying its signature.
+//! Compares the cost of parsing and hashing a version with the cost of verifying its signature.
 //!
-//! `cargo bench -p minca-record --bench version` prints both, and their ratio against its bar,
-//! from one run.
+//! `cargo bench -p minca-record --bench version` prints both, and whether their ratio meets the
+//! target.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a bench")]
 
@@ -10,22 +10,22 @@ use std::time::{Duration, Instant};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH, Object};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object};
 use minca_record::note::Note;
 use minca_record::signature::{PublicKey, parse_signature};
 use minca_record::signing::SigningKey;
 use minca_record::{base64url, hex};
 
-/// Reading, writing and hashing may take this share of a verify.
-const BAR: f64 = 0.15;
-/// A version as members write most of them: 1 KB with a note.
-const LEAST_BYTES: usize = 1000;
+/// Target cost of parsing, serializing and hashing, as a fraction of one signature verification.
+const TARGET_RATIO: f64 = 0.15;
+/// A typical version is about 1 KB, including its note.
+const MIN_BYTES: usize = 1000;
 
 fn main() {
-    let version = version();
+    let version = sample_version();
     let text = version.canonical();
     assert!(
-        (LEAST_BYTES..2 * LEAST_BYTES).contains(&text.len()),
+        (MIN_BYTES..2 * MIN_BYTES).contains(&text.len()),
         "{} bytes",
         text.len()
     );
@@ -41,8 +41,8 @@ fn main() {
     let verify = time("verify a signature", || {
         key.verify(black_box(&signed), &signature)
     });
-    let take_in = time("read, write and hash a version", || {
-        let version = json::read(black_box(&text), MESSAGE_DEPTH).unwrap();
+    let ingest = time("read, write and hash a version", || {
+        let version = json::from_slice(black_box(&text), MAX_MESSAGE_DEPTH).unwrap();
         let object = version.as_object().unwrap();
         let mut out = Vec::with_capacity(text.len());
         object.write_canonical_without(&["id", "signature", "body"], &mut out);
@@ -52,7 +52,7 @@ fn main() {
         (id, ContentId::of(&out))
     });
     time("  of which read", || {
-        json::read(black_box(&text), MESSAGE_DEPTH).unwrap()
+        json::from_slice(black_box(&text), MAX_MESSAGE_DEPTH).unwrap()
     });
     time("  of which write", || {
         let mut out = Vec::with_capacity(text.len());
@@ -60,7 +60,7 @@ fn main() {
         out
     });
     time("  of which hash", || ContentId::of(black_box(&text)));
-    time("make a DID's key ready", || {
+    time("parse a DID's public key", || {
         PublicKey::parse(black_box(author)).unwrap()
     });
     let note = object.get("proof").unwrap();
@@ -68,20 +68,24 @@ fn main() {
         Note::check(black_box(note), &did).unwrap()
     });
 
-    let ratio = take_in.as_secs_f64() / verify.as_secs_f64();
-    let verdict = if ratio <= BAR { "met" } else { "MISSED" };
+    let ratio = ingest.as_secs_f64() / verify.as_secs_f64();
+    let verdict = if ratio <= TARGET_RATIO {
+        "met"
+    } else {
+        "MISSED"
+    };
     println!(
         "{} bytes read, written and hashed in {:.1} % of a verify; bar {:.0} %: {verdict}",
         text.len(),
         ratio * 100.0,
-        BAR * 100.0
+        TARGET_RATIO * 100.0
     );
 }
 
-/// A vector's whole version, written by a device under a vector's note.
-fn version() -> json::Value {
-    let note = first("identity.json", "notes", Some("valid"), "note");
-    let mut version = first("records.json", "versions", None, "version")
+/// A complete version from the test vectors, re-signed by a device under a note from the vectors.
+fn sample_version() -> json::Value {
+    let note = first_case("identity.json", "notes", Some("valid"), "note");
+    let mut version = first_case("records.json", "versions", None, "version")
         .into_object()
         .unwrap();
     let file = vectors("identity.json");
@@ -109,14 +113,14 @@ fn version() -> json::Value {
 
 fn vectors(name: &str) -> Object {
     let path = format!("{}/../../tests/vectors/{name}", env!("CARGO_MANIFEST_DIR"));
-    json::read(&std::fs::read(path).unwrap(), MESSAGE_DEPTH)
+    json::from_slice(&std::fs::read(path).unwrap(), MAX_MESSAGE_DEPTH)
         .unwrap()
         .into_object()
         .unwrap()
 }
 
-/// The member `name` of the first case of a section, or of one of its lists.
-fn first(file: &str, section: &str, list: Option<&str>, name: &str) -> json::Value {
+/// The member `name` of the first case in `section`, or in its sublist `list`.
+fn first_case(file: &str, section: &str, list: Option<&str>, name: &str) -> json::Value {
     let file = vectors(file);
     let mut cases = file.get(section).unwrap();
     if let Some(list) = list {
@@ -130,8 +134,8 @@ fn first(file: &str, section: &str, list: Option<&str>, name: &str) -> json::Val
         .clone()
 }
 
-/// Prints and gives the median of many runs.
-fn time<T>(what: &str, mut work: impl FnMut() -> T) -> Duration {
+/// Prints and returns the median duration of `work`.
+fn time<T>(label: &str, mut work: impl FnMut() -> T) -> Duration {
     const ROUNDS: usize = 201;
     const RUNS: u32 = 200;
     let mut rounds: Vec<Duration> = (0..ROUNDS)
@@ -145,6 +149,6 @@ fn time<T>(what: &str, mut work: impl FnMut() -> T) -> Duration {
         .collect();
     rounds.sort();
     let median = rounds[ROUNDS / 2];
-    println!("{what}: {:.2} µs", median.as_secs_f64() * 1e6);
+    println!("{label}: {:.2} µs", median.as_secs_f64() * 1e6);
     median
 }

@@ -1,4 +1,4 @@
-//! Key agreement keys, which never sign (01 §10).
+//! P-256 key agreement (ECDH) keys (01 §10). They are never used for signing.
 
 use std::fmt;
 
@@ -11,54 +11,54 @@ use crate::base64url;
 use crate::scalar::scalar_from;
 use crate::signing::ScalarError;
 
-/// A text is no public half of a key agreement key.
+/// The input is not a valid key agreement public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("expected a compressed P-256 point as 44 base64url characters")]
-pub struct AgreementPublicError;
+pub struct AgreementPublicKeyError;
 
-/// The public half of a key agreement key: a contact or member key.
+/// The public key of a contact key or member key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AgreementPublic {
+pub struct AgreementPublicKey {
     key: p256::PublicKey,
 }
 
-impl AgreementPublic {
-    /// Reads the public half as JSON has it: base64url of the compressed point, 44 characters.
-    pub fn parse(text: &str) -> Result<AgreementPublic, AgreementPublicError> {
-        let point: [u8; 33] = base64url::decode_exact(text).map_err(|_| AgreementPublicError)?;
-        // SEC 1 has a third form of as many bytes, which the protocol doesn't.
+impl AgreementPublicKey {
+    /// Parses the JSON encoding: the compressed point as 44 base64url characters.
+    pub fn parse(text: &str) -> Result<AgreementPublicKey, AgreementPublicKeyError> {
+        let point: [u8; 33] = base64url::decode_exact(text).map_err(|_| AgreementPublicKeyError)?;
+        // SEC 1's compact form has the same length, but the protocol does not allow it.
         if !matches!(point, [0x02 | 0x03, ..]) {
-            return Err(AgreementPublicError);
+            return Err(AgreementPublicKeyError);
         }
-        AgreementPublic::from_sec1(&point)
+        AgreementPublicKey::from_sec1(&point)
     }
 
-    /// Reads a point as SEC 1 writes it, compressed or not.
-    pub(crate) fn from_sec1(point: &[u8]) -> Result<AgreementPublic, AgreementPublicError> {
-        let key = p256::PublicKey::from_sec1_bytes(point).map_err(|_| AgreementPublicError)?;
-        Ok(AgreementPublic { key })
+    /// Parses a compressed or uncompressed SEC 1 point.
+    pub(crate) fn from_sec1(point: &[u8]) -> Result<AgreementPublicKey, AgreementPublicKeyError> {
+        let key = p256::PublicKey::from_sec1_bytes(point).map_err(|_| AgreementPublicKeyError)?;
+        Ok(AgreementPublicKey { key })
     }
 
-    /// The point without compression, 65 bytes.
+    /// The uncompressed point, 65 bytes.
     pub(crate) fn uncompressed(&self) -> Vec<u8> {
         self.key.to_sec1_point(false).as_bytes().to_vec()
     }
 }
 
-impl fmt::Display for AgreementPublic {
+impl fmt::Display for AgreementPublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&base64url::encode(self.key.to_sec1_point(true).as_bytes()))
     }
 }
 
-/// The private half of a key agreement key.
+/// A key agreement private key.
 #[derive(Clone)]
 pub struct AgreementKey {
     scalar: NonZeroScalar,
 }
 
 impl AgreementKey {
-    /// The key whose private scalar is `scalar`, big-endian.
+    /// Creates a key from a big-endian private scalar.
     pub fn from_scalar(scalar: &[u8; 32]) -> Result<AgreementKey, ScalarError> {
         let key = p256::SecretKey::from_slice(scalar).map_err(|_| ScalarError)?;
         Ok(AgreementKey {
@@ -66,7 +66,7 @@ impl AgreementKey {
         })
     }
 
-    /// The key that 48 bytes, uniformly random or derived, stand for (01 §3.1).
+    /// Derives a key from 48 uniformly random bytes (01 §3.1).
     pub fn from_uniform(okm: &[u8; 48]) -> AgreementKey {
         AgreementKey {
             scalar: scalar_from(okm),
@@ -78,16 +78,16 @@ impl AgreementKey {
         p256::SecretKey::from(self.scalar).to_bytes().into()
     }
 
-    /// The public half.
-    pub fn public(&self) -> AgreementPublic {
-        AgreementPublic {
+    /// The corresponding public key.
+    pub fn public(&self) -> AgreementPublicKey {
+        AgreementPublicKey {
             key: p256::SecretKey::from(self.scalar).public_key(),
         }
     }
 
-    /// The x of the point both sides come to.
-    pub(crate) fn agree(&self, with: &AgreementPublic) -> [u8; 32] {
-        let secret = diffie_hellman(self.scalar, with.key.as_affine());
+    /// The ECDH shared secret: the x coordinate of the shared point.
+    pub(crate) fn agree(&self, peer: &AgreementPublicKey) -> [u8; 32] {
+        let secret = diffie_hellman(self.scalar, peer.key.as_affine());
         (*secret.raw_secret_bytes()).into()
     }
 }

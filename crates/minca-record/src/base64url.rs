@@ -1,45 +1,45 @@
-//! base64url without padding, one spelling per byte string (01 §1).
+//! Canonical, unpadded base64url (01 §1). Each byte string has exactly one accepted encoding.
 
 use data_encoding::BASE64URL_NOPAD;
 use thiserror::Error;
 
-/// Why a text is no base64url.
+/// Why a string is not valid base64url.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Base64UrlError {
-    /// A character outside `A–Z a–z 0–9 - _`, an impossible length, or unused bits that aren't 0.
+    /// An invalid character, an invalid length, or non-zero trailing bits.
     #[error("expected canonical unpadded base64url")]
     Malformed,
-    /// It decodes to another number of bytes.
+    /// The decoded length is wrong.
     #[error("expected {expected} bytes in base64url, found {found}")]
     Length {
-        /// How many bytes there must be.
+        /// The required length in bytes.
         expected: usize,
-        /// How many there are.
+        /// The actual length in bytes.
         found: usize,
     },
 }
 
-/// The base64url of `bytes`, without padding.
+/// Encodes `bytes` without padding.
 pub fn encode(bytes: &[u8]) -> String {
     BASE64URL_NOPAD.encode(bytes)
 }
 
-/// Appends what [`encode`] gives.
+/// Like [`encode`], but appends to `out`.
 pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
-    let begin = out.len();
-    out.resize(begin + BASE64URL_NOPAD.encode_len(bytes.len()), 0);
-    BASE64URL_NOPAD.encode_mut(bytes, &mut out[begin..]);
+    let start = out.len();
+    out.resize(start + BASE64URL_NOPAD.encode_len(bytes.len()), 0);
+    BASE64URL_NOPAD.encode_mut(bytes, &mut out[start..]);
 }
 
-/// The bytes `text` stands for, when it is their one spelling.
+/// Decodes `text`, rejecting non-canonical encodings.
 pub fn decode(text: &str) -> Result<Vec<u8>, Base64UrlError> {
     BASE64URL_NOPAD
         .decode(text.as_bytes())
         .map_err(|_| Base64UrlError::Malformed)
 }
 
-/// Whether `text` is `characters` characters of base64url's alphabet. Some such texts decode to
-/// nothing: where the protocol counts characters, it doesn't decode.
+/// Whether `text` consists of exactly `characters` base64url characters. It may still fail to
+/// decode: some protocol rules check only length and alphabet.
 pub fn is_base64url(text: &str, characters: usize) -> bool {
     text.len() == characters
         && text
@@ -47,7 +47,7 @@ pub fn is_base64url(text: &str, characters: usize) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
-/// As [`decode`], for a text of exactly `LENGTH` bytes.
+/// Like [`decode`], but requires exactly `LENGTH` decoded bytes.
 pub fn decode_exact<const LENGTH: usize>(text: &str) -> Result<[u8; LENGTH], Base64UrlError> {
     let found = BASE64URL_NOPAD
         .decode_len(text.len())

@@ -1,14 +1,14 @@
-//! Command paths: `/record/write` and what covers it (01 §7.3).
+//! Command paths such as `/record/write`: syntax and prefix matching (01 §7.3).
 
 use crate::json::Text;
 
-/// The longest a command path may be, in characters.
-pub const GREATEST_COMMAND_LENGTH: usize = 256;
+/// Maximum length of a command path, in characters.
+pub const MAX_COMMAND_LENGTH: usize = 256;
 
 /// Whether `text` is a command path: `^/$|^(/[a-z0-9._-]+)+$`.
 pub fn is_command(text: &Text) -> bool {
     let bytes = text.as_wtf8();
-    if bytes.len() > GREATEST_COMMAND_LENGTH {
+    if bytes.len() > MAX_COMMAND_LENGTH {
         return false;
     }
     if bytes == b"/" {
@@ -25,7 +25,7 @@ fn is_segment(segment: &[u8]) -> bool {
     !segment.is_empty() && segment.iter().all(allowed)
 }
 
-/// Whether whoever may do `granted` may do `command`: it is `/`, the same path or one above it.
+/// Whether a grant of `granted` permits `command`: `granted` is `/`, the same path or an ancestor.
 pub fn covers(granted: &Text, command: &str) -> bool {
     if granted == "/" {
         return true;

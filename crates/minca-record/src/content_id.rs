@@ -1,4 +1,4 @@
-//! Content ids: `b` and the base32 of a SHA-256, in one spelling (02 §2).
+//! Content ids: `b` followed by the lowercase base32 of a SHA-256 digest (02 §2).
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -9,28 +9,28 @@ use thiserror::Error;
 
 use crate::hash::sha256;
 
-/// Characters of a content id.
+/// Length of a content id, in characters.
 pub const CONTENT_ID_LENGTH: usize = 53;
 
 const BASE32_LENGTH: usize = CONTENT_ID_LENGTH - 1;
 
-/// A text is no content id: it is not `b`, 51 of `a–z 2–7` and `a` or `q`.
+/// The input is not a canonical content id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("expected a content id: `b`, 51 characters of a-z and 2-7, then `a` or `q`")]
 pub struct ContentIdError;
 
-/// A content id. Ordered as the strings are (which is not the order of the digests, since `2–7`
-/// sort before `a–z`).
+/// A content id. Ids sort like their strings, which differs from digest order because `2–7` sort
+/// before `a–z`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ContentId([u8; 32]);
 
 impl ContentId {
-    /// The id of `bytes`, which are usually a canonical form.
+    /// Hashes `bytes`, which are usually canonical JSON.
     pub fn of(bytes: &[u8]) -> ContentId {
         ContentId(sha256(bytes))
     }
 
-    /// The id in its one spelling.
+    /// Parses an id in canonical form.
     pub fn parse(text: &str) -> Result<ContentId, ContentIdError> {
         let base32 = text.strip_prefix('b').ok_or(ContentIdError)?;
         let mut characters: [u8; BASE32_LENGTH] =
@@ -46,23 +46,23 @@ impl ContentId {
         Ok(ContentId(digest))
     }
 
-    /// The id around a SHA-256; the item id of 05 §2 is that digest.
+    /// Wraps a SHA-256 digest, such as a sync item id (05 §2).
     pub const fn from_digest(digest: [u8; 32]) -> ContentId {
         ContentId(digest)
     }
 
-    /// The SHA-256 inside.
+    /// The SHA-256 digest.
     pub const fn digest(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// Place in the order of the alphabet's characters of the base32 character number `place`.
-    fn rank_of_character(&self, place: usize) -> u8 {
-        let bit = place * 5;
+    /// The ASCII sort rank of the base32 character at `position`.
+    fn rank_of_character(&self, position: usize) -> u8 {
+        let bit = position * 5;
         let byte = |index: usize| u16::from(self.0.get(index).copied().unwrap_or(0));
         let two_bytes = byte(bit / 8) << 8 | byte(bit / 8 + 1);
         let value = (two_bytes >> (11 - bit % 8)) as u8 & 0x1F;
-        // Values 26 to 31 are written 2 to 7, which come first.
+        // Values 26 to 31 are encoded as `2` to `7`, which sort first.
         (value + 6) % 32
     }
 }
@@ -73,9 +73,9 @@ impl Ord for ContentId {
             return Ordering::Equal;
         };
         let bit = byte * 8 + (self.0[byte] ^ other.0[byte]).leading_zeros() as usize;
-        let place = bit / 5;
-        self.rank_of_character(place)
-            .cmp(&other.rank_of_character(place))
+        let position = bit / 5;
+        self.rank_of_character(position)
+            .cmp(&other.rank_of_character(position))
     }
 }
 
@@ -117,9 +117,9 @@ mod tests {
     fn digests() -> impl Strategy<Value = [u8; 32]> {
         prop_oneof![
             any::<[u8; 32]>(),
-            (0usize..32, any::<u8>()).prop_map(|(place, byte)| {
+            (0usize..32, any::<u8>()).prop_map(|(index, byte)| {
                 let mut digest = [0xA5; 32];
-                digest[place] = byte;
+                digest[index] = byte;
                 digest
             }),
         ]
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_comes_back_from_its_string(digest in digests()) {
+        fn id_round_trips_through_its_string(digest in digests()) {
             let id = ContentId::from_digest(digest);
             let text = id.to_string();
             prop_assert_eq!(text.len(), CONTENT_ID_LENGTH);
@@ -135,13 +135,13 @@ mod tests {
         }
 
         #[test]
-        fn order_is_that_of_the_strings(a in digests(), b in digests()) {
+        fn ids_sort_like_their_strings(a in digests(), b in digests()) {
             let (a, b) = (ContentId::from_digest(a), ContentId::from_digest(b));
             prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()));
         }
 
         #[test]
-        fn what_parses_is_written_the_same(text in "b[a-z2-7]{51}[a-z2-7]|b?[A-Za-z2-8=]{50,54}") {
+        fn only_canonical_ids_parse(text in "b[a-z2-7]{51}[a-z2-7]|b?[A-Za-z2-8=]{50,54}") {
             if let Ok(id) = ContentId::parse(&text) {
                 prop_assert_eq!(id.to_string(), text);
             }

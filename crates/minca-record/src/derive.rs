@@ -1,5 +1,5 @@
-//! Keys derived from secrets (01 §3, §5, §10, §11). A host needs none of it but for the carry
-//! spaces shared with it; the rest is for members.
+//! Key derivation (01 §3, §5, §10, §11). Mostly used by members; a host needs it for the carry
+//! spaces shared with it.
 
 use std::fmt;
 
@@ -25,32 +25,32 @@ const INVITE_TOPIC: &str = "minca/invite-topic/v1|";
 const ACCOUNT_KEY: &str = "minca/account-key/v1";
 const LOCAL_KEY: &str = "minca/local-key/v1";
 
-/// HKDF-SHA256 of `ikm` with an empty salt, `label` its info (01 §1).
+/// HKDF-SHA256 of `ikm`, with an empty salt and `label` as the info (01 §1).
 pub fn hkdf<const LENGTH: usize>(ikm: &[u8], label: &str) -> [u8; LENGTH] {
-    // So short an output is never refused.
+    // `expand` fails only for longer outputs.
     const { assert!(LENGTH <= 255 * 32) };
     let mut okm = [0; LENGTH];
     let _ = Hkdf::<Sha256>::new(None, ikm).expand(label.as_bytes(), &mut okm);
     okm
 }
 
-/// `deriveKeyPairFromSeed` (01 §3.2): the root key of an account from its 16-byte seed, and what
-/// read and invite keys are made by.
+/// `deriveKeyPairFromSeed` (01 §3.2). Derives an account's root key from its 16-byte seed, and is
+/// also the last step in deriving read keys and invite keys.
 pub fn identity_key(seed: &[u8]) -> SigningKey {
     SigningKey::from_uniform(&hkdf(seed, IDENTITY_KEY))
 }
 
-/// The key of an invite whose secret is `secret` (03 §7.1).
+/// Derives an invite's signing key from its secret (03 §7.1).
 pub fn invite_key(secret: &[u8; 32]) -> SigningKey {
     identity_key(&hkdf::<32>(secret, SPACE_INVITE))
 }
 
-/// The invite secret a short link's `S` stands for (03 §7.7).
+/// Derives the invite secret from a short link's `S` (03 §7.7).
 pub fn invite_link_secret(link: &[u8]) -> [u8; 32] {
     hkdf(link, INVITE_LINK_SECRET)
 }
 
-/// The key that seals what a short link's `S` leads to (03 §7.7).
+/// Derives the key that encrypts a short link's invite from the link's `S` (03 §7.7).
 pub fn invite_link_seal_key(link: &[u8]) -> [u8; 32] {
     hkdf(link, INVITE_LINK_SEAL)
 }
@@ -60,38 +60,38 @@ pub fn invite_topic(pin: &[u8]) -> [u8; 32] {
     sha256(format!("{INVITE_TOPIC}{}", base64url::encode(pin)).as_bytes())
 }
 
-/// The contact key of an account by its seed (01 §10.1).
+/// Derives an account's contact key from its seed (01 §10.1).
 pub fn contact_key(seed: &[u8; 16]) -> AgreementKey {
     AgreementKey::from_uniform(&hkdf(seed, CONTACT_KEY))
 }
 
-/// The account key by the account's seed (01 §11.1).
+/// Derives the account key from the account's seed (01 §11.1).
 pub fn account_key(seed: &[u8; 16]) -> [u8; 32] {
     hkdf(seed, ACCOUNT_KEY)
 }
 
-/// The local key by the account's seed (01 §11.1).
+/// Derives the local key from the account's seed (01 §11.1).
 pub fn local_key(seed: &[u8; 16]) -> [u8; 32] {
     hkdf(seed, LOCAL_KEY)
 }
 
-/// The member key of an account in the space of this id (01 §10.2).
+/// Derives an account's member key for the space with id `space` (01 §10.2).
 pub fn member_key(account_key: &[u8; 32], space: &str) -> AgreementKey {
     AgreementKey::from_uniform(&hkdf(account_key, &format!("{MEMBER_KEY}{space}")))
 }
 
-/// The key of a private space: never a key itself, only what others are derived from (01 §5). Its
-/// memory is overwritten when it is dropped.
+/// The master secret of a private space. It is used only to derive other keys (01 §5). Zeroized on
+/// drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SpaceKey([u8; 32]);
 
 impl SpaceKey {
-    /// The key with these bytes.
+    /// Wraps raw key bytes.
     pub fn new(bytes: [u8; 32]) -> SpaceKey {
         SpaceKey(bytes)
     }
 
-    /// Its bytes, as another derivation's input.
+    /// The raw bytes, for use as input to another derivation.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -101,17 +101,17 @@ impl SpaceKey {
         hkdf(&self.0, SPACE_SEAL)
     }
 
-    /// What names the key in records: base64url of 16 bytes.
+    /// The id by which records refer to this key: 16 bytes in base64url.
     pub fn key_id(&self) -> String {
         base64url::encode(&hkdf::<16>(&self.0, SPACE_KEY_ID))
     }
 
-    /// The seed of [`read_key`](SpaceKey::read_key), which a pass hands to a carrier (08 §10.2).
+    /// The seed of [`read_key`](SpaceKey::read_key), which a pass may include (08 §10.2).
     pub fn read_seed(&self) -> [u8; 32] {
         hkdf(&self.0, SPACE_READ)
     }
 
-    /// The key that proves one may read the space (03 §8.4).
+    /// The key that proves read access to the space (03 §8.4).
     pub fn read_key(&self) -> SigningKey {
         identity_key(&self.read_seed())
     }

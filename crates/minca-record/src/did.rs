@@ -1,4 +1,4 @@
-//! `did:key` of a P-256 key (01 §4).
+//! Parses and formats `did:key` identifiers of P-256 keys (01 §4).
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,28 +9,28 @@ use thiserror::Error;
 
 use crate::signature::PublicKey;
 
-/// Characters of a P-256 DID with a compressed point.
+/// Length of a P-256 DID with a compressed point, in characters.
 pub const DID_LENGTH: usize = 57;
 
-const START: &str = "did:key:z";
-const BASE58_LENGTH: usize = DID_LENGTH - START.len();
+const PREFIX: &str = "did:key:z";
+const BASE58_LENGTH: usize = DID_LENGTH - PREFIX.len();
 const UNCOMPRESSED_BASE58_LENGTH: usize = 92;
 /// The varint of multicodec `p256-pub`, 0x1200.
 const P256_PUB: [u8; 2] = [0x80, 0x24];
 
-/// Why a text is no P-256 DID.
+/// Why a string is not a P-256 DID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DidError {
-    /// It isn't 57 characters that start `did:key:z`.
+    /// The string is not 57 characters starting with `did:key:z`.
     #[error("expected 57 characters starting with did:key:z")]
     Form,
-    /// The rest isn't 35 bytes in base58btc.
+    /// The remainder is not 35 bytes in base58btc.
     #[error("expected 35 bytes in base58btc")]
     Base58,
-    /// The bytes don't start `80 24`.
+    /// The bytes do not start with `80 24`.
     #[error("expected the multicodec p256-pub")]
     Codec,
-    /// The point isn't compressed, its x isn't below the field prime, or x isn't on the curve.
+    /// The point is not compressed, or its x is out of range or not on the curve.
     #[error("expected a compressed P-256 point")]
     Point,
 }
@@ -42,17 +42,17 @@ pub enum DidError {
 /// strings do.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Did {
-    // base58btc's alphabet ascends and all DIDs are equally long, so the order of the points'
-    // bytes is that of the strings.
+    // The base58btc alphabet is in ASCII order and all compressed DIDs have the same length, so
+    // byte order equals string order.
     point: [u8; 33],
     is_compressed: bool,
 }
 
 impl Did {
-    /// The DID in its one spelling.
+    /// Parses a DID in canonical (compressed) form.
     ///
-    /// Checking the point costs a square root. Whoever verifies with the key too takes
-    /// [`PublicKey::parse`], which does both at once.
+    /// Validating the point costs a modular square root. To also verify signatures, use
+    /// [`PublicKey::parse`], which does that work only once.
     pub fn parse(text: &str) -> Result<Did, DidError> {
         Ok(PublicKey::parse(text)?.did())
     }
@@ -65,7 +65,7 @@ impl Did {
         Ok(PublicKey::parse_author(text)?.did())
     }
 
-    /// Whether the DID's string holds the compressed point, as all but some authors' do.
+    /// Whether the DID's string holds the compressed point. Only author DIDs can be uncompressed.
     pub fn is_compressed(&self) -> bool {
         self.is_compressed
     }
@@ -75,20 +75,21 @@ impl Did {
         &self.point
     }
 
-    /// The key, ready to verify with. Costs a square root: keep it when it is used again.
+    /// Builds the verification key. This costs a modular square root, so cache the result for
+    /// reuse.
     pub fn public_key(&self) -> PublicKey {
-        PublicKey::of(*self)
+        PublicKey::from_did(*self)
     }
 
-    /// The point that a text in a DID's one spelling gives, on the curve or not: something to look
-    /// a [`Did`] up by, at a fraction of what checking it takes.
-    pub fn point_spelled(text: &str) -> Option<[u8; 33]> {
+    /// Decodes the point of a canonical DID without checking that it is on the curve. This is much
+    /// cheaper than [`Did::parse`] and is meant for lookups.
+    pub fn decode_point(text: &str) -> Option<[u8; 33]> {
         Some(Did::parse_unchecked(text).ok()?.point)
     }
 
-    /// Reads everything but whether the point is on the curve, which the caller checks.
+    /// Parses a DID without checking that the point is on the curve. The caller must check that.
     pub(crate) fn parse_unchecked(text: &str) -> Result<Did, DidError> {
-        let base58 = text.strip_prefix(START).ok_or(DidError::Form)?;
+        let base58 = text.strip_prefix(PREFIX).ok_or(DidError::Form)?;
         if base58.len() != BASE58_LENGTH {
             return Err(DidError::Form);
         }
@@ -112,7 +113,7 @@ impl Did {
 
     /// Parses the uncompressed form and checks that the point is on the curve.
     pub(crate) fn parse_uncompressed(text: &str) -> Option<Did> {
-        let base58 = text.strip_prefix(START)?;
+        let base58 = text.strip_prefix(PREFIX)?;
         if base58.len() != UNCOMPRESSED_BASE58_LENGTH {
             return None;
         }
@@ -124,8 +125,8 @@ impl Did {
         })
     }
 
-    /// Names a point the caller knows to be on the curve.
-    pub(crate) fn of_checked_point(point: [u8; 33]) -> Did {
+    /// Wraps a point that the caller knows to be on the curve.
+    pub(crate) fn from_checked_point(point: [u8; 33]) -> Did {
         Did {
             point,
             is_compressed: true,
@@ -133,11 +134,11 @@ impl Did {
     }
 }
 
-/// DIDs read in one go, each checked once however often it is named.
+/// A cache of parsed DIDs, so that each DID in a batch is validated only once.
 #[derive(Clone, Debug, Default)]
-pub struct Dids(HashMap<Box<str>, Did>);
+pub struct DidCache(HashMap<Box<str>, Did>);
 
-impl Dids {
+impl DidCache {
     /// Parses a version's author or root.
     ///
     /// # Errors
@@ -157,7 +158,7 @@ impl fmt::Display for Did {
         if !self.is_compressed {
             let key = p256::PublicKey::from_sec1_bytes(&self.point).map_err(|_| fmt::Error)?;
             let bytes = [&P256_PUB, key.to_sec1_point(false).as_bytes()].concat();
-            return write!(f, "{START}{}", bs58::encode(bytes).into_string());
+            return write!(f, "{PREFIX}{}", bs58::encode(bytes).into_string());
         }
         let mut bytes = [0; 35];
         bytes[..2].copy_from_slice(&P256_PUB);
@@ -166,7 +167,7 @@ impl fmt::Display for Did {
         let length = bs58::encode(bytes)
             .onto(characters.as_mut_slice())
             .map_err(|_| fmt::Error)?;
-        f.write_str(START)?;
+        f.write_str(PREFIX)?;
         f.write_str(std::str::from_utf8(&characters[..length]).map_err(|_| fmt::Error)?)
     }
 }

@@ -1,36 +1,37 @@
-//! Envelopes: AES-256-GCM bound to a label and to where they belong (01 §9.1).
+//! Envelopes: AES-256-GCM ciphertexts whose additional data binds them to a label and a context
+//! object, `bound` (01 §9.1).
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use thiserror::Error;
 
 use crate::json::Object;
 
-/// The label of a private space's bodies (03 §8.3).
+/// Label for record bodies in a private space (03 §8.3).
 pub const RECORD_BODY: &str = "minca/record-body/v1";
-/// The label of a key change's `earlier` (03 §9.3).
+/// Label for the `earlier` member of a key change (03 §9.3).
 pub const EARLIER_KEYS: &str = "minca/earlier-keys/v1";
-/// The label of a registry entry at rest (05 §15).
+/// Label for a registry entry at rest (05 §15).
 pub const AT_REST: &str = "minca/at-rest/v1";
 
-/// What every envelope starts with, and its additional data too.
+/// The first byte of every envelope and of its additional data.
 pub(crate) const VERSION: u8 = 0x01;
 
 const NONCE_LENGTH: usize = 12;
 const TAG_LENGTH: usize = 16;
-const LEAST_ENVELOPE: usize = 1 + NONCE_LENGTH + TAG_LENGTH;
+const ENVELOPE_OVERHEAD: usize = 1 + NONCE_LENGTH + TAG_LENGTH;
 
-/// An envelope doesn't open: it is too short, of another version, or was made with another key,
-/// label or bound. Which of them is not told.
+/// Decryption failed: the envelope is too short, has an unknown version, or was sealed with a
+/// different key, label or context. The error does not distinguish these cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the envelope cannot be decrypted")]
 pub struct OpenError;
 
-/// More was to be sealed than AES-GCM takes at once (some 64 GiB).
+/// The plaintext exceeds the AES-GCM limit of about 64 GiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the data is too large to encrypt")]
 pub struct SealError;
 
-/// Seals `plaintext`. `nonce` must be random, and never used twice with one key.
+/// Encrypts `plaintext`. `nonce` must be random and never reused with the same key.
 pub fn seal(
     key: &[u8; 32],
     label: &str,
@@ -39,14 +40,14 @@ pub fn seal(
     nonce: [u8; NONCE_LENGTH],
 ) -> Result<Vec<u8>, SealError> {
     let sealed = seal_gcm(key, nonce, &additional_data(label, bound), plaintext)?;
-    let mut envelope = Vec::with_capacity(LEAST_ENVELOPE + plaintext.len());
+    let mut envelope = Vec::with_capacity(ENVELOPE_OVERHEAD + plaintext.len());
     envelope.push(VERSION);
     envelope.extend_from_slice(&nonce);
     envelope.extend_from_slice(&sealed);
     Ok(envelope)
 }
 
-/// Opens an envelope sealed with the same key, label and bound.
+/// Decrypts an envelope that was sealed with the same `key`, `label` and `bound`.
 pub fn open(
     key: &[u8; 32],
     label: &str,
@@ -62,8 +63,8 @@ pub fn open(
     open_gcm(key, *nonce, &additional_data(label, bound), sealed)
 }
 
-/// Seals without a version byte, label or bound, as a sealed invite is (03 §7.7):
-/// `nonce ‖ AES-256-GCM`. `key` is to be for this alone; `nonce` must be random.
+/// Encrypts to `nonce ‖ AES-256-GCM`, without a version byte or additional data, as for a sealed
+/// invite (03 §7.7). `key` must have no other use, and `nonce` must be random.
 pub fn seal_bare(
     key: &[u8; 32],
     plaintext: &[u8],
@@ -74,7 +75,7 @@ pub fn seal_bare(
     Ok(sealed)
 }
 
-/// Opens what [`seal_bare`] sealed under the same key.
+/// Decrypts the output of [`seal_bare`].
 pub fn open_bare(key: &[u8; 32], sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (nonce, sealed) = sealed
         .split_first_chunk::<NONCE_LENGTH>()
@@ -95,7 +96,7 @@ pub fn context(label: &str, bound: &Object) -> Vec<u8> {
     data
 }
 
-/// AES-256-GCM: the ciphertext and its tag.
+/// Returns the AES-256-GCM ciphertext followed by its tag.
 pub(crate) fn seal_gcm(
     key: &[u8; 32],
     nonce: [u8; NONCE_LENGTH],
@@ -121,15 +122,15 @@ pub(crate) fn open_gcm(
     sealed: &[u8],
 ) -> Result<Vec<u8>, OpenError> {
     let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| OpenError)?;
-    let mut opened = sealed.to_vec();
+    let mut plaintext = sealed.to_vec();
     let length = LessSafeKey::new(key)
         .open_in_place(
             Nonce::assume_unique_for_key(nonce),
             Aad::from(additional),
-            &mut opened,
+            &mut plaintext,
         )
         .map_err(|_| OpenError)?
         .len();
-    opened.truncate(length);
-    Ok(opened)
+    plaintext.truncate(length);
+    Ok(plaintext)
 }

@@ -1,4 +1,4 @@
-//! File names and other percent-encodings of store keys (05 §10, §14.2).
+//! Percent-encoding for file names and store keys (05 §10, §14.2).
 
 /// Encodes a key or path segment as a file name: every byte of its UTF-8 not in
 /// `a-z 0-9 . _ -` becomes `%` and two upper-case hex digits (05 §14.2).
@@ -7,11 +7,10 @@ pub fn encode_file_name(key: &str) -> String {
     percent_encode(key, is_plain)
 }
 
-/// Decodes what [`encode_file_name`] encoded. `None` when it decodes to no
-/// UTF-8, or a `%` isn't followed by two hex digits.
+/// The inverse of [`encode_file_name`]. Returns `None` for an invalid escape or invalid UTF-8.
 ///
-/// Other spellings than the encoder's decode too (05 §14.2: a reader decodes).
-/// What comes out is a key and never a path: it may hold `/` or be `..`.
+/// Non-canonical encodings are accepted (05 §14.2). The result is a key and must not be used as a
+/// path, because it may contain `/` or be `..`.
 pub fn decode_file_name(name: &str) -> Option<String> {
     let mut bytes = name.bytes();
     let mut out = Vec::with_capacity(name.len());
@@ -27,8 +26,8 @@ pub fn decode_file_name(name: &str) -> Option<String> {
     String::from_utf8(out).ok()
 }
 
-/// Encodes as ECMAScript's `encodeURIComponent` does, which leaves
-/// `A-Z a-z 0-9 - _ . ! ~ * ' ( )` (05 §10, `i/` entries; 08 §14.1).
+/// Encodes like ECMAScript's `encodeURIComponent`, which leaves `A-Z a-z 0-9 - _ . ! ~ * ' ( )`
+/// unescaped (05 §10, `i/` entries; 08 §14.1).
 pub fn encode_uri_component(text: &str) -> String {
     let is_plain = |byte: u8| {
         byte.is_ascii_alphanumeric()
@@ -67,7 +66,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_no_encoding_decodes_to_nothing() {
+    fn invalid_encodings_are_rejected() {
         for name in ["%", "%4", "%4g", "%FF", "a%"] {
             assert_eq!(decode_file_name(name), None, "{name}");
         }
@@ -76,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_key_comes_back_from_its_file_name(key in ".*") {
+        fn any_key_round_trips_through_its_file_name(key in ".*") {
             let name = encode_file_name(&key);
             prop_assert_eq!(decode_file_name(&name), Some(key));
             prop_assert!(name.bytes().all(|byte| byte == b'%' || byte.is_ascii_uppercase()

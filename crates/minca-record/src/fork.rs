@@ -1,83 +1,83 @@
-//! Judging a pair of versions: whether they prove that a key's line is not one
-//! line (02 §4.10, 03 §6.5).
+//! Verifies fork proofs: pairs of versions which show that a key's line is inconsistent (02 §4.10,
+//! 03 §6.5).
 
 use crate::content_id::ContentId;
 use crate::did::Did;
 use crate::json::Value;
-use crate::version::{Refusal, Version, author_key, check_id, check_signature};
+use crate::version::{Version, VersionError, author_key, check_id, check_signature};
 
-/// How a line is not one line.
+/// The inconsistency that a pair of versions proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Two versions at one place.
+pub enum LineFault {
+    /// Two versions have the same position.
     Fork,
-    /// A version whose place before is no place before it.
+    /// A version's `log.prev` names a version that is not its predecessor in the line.
     Break,
 }
 
-/// What a pair of versions proves.
+/// A verified proof that a line is inconsistent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineProof {
-    /// How the line is not one.
-    pub kind: Kind,
-    /// The key whose line it is.
+    /// The kind of inconsistency.
+    pub kind: LineFault,
+    /// The key that wrote the line.
     pub writer: Did,
     /// The line's collection.
     pub collection: Box<str>,
-    /// The place from which on what the key wrote there is withdrawn.
+    /// The first withdrawn position of the line.
     pub from: u64,
 }
 
-/// Why a pair proves nothing.
+/// Why a pair of versions is not a valid proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoProof {
-    /// One carries a `body`.
+pub enum ForkProofError {
+    /// One of the versions has a `body`.
     #[error("neither version may have a `body`")]
     HasBody,
-    /// One isn't well-formed, of the space, or signed.
+    /// One of the versions is malformed, belongs to another space or is not validly signed.
     #[error(transparent)]
-    Version(#[from] Refusal),
-    /// Both are the same.
+    Version(#[from] VersionError),
+    /// The two versions have the same id.
     #[error("the two versions are identical")]
     SameId,
-    /// They can both be on one line.
+    /// The two versions do not conflict.
     #[error("both versions can belong to the same line")]
-    OneLine,
+    NoConflict,
 }
 
-impl NoProof {
-    /// The protocol's word for it (02 §4.10).
+impl ForkProofError {
+    /// The protocol's reason code (02 §4.10).
     pub fn reason(&self) -> &'static str {
         match self {
-            NoProof::HasBody => "has-body",
-            NoProof::Version(refusal) => refusal.reason(),
-            NoProof::SameId => "same-id",
-            NoProof::OneLine => "one-line",
+            ForkProofError::HasBody => "has-body",
+            ForkProofError::Version(error) => error.reason(),
+            ForkProofError::SameId => "same-id",
+            ForkProofError::NoConflict => "one-line",
         }
     }
 }
 
-/// Judges the pair in the body of a `sys.fork` record of `space`, in either order. Notes
+/// Verifies the two versions in a `sys.fork` record of `space`, given in either order. Their notes
 /// are not checked.
 ///
 /// # Errors
-/// The first step of 02 §4.10 that fails.
-pub fn judge_pair(a: &Value, b: &Value, space: ContentId) -> Result<LineProof, NoProof> {
+/// Returns the first step of 02 §4.10 that failed.
+pub fn judge_pair(a: &Value, b: &Value, space: ContentId) -> Result<LineProof, ForkProofError> {
     let has_body = |value: &Value| {
         value
             .as_object()
             .is_some_and(|object| object.contains("body"))
     };
     if has_body(a) || has_body(b) {
-        return Err(NoProof::HasBody);
+        return Err(ForkProofError::HasBody);
     }
-    let (a, a_author) = signed(a)?;
-    let (b, b_author) = signed(b)?;
+    let (a, a_author) = parse_signed(a)?;
+    let (b, b_author) = parse_signed(b)?;
     if a.space() != Some(space) || b.space() != Some(space) {
-        return Err(Refusal::WrongSpace.into());
+        return Err(VersionError::WrongSpace.into());
     }
     if a.id() == b.id() {
-        return Err(NoProof::SameId);
+        return Err(ForkProofError::SameId);
     }
     let proof = |kind, version: &Version, writer| LineProof {
         kind,
@@ -86,33 +86,33 @@ pub fn judge_pair(a: &Value, b: &Value, space: ContentId) -> Result<LineProof, N
         from: version.log().n,
     };
     if is_break(&a, &b) {
-        return Ok(proof(Kind::Break, &a, a_author));
+        return Ok(proof(LineFault::Break, &a, a_author));
     }
     if is_break(&b, &a) {
-        return Ok(proof(Kind::Break, &b, b_author));
+        return Ok(proof(LineFault::Break, &b, b_author));
     }
-    if is_one_line(&a, &b) && a.log().n == b.log().n {
-        return Ok(proof(Kind::Fork, &a, a_author));
+    if is_same_line(&a, &b) && a.log().n == b.log().n {
+        return Ok(proof(LineFault::Fork, &a, a_author));
     }
-    Err(NoProof::OneLine)
+    Err(ForkProofError::NoConflict)
 }
 
-fn signed(value: &Value) -> Result<(Version, Did), Refusal> {
-    let version = Version::shape(value.clone())?;
+fn parse_signed(value: &Value) -> Result<(Version, Did), VersionError> {
+    let version = Version::from_json(value.clone())?;
     check_id(&version)?;
     let key = author_key(&version)?;
     check_signature(&version, &key)?;
     Ok((version, key.did()))
 }
 
-/// Whether `version` names `before` as the place before it, and it is not.
-fn is_break(version: &Version, before: &Version) -> bool {
+/// Whether `version` names `prev` in `log.prev` although `prev` is not its predecessor.
+fn is_break(version: &Version, prev: &Version) -> bool {
     let log = version.log();
-    let is_before = is_one_line(version, before) && log.n.checked_sub(1) == Some(before.log().n);
-    log.prev == Some(before.id()) && !is_before
+    let is_predecessor = is_same_line(version, prev) && log.n.checked_sub(1) == Some(prev.log().n);
+    log.prev == Some(prev.id()) && !is_predecessor
 }
 
-/// Whether both are of one key in one collection.
-fn is_one_line(a: &Version, b: &Version) -> bool {
+/// Whether both versions have the same author and collection.
+fn is_same_line(a: &Version, b: &Version) -> bool {
     a.author() == b.author() && a.collection() == b.collection()
 }

@@ -1,4 +1,4 @@
-//! SHA-256, the protocol's only hash, and the names made of it.
+//! SHA-256, the protocol's only hash function, and identifiers derived from it.
 
 use aws_lc_rs::digest;
 
@@ -9,31 +9,31 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     sha256_of_parts(&[bytes])
 }
 
-/// The SHA-256 of `parts`, one after the other.
+/// The SHA-256 of the concatenation of `parts`.
 pub fn sha256_of_parts(parts: &[&[u8]]) -> [u8; 32] {
-    let mut hashing = Hashing::default();
+    let mut hasher = Sha256Hasher::default();
     for part in parts {
-        hashing.add(part);
+        hasher.update(part);
     }
-    hashing.finish()
+    hasher.finish()
 }
 
-/// The SHA-256 of bytes that come little by little.
-pub struct Hashing(digest::Context);
+/// An incremental SHA-256 hasher.
+pub struct Sha256Hasher(digest::Context);
 
-impl Default for Hashing {
-    fn default() -> Hashing {
-        Hashing(digest::Context::new(&digest::SHA256))
+impl Default for Sha256Hasher {
+    fn default() -> Sha256Hasher {
+        Sha256Hasher(digest::Context::new(&digest::SHA256))
     }
 }
 
-impl Hashing {
-    /// Takes the next bytes.
-    pub fn add(&mut self, bytes: &[u8]) {
+impl Sha256Hasher {
+    /// Appends `bytes` to the input.
+    pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The hash of all that came.
+    /// Returns the digest.
     pub fn finish(self) -> [u8; 32] {
         let mut hash = [0; 32];
         for (to, from) in hash.iter_mut().zip(self.0.finish().as_ref()) {
@@ -43,14 +43,14 @@ impl Hashing {
     }
 }
 
-impl std::fmt::Debug for Hashing {
+impl std::fmt::Debug for Sha256Hasher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Hashing")
+        f.write_str("Sha256Hasher")
     }
 }
 
-/// `hex40` of 03 §3.1: the first 20 bytes of the SHA-256 of `text`, as 40 lower-case hex
-/// characters. What names an account in a record key.
+/// `hex40` of 03 §3.1: the first 20 bytes of the SHA-256 of `text`, in lowercase hex. Used to
+/// identify an account in a record key.
 pub fn hex40(text: &str) -> String {
     hex::encode(&sha256(text.as_bytes())[..20])
 }

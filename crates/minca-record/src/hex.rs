@@ -1,18 +1,18 @@
-//! Lower-case hex.
+//! Lowercase hex encoding.
 
 use data_encoding::HEXLOWER;
 
-/// The lower-case hex of `bytes`.
+/// Encodes `bytes` as lowercase hex.
 pub fn encode(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }
 
-/// The bytes `text` stands for; `None` unless it is an even number of `0–9 a–f`.
+/// Decodes `text`. Returns `None` unless it is an even number of `0–9 a–f`.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     HEXLOWER.decode(text.as_bytes()).ok()
 }
 
-/// As [`decode`], for a text of exactly `LENGTH` bytes.
+/// Like [`decode`], but requires exactly `LENGTH` decoded bytes.
 pub fn decode_exact<const LENGTH: usize>(text: &str) -> Option<[u8; LENGTH]> {
     if text.len() != 2 * LENGTH {
         return None;
@@ -22,7 +22,7 @@ pub fn decode_exact<const LENGTH: usize>(text: &str) -> Option<[u8; LENGTH]> {
     Some(bytes)
 }
 
-/// Whether `text` is `characters` characters of `0–9 a–f`.
+/// Whether `text` consists of exactly `characters` lowercase hex digits.
 pub fn is_hex(text: &str, characters: usize) -> bool {
     text.len() == characters
         && text

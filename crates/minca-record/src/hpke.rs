@@ -1,25 +1,25 @@
-//! Sealing to a key agreement key: HPKE (RFC 9180), base mode, one message (01 §9.2).
+//! Single-message HPKE (RFC 9180) in base mode, for encrypting to a key agreement key (01 §9.2).
 //!
 //! The suite is DHKEM(P-256, HKDF-SHA256), HKDF-SHA256, AES-256-GCM.
 
 use hkdf::Hkdf;
 use sha2::Sha256;
 
-use crate::agreement::{AgreementKey, AgreementPublic};
+use crate::agreement::{AgreementKey, AgreementPublicKey};
 use crate::envelope::{OpenError, SealError, VERSION, context, open_gcm, seal_gcm};
 use crate::json::Object;
 
-/// The label of boxes (03 §9.4).
+/// Label for boxes, which deliver a space key to a member (03 §9.4).
 pub const SPACE_KEY_BOX: &str = "minca/space-key-box/v1";
 
-/// An uncompressed point.
+/// The length of an uncompressed point.
 const ENCAPSULATED_LENGTH: usize = 65;
 const KEM_SUITE: &[u8] = b"KEM\x00\x10";
 const SUITE: &[u8] = b"HPKE\x00\x10\x00\x01\x00\x02";
 
-/// Seals `plaintext` to `recipient`. `ephemeral` must be random, and never used twice.
+/// Encrypts `plaintext` to `recipient`. `ephemeral` must be random and never reused.
 pub fn seal(
-    recipient: &AgreementPublic,
+    recipient: &AgreementPublicKey,
     label: &str,
     bound: &Object,
     plaintext: &[u8],
@@ -27,14 +27,14 @@ pub fn seal(
 ) -> Result<Vec<u8>, SealError> {
     let encapsulated = ephemeral.public().uncompressed();
     let shared = shared_secret(&ephemeral.agree(recipient), &encapsulated, recipient);
-    let (key, nonce) = schedule(&shared, &context(label, bound));
+    let (key, nonce) = key_schedule(&shared, &context(label, bound));
     let mut sealed = vec![VERSION];
     sealed.extend_from_slice(&encapsulated);
     sealed.extend_from_slice(&seal_gcm(&key, nonce, &[], plaintext)?);
     Ok(sealed)
 }
 
-/// Opens what was sealed to `recipient` with the same label and bound.
+/// Decrypts a message that was sealed to `recipient` with the same `label` and `bound`.
 pub fn open(
     recipient: &AgreementKey,
     label: &str,
@@ -47,25 +47,25 @@ pub fn open(
     let Some((encapsulated, ciphertext)) = rest.split_first_chunk::<ENCAPSULATED_LENGTH>() else {
         return Err(OpenError);
     };
-    let ephemeral = AgreementPublic::from_sec1(encapsulated).map_err(|_| OpenError)?;
+    let ephemeral = AgreementPublicKey::from_sec1(encapsulated).map_err(|_| OpenError)?;
     let shared = shared_secret(
         &recipient.agree(&ephemeral),
         encapsulated,
         &recipient.public(),
     );
-    let (key, nonce) = schedule(&shared, &context(label, bound));
+    let (key, nonce) = key_schedule(&shared, &context(label, bound));
     open_gcm(&key, nonce, &[], ciphertext)
 }
 
 /// `ExtractAndExpand` of RFC 9180 §4.1.
-fn shared_secret(agreed: &[u8; 32], encapsulated: &[u8], recipient: &AgreementPublic) -> [u8; 32] {
-    let (_, extracted) = labeled_extract(KEM_SUITE, &[], b"eae_prk", agreed);
+fn shared_secret(dh: &[u8; 32], encapsulated: &[u8], recipient: &AgreementPublicKey) -> [u8; 32] {
+    let (_, extracted) = labeled_extract(KEM_SUITE, &[], b"eae_prk", dh);
     let input = [encapsulated, &recipient.uncompressed()].concat();
     labeled_expand(KEM_SUITE, &extracted, b"shared_secret", &input)
 }
 
 /// `KeySchedule` of RFC 9180 §5.1 in base mode: the key and the first message's nonce.
-fn schedule(shared: &[u8; 32], info: &[u8]) -> ([u8; 32], [u8; 12]) {
+fn key_schedule(shared: &[u8; 32], info: &[u8]) -> ([u8; 32], [u8; 12]) {
     const MODE_BASE: u8 = 0x00;
     let (psk_id_hash, _) = labeled_extract(SUITE, &[], b"psk_id_hash", &[]);
     let (info_hash, _) = labeled_extract(SUITE, &[], b"info_hash", info);
@@ -93,7 +93,7 @@ fn labeled_expand<const LENGTH: usize>(
     label: &[u8],
     info: &[u8],
 ) -> [u8; LENGTH] {
-    // So short an output is never refused.
+    // `expand` fails only for longer outputs.
     const { assert!(LENGTH <= 255 * 32) };
     let length = (LENGTH as u16).to_be_bytes();
     let labeled = [length.as_slice(), b"HPKE-v1", suite, label, info].concat();

@@ -1,4 +1,8 @@
-//! Parts 01 and 02 of the protocol, the formats of 05 §16, and what several other parts share.
+//! The basic data types of the Minca protocol: identities, keys and notes (part 01), versions and
+//! collections (part 02), storage formats (05 §16), and the JSON, hashing and encoding that other
+//! parts share.
+//!
+//! This crate is sans-I/O. Start with [`version`], which validates the unit of storage and sync.
 
 pub mod agreement;
 pub mod base64url;
@@ -24,7 +28,7 @@ pub mod one_per;
 pub mod placement;
 pub mod policy;
 pub mod record_key;
-pub mod required;
+pub mod requirement;
 pub mod rules;
 mod scalar;
 pub mod segment;

@@ -1,5 +1,4 @@
-//! Loose versions: signed statements of no space, such as invitations (02
-//! §3.5).
+//! Loose versions: signed statements that belong to no space, such as invitations (02 §3.5).
 
 use crate::base64url;
 use crate::content_id::ContentId;
@@ -9,38 +8,38 @@ use crate::note::{Note, NoteError};
 use crate::signing::SigningKey;
 use crate::time::parse_date_time;
 use crate::version::{
-    Refusal, ShapeError, UNSIGNED, Version, author_key, check_body, check_id, check_signature,
+    ShapeError, UNSIGNED, Version, VersionError, author_key, check_body, check_id, check_signature,
 };
 
 /// The collection of invitations (03 §7.4).
 pub const INVITATIONS: &str = "sys.invitation";
 
-/// What only a version of a space has.
-const NOT_IN_A_LOOSE_ONE: [&str; 9] = [
+/// Members that a loose version must not have.
+const FORBIDDEN_MEMBERS: [&str; 9] = [
     "space", "prev", "genesis", "seen", "log", "retain", "deleted", "links", "tags",
 ];
 
-/// The longest `to`, in UTF-16 code units.
+/// Maximum length of `to`, in UTF-16 code units.
 const MAX_RECIPIENT: usize = 128;
 
 /// How far `createdAt` may be ahead of the reader's clock, in seconds.
 const MAX_CLOCK_SKEW: u64 = 300;
 
-/// A loose version that is valid. It never joins a space's records.
+/// A verified loose version. It is never stored as a record of a space.
 #[derive(Clone, Debug)]
-pub struct Loose {
+pub struct LooseVersion {
     version: Version,
     author: Did,
     note: Option<Note>,
 }
 
-/// Why a value is no valid loose version (02 §3.5).
+/// Why a value is not a valid loose version (02 §3.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LooseRefusal {
-    /// It isn't well-formed.
+pub enum LooseVersionError {
+    /// The version is malformed.
     #[error(transparent)]
     Shape(#[from] ShapeError),
-    /// It has what only a version of a space has, or lacks its body.
+    /// The version has a forbidden member, a non-zero `seq` or no body.
     #[error(
         "a loose version must have a body, `seq` 0, and none of `space`, `prev`, `genesis`, \
          `seen`, `log`, `retain`, `deleted`, `links` and `tags`"
@@ -52,64 +51,66 @@ pub enum LooseRefusal {
     /// `createdAt` is not a time.
     #[error("`createdAt` must be an ISO 8601 time")]
     CreatedAt,
-    /// It is dated in the future.
+    /// `createdAt` is in the future.
     #[error("`createdAt` is more than 5 minutes in the future: check the signing device's clock")]
     Future,
-    /// Its signature or body don't check out.
+    /// The id, author, signature or body hash is invalid.
     #[error(transparent)]
-    Signature(Refusal),
-    /// Its note doesn't check out.
+    Signature(VersionError),
+    /// The note is invalid.
     #[error(transparent)]
     Note(#[from] NoteError),
-    /// Its note isn't in time.
+    /// The note was not valid at `createdAt`.
     #[error("`createdAt` is outside the note's validity period")]
     NoteTime,
 }
 
-impl LooseRefusal {
-    /// One word for it, the protocol's where it has one.
+impl LooseVersionError {
+    /// A short reason code, which is the protocol's where it defines one.
     pub fn reason(&self) -> &'static str {
         match self {
-            LooseRefusal::Shape(error) => error.reason(),
-            LooseRefusal::NotLoose => "not-loose",
-            LooseRefusal::Recipient => "bad-to",
-            LooseRefusal::CreatedAt => "bad-created-at",
-            LooseRefusal::Future => "future",
-            LooseRefusal::Signature(refusal) => refusal.reason(),
-            LooseRefusal::Note(error) => Refusal::Note(*error).reason(),
-            LooseRefusal::NoteTime => "note-time",
+            LooseVersionError::Shape(error) => error.reason(),
+            LooseVersionError::NotLoose => "not-loose",
+            LooseVersionError::Recipient => "bad-to",
+            LooseVersionError::CreatedAt => "bad-created-at",
+            LooseVersionError::Future => "future",
+            LooseVersionError::Signature(error) => error.reason(),
+            LooseVersionError::Note(error) => VersionError::Note(*error).reason(),
+            LooseVersionError::NoteTime => "note-time",
         }
     }
 }
 
-impl Loose {
-    /// Checks a loose version (02 §3.5). What its note must grant depends on
-    /// its use, and is left to the caller: [`Loose::note`]. `now_seconds` is Unix time.
+impl LooseVersion {
+    /// Verifies a loose version (02 §3.5). `now_seconds` is Unix time.
+    ///
+    /// The caller must check that the [note](LooseVersion::note) grants what the particular use
+    /// requires.
     ///
     /// # Errors
-    /// The first check that fails.
-    pub fn check(value: Value, now_seconds: u64) -> Result<Loose, LooseRefusal> {
-        let version = Version::loose_shape(value)?;
-        let has_more = NOT_IN_A_LOOSE_ONE
+    /// Returns the first check that failed.
+    pub fn check(value: Value, now_seconds: u64) -> Result<LooseVersion, LooseVersionError> {
+        let version = Version::from_loose_json(value)?;
+        let has_forbidden_member = FORBIDDEN_MEMBERS
             .iter()
             .any(|name| version.object().contains(name));
-        if has_more || version.seq() > 0 || version.body().is_none() {
-            return Err(LooseRefusal::NotLoose);
+        if has_forbidden_member || version.seq() > 0 || version.body().is_none() {
+            return Err(LooseVersionError::NotLoose);
         }
         let is_recipient = |to: &Value| {
             to.as_text()
                 .is_some_and(|to| to.utf16_len() <= MAX_RECIPIENT)
         };
         if !version.member("to").is_none_or(is_recipient) {
-            return Err(LooseRefusal::Recipient);
+            return Err(LooseVersionError::Recipient);
         }
         let created_ms = version.created_at().as_str().and_then(parse_date_time);
-        let created_ms = created_ms.ok_or(LooseRefusal::CreatedAt)?;
+        let created_ms = created_ms.ok_or(LooseVersionError::CreatedAt)?;
         // `None` before 1970, when no note is valid.
         let created = u64::try_from(created_ms.div_euclid(1000)).ok();
-        let author = check_signed(&version).map_err(LooseRefusal::Signature)?;
+        let author = check_signed(&version).map_err(LooseVersionError::Signature)?;
         if created.is_some_and(|at| at > now_seconds.saturating_add(MAX_CLOCK_SKEW)) {
-            return Err(LooseRefusal::Future);
+            return Err(LooseVersionError::Future);
         }
         let note = match version.proof() {
             None => None,
@@ -117,67 +118,66 @@ impl Loose {
         };
         if note
             .as_ref()
-            .is_some_and(|note| !created.is_some_and(|at| note.in_time(at)))
+            .is_some_and(|note| !created.is_some_and(|at| note.is_valid_at(at)))
         {
-            return Err(LooseRefusal::NoteTime);
+            return Err(LooseVersionError::NoteTime);
         }
-        Ok(Loose {
+        Ok(LooseVersion {
             version,
             author,
             note,
         })
     }
 
-    /// Its collection, which says what it is.
+    /// The collection, which identifies the kind of statement.
     pub fn collection(&self) -> &str {
         self.version.collection()
     }
 
-    /// Its body.
+    /// The body.
     pub fn body(&self) -> &Value {
         self.version.body().unwrap_or(&Value::Null)
     }
 
-    /// What the writer's clock said.
+    /// The creation time according to the writer's clock.
     pub fn created_at(&self) -> &Text {
         self.version.created_at()
     }
 
-    /// The key that signed.
+    /// The signing key.
     pub fn author(&self) -> Did {
         self.author
     }
 
-    /// The account it speaks for.
+    /// The account that the author acts for.
     pub fn root(&self) -> Did {
         self.note.as_ref().map_or(self.author, Note::root)
     }
 
-    /// The note its author signed under, valid at `createdAt`; `None` when the
-    /// author is the account itself.
+    /// The author's note, which was valid at `createdAt`. `None` if the author is the account
+    /// itself.
     pub fn note(&self) -> Option<&Note> {
         self.note.as_ref()
     }
 }
 
-/// A loose version to be signed, as a member does. Nothing of it is checked; a
-/// reader will.
+/// An unsigned loose version. Its fields are not validated.
 #[derive(Clone, Debug)]
 pub struct LooseDraft<'a> {
-    /// Its collection.
+    /// The collection.
     pub collection: &'a str,
-    /// Its record key, which nobody else is to have.
+    /// The record key, which must be unique.
     pub key: &'a str,
-    /// When it is signed, as `toISOString` writes it.
+    /// The signing time, in `toISOString` format.
     pub created_at: &'a str,
-    /// The note to sign under; `None` for the account itself.
+    /// The note to sign under, or `None` if the account itself signs.
     pub note: Option<Value>,
-    /// Its body.
+    /// The body.
     pub body: Value,
 }
 
 impl LooseDraft<'_> {
-    /// Signs it as `author` (02 §3.2).
+    /// Signs the draft as `author` (02 §3.2).
     pub fn sign(self, author: &SigningKey) -> Object {
         let body_hash = ContentId::of(&self.body.canonical());
         let mut version = Object::from([
@@ -200,7 +200,7 @@ impl LooseDraft<'_> {
     }
 }
 
-fn check_signed(version: &Version) -> Result<Did, Refusal> {
+fn check_signed(version: &Version) -> Result<Did, VersionError> {
     check_id(version)?;
     let key = author_key(version)?;
     check_signature(version, &key)?;

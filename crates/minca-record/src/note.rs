@@ -1,4 +1,4 @@
-//! Notes: an account lets one key act for it (01 §7).
+//! Notes: signed delegations with which an account authorizes a key to act for it (01 §7).
 
 use thiserror::Error;
 
@@ -7,46 +7,46 @@ use crate::command::{covers, is_command};
 use crate::did::Did;
 use crate::json::{Object, Text, Value};
 use crate::policy::{Policy, is_within_literal_depth};
-use crate::required::Required;
+use crate::requirement::Requirement;
 use crate::signature::{PublicKey, Signature, normalize_s, parse_signature};
 use crate::signing::SigningKey;
 
 /// A note's `type`.
 pub const NOTE_TYPE: &str = "minca/ucan/dlg@1";
-/// The largest a note may be, in bytes of its canonical form.
-pub const GREATEST_NOTE: usize = 16_384;
-/// The longest a note's `nonce` may be.
-pub const GREATEST_NONCE: usize = 64;
-/// The longest space id in a note's `sub`, in characters.
+/// Maximum size of a note's canonical form.
+pub const MAX_NOTE_BYTES: usize = 16_384;
+/// Maximum length of a note's `nonce`, in characters.
+pub const MAX_NONCE_LENGTH: usize = 64;
+/// Maximum length of the space id in a note's `sub`, in characters.
 const MAX_SUBJECT_SPACE: usize = 128;
 
-/// Why a note doesn't check out: the first step of 01 §7.5 that fails.
+/// Why a note is invalid. Reports the first step of 01 §7.5 that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoteError {
-    /// It is not formed as 01 §7.1 says.
+    /// The note is malformed (01 §7.1).
     #[error(transparent)]
     Shape(#[from] NoteShapeError),
-    /// Its subject is an account other than its issuer.
+    /// The subject is an account other than the issuer.
     #[error("note: expected sub to be iss or space:<id>")]
     Subject,
-    /// It is for another key.
+    /// The audience is a different key.
     #[error("note: expected aud to be the key that presents the note")]
     Audience,
-    /// Its signature doesn't verify under `iss`, or has a high `s`.
+    /// The signature does not verify under `iss`, or has a high `s`.
     #[error("note: the signature is invalid or not in low-S form")]
     Signature,
 }
 
-/// What in a note is not formed as 01 §7.1 says.
+/// A violation of the note format (01 §7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("note: expected {expected}")]
 pub struct NoteShapeError {
-    /// What should be there.
+    /// A description of the expected content.
     pub expected: &'static str,
 }
 
-/// A verified note: well-formed, about its issuer or one space, and signed by its issuer.
-/// Its time bounds are checked separately, by [`Note::in_time`].
+/// A verified note: well-formed, about its issuer or one space, and signed by its issuer. Its time
+/// bounds are checked separately, by [`Note::is_valid_at`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Note {
     issuer: Did,
@@ -55,11 +55,11 @@ pub struct Note {
     space: Option<Box<str>>,
     command: Text,
     policy: Policy,
-    expires: u64,
+    expires_at: u64,
     not_before: u64,
 }
 
-/// A note of the right form, of which nothing else was checked.
+/// A well-formed note whose subject, audience and signature have not been checked.
 #[derive(Clone, Debug)]
 pub struct UnverifiedNote {
     note: Note,
@@ -70,12 +70,13 @@ pub struct UnverifiedNote {
 }
 
 impl Note {
-    /// Checks a note shown by the key `author`, in the order of 01 §7.5. No time is read.
+    /// Verifies a note presented by the key `author`, in the order of 01 §7.5. Time bounds are not
+    /// checked.
     pub fn check(value: &Value, author: &Did) -> Result<Note, NoteError> {
-        UnverifiedNote::read_shown_by(value, Some(author))?.verify(author)
+        UnverifiedNote::parse_for_author(value, Some(author))?.verify(author)
     }
 
-    /// The account the note's audience speaks for: the note's issuer.
+    /// The issuing account, which the audience acts for.
     pub fn root(&self) -> Did {
         self.issuer
     }
@@ -85,18 +86,18 @@ impl Note {
         self.space.is_none() && self.command.as_str() == Some("/") && self.policy.is_empty()
     }
 
-    /// The key that may act.
+    /// The authorized key.
     pub fn audience(&self) -> Did {
         self.audience
     }
 
-    /// Whether the note is in time at `at`, whole seconds since 1970 (01 §7.6).
-    pub fn in_time(&self, at: u64) -> bool {
-        (self.not_before..self.expires).contains(&at)
+    /// Whether the note is valid at `at`, in Unix seconds (01 §7.6).
+    pub fn is_valid_at(&self, at: u64) -> bool {
+        (self.not_before..self.expires_at).contains(&at)
     }
 
     /// Whether the note satisfies `required` (01 §7.5). Time bounds are not checked.
-    pub fn grants(&self, required: &Required<'_>) -> bool {
+    pub fn grants(&self, required: &Requirement<'_>) -> bool {
         (self.space.is_none() || self.space.as_deref() == required.space)
             && covers(&self.command, required.command)
             && self.policy.holds(&required.arguments)
@@ -104,17 +105,17 @@ impl Note {
 }
 
 impl UnverifiedNote {
-    /// Checks a note's form (01 §7.5, step 1).
-    pub fn read(value: &Value) -> Result<UnverifiedNote, NoteShapeError> {
-        UnverifiedNote::read_shown_by(value, None)
+    /// Parses a note and checks its format (01 §7.5, step 1).
+    pub fn from_json(value: &Value) -> Result<UnverifiedNote, NoteShapeError> {
+        UnverifiedNote::parse_for_author(value, None)
     }
 
-    /// The account that issued it, if it checks out.
+    /// The claimed issuer.
     pub fn issuer(&self) -> Did {
         self.note.issuer
     }
 
-    /// Checks the rest: its subject, that its audience is `author`, and its signature.
+    /// Checks the subject, that the audience is `author`, and the signature.
     pub fn verify(self, author: &Did) -> Result<Note, NoteError> {
         if !self.is_subject_valid {
             return Err(NoteError::Subject);
@@ -130,19 +131,19 @@ impl UnverifiedNote {
         Ok(self.note)
     }
 
-    /// Knowing `author`, whose point was checked already, saves a square root.
-    fn read_shown_by(
+    /// Passing the already validated `author` avoids decompressing the audience's point again.
+    fn parse_for_author(
         value: &Value,
         author: Option<&Did>,
     ) -> Result<UnverifiedNote, NoteShapeError> {
         let note = value.as_object().ok_or(expected("an object"))?;
-        let of_type = note
+        let has_type = note
             .get("type")
             .is_some_and(|kind| kind.as_text().is_some_and(|kind| kind == NOTE_TYPE));
         let (Some(payload), Some(sig), true, 3) = (
             note.get("payload").and_then(Value::as_object),
             note.get("sig"),
-            of_type,
+            has_type,
             note.len(),
         ) else {
             return Err(expected(
@@ -155,11 +156,11 @@ impl UnverifiedNote {
             .ok_or(expected("sig to be base64url of 64 bytes"))?;
         let signed = signed_bytes(note);
         let size = signed.len() + r#","sig":"#.len() + sig.canonical().len();
-        if size > GREATEST_NOTE {
+        if size > MAX_NOTE_BYTES {
             return Err(expected("at most 16384 bytes"));
         }
 
-        let required = |name: &str| payload.get(name).and_then(Value::as_text);
+        let text_member = |name: &str| payload.get(name).and_then(Value::as_text);
         let issuer = payload
             .get("iss")
             .and_then(Value::as_str)
@@ -168,23 +169,23 @@ impl UnverifiedNote {
         let audience = payload
             .get("aud")
             .and_then(Value::as_str)
-            .and_then(|audience| parse_knowing(audience, author))
+            .and_then(|audience| parse_did_with_hint(audience, author))
             .ok_or(expected("aud to be a P-256 DID"))?;
         let subject = payload.get("sub").and_then(Value::as_str);
         let space = subject.and_then(subject_space);
         let is_subject_valid = space.is_some()
             || subject
-                .and_then(|subject| parse_knowing(subject, Some(&issuer_key.did())))
+                .and_then(|subject| parse_did_with_hint(subject, Some(&issuer_key.did())))
                 .ok_or(expected("sub to be a P-256 DID or space:<id>"))?
                 == issuer_key.did();
-        let command = required("cmd")
+        let command = text_member("cmd")
             .filter(|cmd| is_command(cmd))
             .ok_or(expected("cmd to be a command path"))?;
         let policy = payload
             .get("pol")
-            .and_then(|policy| Policy::read(policy).ok())
+            .and_then(|policy| Policy::from_json(policy).ok())
             .ok_or(expected("pol to be a policy"))?;
-        if !required("nonce").is_some_and(is_nonce) {
+        if !text_member("nonce").is_some_and(is_nonce) {
             return Err(expected(
                 "nonce to be 1 to 64 characters of A-Z a-z 0-9 - _",
             ));
@@ -192,7 +193,7 @@ impl UnverifiedNote {
         if !payload.get("meta").is_none_or(is_meta) {
             return Err(expected("meta to be an object at most 32 levels deep"));
         }
-        let seconds = |name| payload.get(name).and_then(Value::whole_number);
+        let seconds = |name| payload.get(name).and_then(Value::as_u64);
         let expires = seconds("exp").ok_or(expected("exp to be whole seconds"))?;
         let not_before = seconds("nbf").ok_or(expected("nbf to be whole seconds"))?;
         if payload.iter().any(|(name, _)| !is_payload_member(name)) {
@@ -205,7 +206,7 @@ impl UnverifiedNote {
             space: space.map(Box::from),
             command: command.clone(),
             policy,
-            expires,
+            expires_at: expires,
             not_before,
         };
         Ok(UnverifiedNote {
@@ -225,8 +226,7 @@ fn signed_bytes(note: &Object) -> Vec<u8> {
     signed
 }
 
-/// Signs a note over `payload`, as a member does: the note as JSON has it. Nothing of the payload
-/// is checked; a reader will.
+/// Signs `payload` and returns the note as JSON. The payload is not validated.
 pub fn sign_note(payload: Object, issuer: &SigningKey) -> Value {
     let mut note = Object::from([
         ("type", Value::from(NOTE_TYPE)),
@@ -257,12 +257,13 @@ fn is_payload_member(name: &Text) -> bool {
 }
 
 fn is_nonce(nonce: &Text) -> bool {
-    let of_the_alphabet = |nonce: &str| is_base64url(nonce, nonce.len());
-    (1..=GREATEST_NONCE).contains(&nonce.utf16_len()) && nonce.as_str().is_some_and(of_the_alphabet)
+    let is_in_alphabet = |nonce: &str| is_base64url(nonce, nonce.len());
+    (1..=MAX_NONCE_LENGTH).contains(&nonce.utf16_len())
+        && nonce.as_str().is_some_and(is_in_alphabet)
 }
 
-/// Reads a DID that may well be `known`, whose point needn't be checked again.
-fn parse_knowing(text: &str, known: Option<&Did>) -> Option<Did> {
+/// Parses a DID, skipping the point check if it equals the already validated `known`.
+fn parse_did_with_hint(text: &str, known: Option<&Did>) -> Option<Did> {
     let did = Did::parse_unchecked(text).ok()?;
     if Some(&did) == known {
         return Some(did);

@@ -1,4 +1,4 @@
-//! The record key that `onePer` derives (02 §7.3).
+//! Derives record keys for the `onePer` rule (02 §7.3).
 
 use aws_lc_rs::hmac;
 
@@ -12,21 +12,21 @@ use crate::record_key::owned_key;
 const PUBLIC_ONE_PER: &str = "minca/public-one-per/v1|";
 const ONE_PER: &str = "minca/one-per/v1";
 
-/// How many bytes of the digest a key holds.
+/// The number of digest bytes in a record key.
 const DIGEST_BYTES: usize = 20;
 
-/// The HMAC key that a space's `onePer` record keys are derived with.
+/// The HMAC key from which a space's `onePer` record keys are derived.
 #[derive(Clone)]
 pub struct OnePerKey([u8; 32]);
 
 impl OnePerKey {
-    /// For a public space, from its id.
-    pub fn of_public_space(space: ContentId) -> OnePerKey {
+    /// Derives the key of a public space from its id.
+    pub fn for_public_space(space: ContentId) -> OnePerKey {
         OnePerKey(hkdf(format!("{PUBLIC_ONE_PER}{space}").as_bytes(), ONE_PER))
     }
 
-    /// For a private space, from its first space key.
-    pub fn of_first_space_key(first_space_key: &SpaceKey) -> OnePerKey {
+    /// Derives the key of a private space from its first space key.
+    pub fn from_first_space_key(first_space_key: &SpaceKey) -> OnePerKey {
         OnePerKey(hkdf(first_space_key.bytes(), ONE_PER))
     }
 
@@ -36,10 +36,10 @@ impl OnePerKey {
     }
 }
 
-/// The key that a first version must have under `onePer`; `None` when a part
-/// has no value in it, and so no key is good.
+/// The record key that a first version must have under `onePer`. Returns `None` if the version
+/// lacks a value for one of `parts`, in which case no key is valid.
 ///
-/// `root` is the DID of the account that writes.
+/// `root` is the DID of the writing account.
 pub fn derived_key(
     key: &OnePerKey,
     collection: &str,
@@ -48,7 +48,7 @@ pub fn derived_key(
     body: &Value,
     links: &[Link<'_>],
 ) -> Option<String> {
-    let text = lines(collection, parts, root, body, links)?;
+    let text = mac_input(collection, parts, root, body, links)?;
     let name = format!("one:{}", key.digest(text.as_bytes()));
     if parts.contains(&KeyPart::Author) {
         return Some(owned_key(root, &name));
@@ -56,8 +56,8 @@ pub fn derived_key(
     Some(name)
 }
 
-/// The text that is hashed: the collection and a line for each part.
-fn lines(
+/// The HMAC input: the collection name, then one line per part.
+fn mac_input(
     collection: &str,
     parts: &[KeyPart],
     root: &str,
@@ -91,8 +91,7 @@ fn lines(
     Some(text)
 }
 
-/// Adds `field` as ECMAScript's encoder writes it: a lone surrogate becomes
-/// U+FFFD.
+/// Appends `field`, replacing lone surrogates with U+FFFD as ECMAScript's encoder does.
 fn push_text(text: &mut String, field: &Text) {
     let replaced = |unit: Result<char, _>| unit.unwrap_or(char::REPLACEMENT_CHARACTER);
     text.extend(char::decode_utf16(field.utf16_units()).map(replaced));

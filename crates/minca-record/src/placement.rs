@@ -1,126 +1,127 @@
-//! Placing a version in its record (05 §10.1) as a pure function: what is held
-//! and what arrives in, what changes out.
+//! Placement (05 §10.1): a pure function that computes the storage changes for an incoming version
+//! from the stored state of its record.
 
 use crate::content_id::ContentId;
 use crate::version::{Version, supersedes};
 
-/// The form a version is held in, or arrives in.
+/// Whether a copy of a version includes its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    /// With its body; every delete is whole (02 §4.4).
+pub enum VersionForm {
+    /// The copy includes its body. A delete is always whole (02 §4.4).
     Whole,
-    /// Without the body it had.
+    /// The body has been removed.
     Stub,
 }
 
-impl Form {
-    /// The form this copy of a version has.
-    pub fn of(version: &Version) -> Form {
+impl VersionForm {
+    /// The form of this copy of the version.
+    pub fn of(version: &Version) -> VersionForm {
         if version.is_stub() {
-            Form::Stub
+            VersionForm::Stub
         } else {
-            Form::Whole
+            VersionForm::Whole
         }
     }
 }
 
-/// What placing needs to know of a version.
+/// The properties of a version that placement depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
-    /// Its id.
+pub struct PlacedVersion {
+    /// The version id.
     pub id: ContentId,
-    /// Its `seq`.
+    /// The version's `seq`.
     pub seq: u64,
-    /// Whether it keeps its body once superseded.
+    /// Whether the version keeps its body once superseded.
     pub retain: bool,
-    /// Whether it is a delete, which has no body to lose.
+    /// Whether the version is a delete, which has no body.
     pub deleted: bool,
-    /// The form of the copy at hand.
-    pub form: Form,
+    /// The form of this copy.
+    pub form: VersionForm,
 }
 
-impl From<&Version> for Placed {
-    fn from(version: &Version) -> Placed {
-        Placed {
+impl From<&Version> for PlacedVersion {
+    fn from(version: &Version) -> PlacedVersion {
+        PlacedVersion {
             id: version.id(),
             seq: version.seq(),
             retain: version.retain(),
             deleted: version.deleted(),
-            form: Form::of(version),
+            form: VersionForm::of(version),
         }
     }
 }
 
-/// What is kept of a record: what the entries `r/` and `g/` name.
+/// The stored state of a record: its `r/` and `g/` entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordRow {
-    /// The version that no other held version supersedes.
-    pub current: Placed,
-    /// The first version (`seq` 0) of a record that has been edited, the one
-    /// with the lowest id if it has several. For listing: it decides nothing.
+    /// The version that no other stored version supersedes.
+    pub current: PlacedVersion,
+    /// The first version (`seq` 0) of an edited record, or the one with the lowest id if there are
+    /// several. Used only for listing.
     pub first: Option<ContentId>,
 }
 
-/// What placing one version changes. Nothing at all when everything is `None`
-/// or `false`; all of it lands together or not at all.
+/// The storage changes for one incoming version. They must be applied atomically. The default value
+/// changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// Write the arriving copy in this form, over whatever form is held; a
-    /// whole copy written as a stub loses its body.
-    pub keep: Option<Form>,
-    /// The arriving version becomes the record's current one.
+    /// Store the incoming copy in this form, replacing any stored copy. Storing a whole copy as a
+    /// stub drops its body.
+    pub store_as: Option<VersionForm>,
+    /// Make the incoming version the record's current version.
     pub set_current: bool,
-    /// The version that was current loses its body: it is a stub now.
+    /// Turn this previously current version into a stub.
     pub drop_body: Option<ContentId>,
-    /// The record's first version (`g/`) becomes this one.
+    /// Set the record's first version (`g/`).
     pub set_first: Option<ContentId>,
-    /// This version, superseded and retained, is listed in the record's
-    /// history (`h/`), if it isn't yet.
+    /// Add this superseded, retained version to the record's history (`h/`) if it is not there yet.
     pub set_history: Option<ContentId>,
 }
 
 impl Placement {
     /// Whether nothing changes.
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_noop(&self) -> bool {
         *self == Placement::default()
     }
 }
 
-/// Places `arriving` in its record. `row` is the record as it is held, if any
-/// version of it is; `held` is the form in which this very version is held
-/// already.
+/// Computes the changes for `incoming`. `row` is the record's stored state, if any, and `stored` is
+/// the form in which this same version is already stored, if any.
 ///
-/// The same versions, in any order and any number of times, give the same rows
-/// in the end.
-pub fn place(row: Option<&RecordRow>, arriving: &Placed, held: Option<Form>) -> Placement {
+/// The final state does not depend on the order of the versions or on duplicates.
+pub fn place(
+    row: Option<&RecordRow>,
+    incoming: &PlacedVersion,
+    stored: Option<VersionForm>,
+) -> Placement {
     let Some(row) = row else {
         return Placement {
-            keep: keep_this_copy(arriving.form, held),
+            store_as: form_to_store(incoming.form, stored),
             set_current: true,
             ..Placement::default()
         };
     };
     let current = &row.current;
-    if current.id == arriving.id {
-        let completes = current.form == Form::Stub && arriving.form == Form::Whole;
+    if current.id == incoming.id {
+        let adds_body = current.form == VersionForm::Stub && incoming.form == VersionForm::Whole;
         return Placement {
-            keep: completes.then_some(Form::Whole),
+            store_as: adds_body.then_some(VersionForm::Whole),
             ..Placement::default()
         };
     }
-    if supersedes(arriving.seq, arriving.id, current.seq, current.id) {
-        let demoted = demote(current, Some(current.form), arriving, row.first);
+    if supersedes(incoming.seq, incoming.id, current.seq, current.id) {
+        let demoted = demote(current, Some(current.form), incoming, row.first);
         return Placement {
-            keep: keep_this_copy(arriving.form, held),
+            store_as: form_to_store(incoming.form, stored),
             set_current: true,
             drop_body: demoted.loses_body.then_some(current.id),
             set_first: demoted.first,
             set_history: demoted.history,
         };
     }
-    let demoted = demote(arriving, held, current, row.first);
+    let demoted = demote(incoming, stored, current, row.first);
     Placement {
-        keep: demoted.keep,
+        store_as: demoted.store_as,
         set_current: false,
         drop_body: None,
         set_first: demoted.first,
@@ -128,46 +129,46 @@ pub fn place(row: Option<&RecordRow>, arriving: &Placed, held: Option<Form>) -> 
     }
 }
 
-/// What demoting a version asks for.
-struct Demoted {
-    /// For an arriving version: the form to write, if not held so already.
-    keep: Option<Form>,
-    /// For a held one: whether its body goes.
+/// The changes for a superseded version.
+struct Demotion {
+    /// For an incoming version: the form to store, unless it is already stored in that form.
+    store_as: Option<VersionForm>,
+    /// For a stored version: whether to drop its body.
     loses_body: bool,
     first: Option<ContentId>,
     history: Option<ContentId>,
 }
 
-/// Demotes `version`, held as `held`, against the current one.
+/// Computes the changes for `version`, which `current` supersedes.
 fn demote(
-    version: &Placed,
-    held: Option<Form>,
-    current: &Placed,
+    version: &PlacedVersion,
+    stored: Option<VersionForm>,
+    current: &PlacedVersion,
     first: Option<ContentId>,
-) -> Demoted {
+) -> Demotion {
     let keeps_body = version.retain || version.deleted;
-    let keep = if keeps_body {
-        keep_this_copy(version.form, held)
+    let store_as = if keeps_body {
+        form_to_store(version.form, stored)
     } else {
-        // Keeping a stub over a stub changes nothing.
-        (held != Some(Form::Stub)).then_some(Form::Stub)
+        // Replacing a stub with a stub changes nothing.
+        (stored != Some(VersionForm::Stub)).then_some(VersionForm::Stub)
     };
     let is_first = version.seq == 0 && current.seq > 0;
     let is_lowest = first.is_none_or(|first| version.id < first);
-    Demoted {
-        keep,
-        loses_body: !keeps_body && held == Some(Form::Whole),
+    Demotion {
+        store_as,
+        loses_body: !keeps_body && stored == Some(VersionForm::Whole),
         first: (is_first && is_lowest).then_some(version.id),
         history: version.retain.then_some(version.id),
     }
 }
 
-/// The form to write a copy in that is kept as it came: none when it is held
-/// so already, or held whole.
-fn keep_this_copy(form: Form, held: Option<Form>) -> Option<Form> {
-    match (held, form) {
+/// The form in which to store an unmodified copy. Returns `None` if the stored copy is already at
+/// least as complete.
+fn form_to_store(form: VersionForm, stored: Option<VersionForm>) -> Option<VersionForm> {
+    match (stored, form) {
         (None, form) => Some(form),
-        (Some(Form::Stub), Form::Whole) => Some(Form::Whole),
+        (Some(VersionForm::Stub), VersionForm::Whole) => Some(VersionForm::Whole),
         (Some(_), _) => None,
     }
 }

@@ -1,13 +1,13 @@
-//! Record keys: their grammar and the owner part (02 §4.1).
+//! The syntax of record keys, including owned and shared keys (02 §4.1).
 
 use data_encoding::BASE32_NOPAD;
 
 use crate::hash::sha256_of_parts;
 
-/// The longest record key, in characters (02 §10).
+/// Maximum length of a record key, in characters (02 §10).
 pub const MAX_RECORD_KEY: usize = 128;
 
-/// How many characters of an owned key name its owner.
+/// Length of the owner part of an owned key, in characters.
 const OWNER_LEN: usize = 26;
 
 const OWNER_LABEL: &[u8] = b"minca/record-owner/v1|";
@@ -35,15 +35,15 @@ pub fn is_shared_key(key: &str) -> bool {
     })
 }
 
-/// The owner part of the keys of the account `root`, a DID (02 §4.1).
-pub fn owner_of(root: &str) -> String {
+/// Derives the owner part of the keys of the account with DID `root` (02 §4.1).
+pub fn derive_owner_part(root: &str) -> String {
     let digest = sha256_of_parts(&[OWNER_LABEL, root.as_bytes()]);
     BASE32_NOPAD.encode(&digest[..16]).to_ascii_lowercase()
 }
 
-/// The owned key of the account `root` (a DID) with this `name` (02 §4.1).
+/// Builds the key `<owner>.<name>` for the account with DID `root` (02 §4.1).
 pub fn owned_key(root: &str, name: &str) -> String {
-    format!("{}.{name}", owner_of(root))
+    format!("{}.{name}", derive_owner_part(root))
 }
 
 fn is_key_byte(byte: u8) -> bool {
@@ -55,20 +55,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_of_128_characters_is_one_and_of_129_is_none() {
+    fn key_length_is_limited_to_128() {
         assert!(is_record_key(&"a".repeat(128)));
         assert!(!is_record_key(&"a".repeat(129)));
         assert!(!is_record_key(""));
     }
 
     #[test]
-    fn an_owner_part_in_a_multibyte_key_does_not_panic() {
+    fn multibyte_key_does_not_panic() {
         let key = format!("{}é.x", "a".repeat(25));
         assert_eq!(owner_part(&key), None);
     }
 
     #[test]
-    fn an_owned_key_has_its_owner() {
+    fn owned_key_starts_with_the_owner_part() {
         let key = owned_key(
             "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd",
             "x",

@@ -1,5 +1,5 @@
-//! Judging a version by the definition in force: `final`, tags, `retain`,
-//! `onePer` and `fixed` (02 §7, §8.4; steps 4 and 6–9 of §9.4 B).
+//! Checks a version against its collection's definition: `final`, tags, `retain`, `onePer` and
+//! `fixed` (02 §7, §8.4; steps 4 and 6–9 of §9.4 B).
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use crate::one_per::{OnePerKey, derived_key};
 use crate::topics::{TagKey, tags};
 use crate::version::Version;
 
-/// The rule a version breaks.
+/// The collection rule that a version violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RuleRefusal {
+pub enum RuleError {
     /// The key has the shape of a derived key, but no `onePer` rule derives that shape.
     #[error(
         "a `one:` key needs a `onePer` rule in force: with `@author` for an owned key, without it \
@@ -21,62 +21,62 @@ pub enum RuleRefusal {
     /// Concurrent definitions of the collection disagree.
     #[error("the collection has conflicting definitions: define it again before writing to it")]
     Contested,
-    /// `final` takes no later version.
+    /// The collection is `final` and this is not a first version.
     #[error("the collection is final: its records cannot be edited or deleted")]
     Final,
-    /// `tags` aren't those of its topics.
+    /// `tags` do not match the collection's topics.
     #[error("`tags` must match the collection's topics")]
     Tags,
-    /// A first version that others are measured by isn't kept whole.
+    /// A first version under `onePer` or `fixed` lacks `retain`.
     #[error("a first version under `onePer` or `fixed` must carry `retain`")]
     NotRetained,
-    /// The key isn't the derived one.
+    /// The record key is not the one that `onePer` derives.
     #[error("the key of a first version must be the one that `onePer` derives")]
     OnePer,
-    /// A field isn't the first version's.
+    /// A `fixed` field differs from the first version.
     #[error("a field listed in `fixed` must keep its value from the first version")]
     Fixed,
 }
 
-impl RuleRefusal {
-    /// The protocol's word for it (02 §9.4).
+impl RuleError {
+    /// The protocol's reason code (02 §9.4).
     pub fn reason(&self) -> &'static str {
         match self {
-            RuleRefusal::OnePerKey => "one-per-key",
-            RuleRefusal::Contested => "contested",
-            RuleRefusal::Final => "final",
-            RuleRefusal::Tags => "tags",
-            RuleRefusal::NotRetained => "not-retained",
-            RuleRefusal::OnePer => "one-per",
-            RuleRefusal::Fixed => "fixed",
+            RuleError::OnePerKey => "one-per-key",
+            RuleError::Contested => "contested",
+            RuleError::Final => "final",
+            RuleError::Tags => "tags",
+            RuleError::NotRetained => "not-retained",
+            RuleError::OnePer => "one-per",
+            RuleError::Fixed => "fixed",
         }
     }
 }
 
-/// What the host can read of a space's bodies (02 §7.2).
+/// How much of a space's content the host can check (02 §7.2).
 #[derive(Clone)]
-pub enum Sight {
-    /// A public space: bodies that aren't sealed, their tags and derived keys.
+pub enum BodyAccess {
+    /// A public space. Unsealed bodies, tags and derived keys can be checked.
     Public(TagKey),
-    /// A private space of which the host has no key: only bodies that aren't
-    /// sealed, and no tags or derived keys.
+    /// A private space whose key the host lacks. Only unsealed bodies can be checked, not tags or
+    /// derived keys.
     Blind,
 }
 
-impl Sight {
-    /// The body, unless it is sealed or `null`: peers treat both as unreadable, in public spaces
-    /// too.
+impl BodyAccess {
+    /// The body, unless it is sealed or `null`. Peers treat both as unreadable, even in public
+    /// spaces.
     pub fn body<'a>(&self, body: Option<&'a Value>) -> Option<&'a Value> {
         body.filter(|body| !body.is_null() && !is_sealed_body(body))
     }
 }
 
-/// Reads what is held of a record's first version, for `fixed`.
+/// The parts of a record's first version that the `fixed` rule needs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FirstVersion<'a> {
-    /// Whether it carries `retain`: otherwise nothing is compared.
+    /// Whether the version has `retain`. If not, `fixed` is not enforced.
     pub retain: bool,
-    /// Its body, if it is held whole.
+    /// The body, if the version is stored whole.
     pub body: Option<&'a Value>,
 }
 
@@ -89,62 +89,63 @@ impl<'a> From<&'a Version> for FirstVersion<'a> {
     }
 }
 
-/// Whether rules and topics apply in a collection at all: not in `sys.*`.
+/// Whether rules and topics apply to a collection. They do not apply to `sys.*`.
 pub fn has_rules(collection: &str) -> bool {
     !collection.starts_with("sys.")
 }
 
-/// Step 4 of 02 §9.4 B: `final`. `definition` is the one in force as of the
-/// version's `seen`, if any is.
+/// Checks the `final` rule (02 §9.4 B, step 4). `definition` is the one in force as of the
+/// version's `seen`.
 ///
 /// # Errors
-/// [`RuleRefusal::Final`].
-pub fn check_final(definition: Option<&Definition>, version: &Version) -> Result<(), RuleRefusal> {
+/// Returns [`RuleError::Final`] for an edit or delete in a final collection.
+pub fn check_final(definition: Option<&Definition>, version: &Version) -> Result<(), RuleError> {
     let is_final = definition.is_some_and(|definition| definition.rules.is_final);
     if is_final && version.seq() > 0 && has_rules(version.collection()) {
-        return Err(RuleRefusal::Final);
+        return Err(RuleError::Final);
     }
     Ok(())
 }
 
-/// Steps 6–9 of 02 §9.4 B, in their order: tags, `retain`, `onePer`, `fixed`.
-/// They apply outside `sys.*`, with a definition in force, and not to deletes;
-/// and to a version that is withdrawn like to one that stands.
+/// Checks tags, `retain`, `onePer` and `fixed`, in that order (02 §9.4 B, steps 6–9).
 ///
-/// `root` is the DID of the version's account, `first` the version its
-/// `genesis` names, which isn't read for a first version.
+/// The checks are skipped for `sys.*`, for deletes and when no definition is in force. They apply
+/// whether the version stands or is withdrawn.
+///
+/// `root` is the DID of the version's account. `first` is the version named by `genesis`, and is
+/// ignored for a first version.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first rule that is violated.
 pub fn check_rules(
-    sight: &Sight,
+    access: &BodyAccess,
     definition: Option<&Definition>,
     version: &Version,
     root: &str,
     first: FirstVersion<'_>,
-) -> Result<(), RuleRefusal> {
+) -> Result<(), RuleError> {
     let Some(definition) = definition else {
         return Ok(());
     };
     if version.deleted() || !has_rules(version.collection()) {
         return Ok(());
     }
-    check_tags(sight, definition, version)?;
+    check_tags(access, definition, version)?;
     check_retain(definition, version)?;
-    check_one_per(sight, definition, version, root)?;
-    check_fixed(sight, definition, version, first)
+    check_one_per(access, definition, version, root)?;
+    check_fixed(access, definition, version, first)
 }
 
 /// 02 §8.4.
 fn check_tags(
-    sight: &Sight,
+    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
-) -> Result<(), RuleRefusal> {
-    let (Sight::Public(tag_key), Some(body)) = (sight, sight.body(version.body())) else {
+) -> Result<(), RuleError> {
+    let (BodyAccess::Public(tag_key), Some(body)) = (access, access.body(version.body())) else {
         return Ok(());
     };
-    let due = tags(
+    let expected = tags(
         tag_key,
         version.collection(),
         &definition.topics,
@@ -152,42 +153,42 @@ fn check_tags(
         &version.links().collect::<Vec<_>>(),
     );
     let is_match = match version.member("tags") {
-        None | Some(Value::Null) => due.is_empty(),
+        None | Some(Value::Null) => expected.is_empty(),
         Some(Value::Array(list)) => {
-            let has: BTreeSet<_> = list.iter().map(Value::as_str).collect();
-            due.iter().map(|tag| Some(tag.as_str())).eq(has)
+            let actual: BTreeSet<_> = list.iter().map(Value::as_str).collect();
+            expected.iter().map(|tag| Some(tag.as_str())).eq(actual)
         }
         // Clients read a string as a list of its characters, and skip other values if there are
         // no topics.
-        Some(Value::String(text)) => text.is_empty() && due.is_empty(),
+        Some(Value::String(text)) => text.is_empty() && expected.is_empty(),
         Some(_) => definition.topics.is_empty(),
     };
     if is_match {
         Ok(())
     } else {
-        Err(RuleRefusal::Tags)
+        Err(RuleError::Tags)
     }
 }
 
-/// 02 §4.5: a first version that `onePer` or `fixed` measure others by.
-fn check_retain(definition: &Definition, version: &Version) -> Result<(), RuleRefusal> {
+/// A first version must be retained if `onePer` or `fixed` depends on it (02 §4.5).
+fn check_retain(definition: &Definition, version: &Version) -> Result<(), RuleError> {
     let rules = &definition.rules;
-    let is_measure = rules.one_per.is_some() || rules.fixed.is_some();
-    if version.seq() == 0 && is_measure && !version.retain() {
-        return Err(RuleRefusal::NotRetained);
+    let needs_retain = rules.one_per.is_some() || rules.fixed.is_some();
+    if version.seq() == 0 && needs_retain && !version.retain() {
+        return Err(RuleError::NotRetained);
     }
     Ok(())
 }
 
 /// 02 §7.3.
 fn check_one_per(
-    sight: &Sight,
+    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
     root: &str,
-) -> Result<(), RuleRefusal> {
-    let (Sight::Public(_), Some(space), Some(parts), Some(body)) = (
-        sight,
+) -> Result<(), RuleError> {
+    let (BodyAccess::Public(_), Some(space), Some(parts), Some(body)) = (
+        access,
         version.space(),
         &definition.rules.one_per,
         version.body(),
@@ -199,7 +200,7 @@ fn check_one_per(
         return Ok(());
     }
     let key = derived_key(
-        &OnePerKey::of_public_space(space),
+        &OnePerKey::for_public_space(space),
         version.collection(),
         parts,
         root,
@@ -209,34 +210,34 @@ fn check_one_per(
     if key.as_deref() == Some(version.key()) {
         Ok(())
     } else {
-        Err(RuleRefusal::OnePer)
+        Err(RuleError::OnePer)
     }
 }
 
 /// 02 §7.4.
 fn check_fixed(
-    sight: &Sight,
+    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
     first: FirstVersion<'_>,
-) -> Result<(), RuleRefusal> {
+) -> Result<(), RuleError> {
     let (Some(fields), true) = (&definition.rules.fixed, version.seq() > 0 && first.retain) else {
         return Ok(());
     };
-    let (Some(body), Some(first)) = (sight.body(version.body()), sight.body(first.body)) else {
+    let (Some(body), Some(first)) = (access.body(version.body()), access.body(first.body)) else {
         return Ok(());
     };
-    let all_kept = fields
+    let is_unchanged = fields
         .iter()
         .all(|name| field(body, name) == field(first, name));
-    if all_kept {
+    if is_unchanged {
         Ok(())
     } else {
-        Err(RuleRefusal::Fixed)
+        Err(RuleError::Fixed)
     }
 }
 
-/// A top-level field; a body that is no object has none.
+/// A top-level field of `body`, if it is an object.
 fn field<'a>(body: &'a Value, name: &Text) -> Option<&'a Value> {
     body.as_object()?.get_text(name)
 }

@@ -1,20 +1,20 @@
-//! Segments, the immutable files a space's versions are kept in (05 §16.2,
+//! Writes, parses and names segments, the immutable files that store a space's versions (05 §16.2,
 //! §16.3).
 
 use crate::hash::sha256;
 use crate::hex;
 use crate::json::{self, Value};
 
-/// The format of segments this peer writes, and the only one it reads.
+/// The only supported segment format.
 pub const SEGMENT_FORMAT: u64 = 8;
 
-const START: &[u8] = b"{\"v\":8,\"versions\":[";
-const END: &[u8] = b"]}";
+const HEADER: &[u8] = b"{\"v\":8,\"versions\":[";
+const TRAILER: &[u8] = b"]}";
 const EXTENSION: &str = ".seg";
 const MIN_COUNTER_DIGITS: usize = 6;
 const HASH_BYTES: usize = 8;
 
-/// Puts a segment together, version by version.
+/// Builds a segment incrementally.
 #[derive(Clone, Debug)]
 pub struct SegmentWriter {
     bytes: Vec<u8>,
@@ -28,15 +28,15 @@ impl Default for SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// A segment of no versions.
+    /// Creates an empty segment.
     pub fn new() -> SegmentWriter {
         SegmentWriter {
-            bytes: START.to_vec(),
+            bytes: HEADER.to_vec(),
             count: 0,
         }
     }
 
-    /// Adds a version, as the JSON it has on the wire.
+    /// Appends a version in its wire JSON.
     pub fn push(&mut self, version_json: &[u8]) {
         if self.count > 0 {
             self.bytes.push(b',');
@@ -45,36 +45,35 @@ impl SegmentWriter {
         self.count += 1;
     }
 
-    /// How many versions it holds.
+    /// The number of versions.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// How many bytes the finished segment has.
+    /// The size of the finished segment, in bytes.
     pub fn len(&self) -> usize {
-        self.bytes.len() + END.len()
+        self.bytes.len() + TRAILER.len()
     }
 
-    /// Whether it holds no versions.
+    /// Whether the segment has no versions.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The segment's bytes.
+    /// Returns the finished segment.
     pub fn finish(mut self) -> Vec<u8> {
-        self.bytes.extend_from_slice(END);
+        self.bytes.extend_from_slice(TRAILER);
         self.bytes
     }
 }
 
-/// The versions a segment holds, not yet judged: its entries that are objects
-/// with a string `id`. Bytes that are no segment of this format hold nothing
-/// (05 §16.3).
-pub fn read_segment(bytes: &[u8]) -> Vec<Value> {
-    let Ok(Value::Object(mut segment)) = json::read(bytes, json::GREATEST_DEPTH) else {
+/// Returns a segment's unvalidated versions: the entries that are objects with a string `id`. Input
+/// that is not a segment of the supported format yields no versions (05 §16.3).
+pub fn segment_versions(bytes: &[u8]) -> Vec<Value> {
+    let Ok(Value::Object(mut segment)) = json::from_slice(bytes, json::MAX_PARSE_DEPTH) else {
         return Vec::new();
     };
-    if segment.get("v").and_then(Value::whole_number) != Some(SEGMENT_FORMAT) {
+    if segment.get("v").and_then(Value::as_u64) != Some(SEGMENT_FORMAT) {
         return Vec::new();
     }
     let Some(Value::Array(mut versions)) = segment.remove("versions") else {
@@ -87,26 +86,24 @@ pub fn read_segment(bytes: &[u8]) -> Vec<Value> {
     versions
 }
 
-/// The name of a segment: the store writer's counter and the start of the hash
-/// of its bytes (05 §16.3).
+/// A segment's file name: the store writer's counter and a prefix of the content hash (05 §16.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentName {
-    /// The counter, from 1.
+    /// The counter, starting at 1.
     pub counter: u64,
     hash: [u8; HASH_BYTES],
 }
 
 impl SegmentName {
-    /// The name of a segment with these bytes.
-    pub fn of(counter: u64, bytes: &[u8]) -> SegmentName {
+    /// Computes the name of a segment with content `bytes`.
+    pub fn new(counter: u64, bytes: &[u8]) -> SegmentName {
         SegmentName {
             counter,
-            hash: hash_start(bytes),
+            hash: hash_prefix(bytes),
         }
     }
 
-    /// Reads a name. `None` for a file that is no segment, or whose bytes no
-    /// name like this could vouch for.
+    /// Parses a file name. Returns `None` unless it is a canonical segment name.
     pub fn parse(name: &str) -> Option<SegmentName> {
         let (digits, hash) = name.strip_suffix(EXTENSION)?.split_once('-')?;
         let is_counter =
@@ -116,15 +113,15 @@ impl SegmentName {
         }
         let counter = digits.parse().ok()?;
         let hash = hex::decode_exact::<HASH_BYTES>(hash)?;
-        let read = SegmentName { counter, hash };
-        // One spelling: no zeros beyond the padding, no upper case.
-        (read.to_string() == name).then_some(read)
+        let parsed = SegmentName { counter, hash };
+        // Reject non-canonical names, such as those with extra leading zeros.
+        (parsed.to_string() == name).then_some(parsed)
     }
 
-    /// Whether `bytes` are the whole segment: a reader takes no others, since
-    /// they may still be being written (05 §16.4).
-    pub fn is_of(&self, bytes: &[u8]) -> bool {
-        self.hash == hash_start(bytes)
+    /// Whether `bytes` match the hash in the name. Readers must ignore other content, because the
+    /// segment may be only partially written (05 §16.4).
+    pub fn matches(&self, bytes: &[u8]) -> bool {
+        self.hash == hash_prefix(bytes)
     }
 }
 
@@ -139,10 +136,10 @@ impl std::fmt::Display for SegmentName {
     }
 }
 
-fn hash_start(bytes: &[u8]) -> [u8; HASH_BYTES] {
-    let mut start = [0; HASH_BYTES];
-    for (to, from) in start.iter_mut().zip(sha256(bytes)) {
+fn hash_prefix(bytes: &[u8]) -> [u8; HASH_BYTES] {
+    let mut prefix = [0; HASH_BYTES];
+    for (to, from) in prefix.iter_mut().zip(sha256(bytes)) {
         *to = from;
     }
-    start
+    prefix
 }

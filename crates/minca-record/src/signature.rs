@@ -1,4 +1,4 @@
-//! Verifying ECDSA over P-256 with SHA-256 (01 §6).
+//! ECDSA signature verification with P-256 and SHA-256 (01 §6).
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::did::{Did, DidError};
 /// A signature: `r ‖ s`, 32 bytes each (IEEE P1363).
 pub type Signature = [u8; 64];
 
-/// Reads a signature as JSON has it: base64url, 86 characters.
+/// Parses the JSON encoding of a signature: 86 base64url characters.
 pub fn parse_signature(text: &str) -> Result<Signature, Base64UrlError> {
     base64url::decode_exact(text)
 }
@@ -22,20 +22,20 @@ pub(crate) fn normalize_s(signature: Signature) -> Signature {
         .map_or(signature, |parsed| parsed.normalize_s().to_bytes().into())
 }
 
-/// A key, ready to verify any number of signatures with. Cheap to clone, and worth keeping:
-/// making one takes a square root, about a third of a verify.
+/// A verification key. It is cheap to clone and worth caching: constructing one takes a modular
+/// square root, about a third of the cost of a verification.
 #[derive(Clone)]
 pub struct PublicKey {
     did: Did,
-    /// `None` when the library refuses the point, which it never does for one that is on the
-    /// curve. Nothing verifies then.
+    /// `None` if the library rejected the point, which never happens for a point on the curve. All
+    /// verifications then fail.
     parsed: Option<ParsedPublicKey>,
 }
 
 impl PublicKey {
-    /// Reads a DID in its one spelling (01 §4) and makes its key ready.
+    /// Parses a DID in canonical form (01 §4).
     pub fn parse(did: &str) -> Result<PublicKey, DidError> {
-        let key = PublicKey::of(Did::parse_unchecked(did)?);
+        let key = PublicKey::from_did(Did::parse_unchecked(did)?);
         match key.parsed {
             Some(_) => Ok(key),
             None => Err(DidError::Point),
@@ -48,23 +48,23 @@ impl PublicKey {
     /// As [`PublicKey::parse`], if it has neither form.
     pub fn parse_author(did: &str) -> Result<PublicKey, DidError> {
         match Did::parse_uncompressed(did) {
-            Some(did) => Ok(PublicKey::of(did)),
+            Some(did) => Ok(PublicKey::from_did(did)),
             None => PublicKey::parse(did),
         }
     }
 
-    pub(crate) fn of(did: Did) -> PublicKey {
+    pub(crate) fn from_did(did: Did) -> PublicKey {
         let parsed = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, did.point()).ok();
         PublicKey { did, parsed }
     }
 
-    /// The DID that names the key.
+    /// The key's DID.
     pub fn did(&self) -> Did {
         self.did
     }
 
-    /// Whether `signature` is the key's over `message`: `1 ≤ r, s ≤ n − 1` and ECDSA verifies.
-    /// Both halves of `s` are taken.
+    /// Whether `signature` is a valid ECDSA signature of `message`, with `1 ≤ r, s ≤ n − 1`. Both
+    /// low and high `s` are accepted.
     pub fn verify(&self, message: &[u8], signature: &Signature) -> bool {
         self.parsed
             .as_ref()

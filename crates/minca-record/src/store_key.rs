@@ -1,25 +1,24 @@
-//! The keys of a store's entries (05 §10), as other peers write them.
+//! Entry keys of the protocol's store layout (05 §10), in the format that other peers use.
 
 use crate::content_id::ContentId;
 use crate::file_name::encode_uri_component;
 
-/// The entry that names a record's current version.
+/// The key of the entry for a record's current version.
 pub fn current(record_key: &str) -> String {
     format!("r/{record_key}")
 }
 
-/// The entry that names an edited record's first version.
+/// The key of the entry for an edited record's first version.
 pub fn first(record_key: &str) -> String {
     format!("g/{record_key}")
 }
 
-/// The entry of a superseded version that is retained.
+/// The key of the entry for a superseded, retained version.
 pub fn history(record_key: &str, seq: u64, id: ContentId) -> String {
     format!("h/{record_key}/{seq:015}/{id}")
 }
 
-/// The entry of a version that is kept: an item of sync, with its timestamp in
-/// seconds since 1970.
+/// The key of the sync item for a stored version. `timestamp` is in Unix seconds.
 pub fn item(collection: &str, timestamp: u64, id: ContentId) -> String {
     format!("i/{}/{timestamp}/{id}", encode_uri_component(collection))
 }

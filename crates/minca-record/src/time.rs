@@ -1,15 +1,15 @@
-//! Times as the protocol writes and reads them: `createdAt` and the timestamp
-//! of a sync item (02 §11).
+//! Parses the protocol's date-time strings, used in `createdAt` and for sync item timestamps (02
+//! §11).
 
 use crate::json::Text;
 
-/// The furthest time from 1970 that ECMAScript's `Date` holds, in milliseconds.
+/// The range of ECMAScript's `Date`, in milliseconds either side of the Unix epoch.
 const MAX_TIME_MS: i64 = 8_640_000_000_000_000;
 
 const MS_PER_DAY: i64 = 86_400_000;
 
-/// The timestamp of a version's sync item: `createdAt` in whole seconds since
-/// 1970, or 0 when it doesn't parse or isn't positive (05 §2, 02 §11).
+/// The timestamp of a version's sync item: `createdAt` in Unix seconds, or 0 if it is invalid or
+/// negative (05 §2, 02 §11).
 pub fn item_timestamp(created_at: &str) -> u64 {
     let Some(ms) = parse_date_time(created_at) else {
         return 0;
@@ -17,19 +17,19 @@ pub fn item_timestamp(created_at: &str) -> u64 {
     u64::try_from(ms.div_euclid(1000)).unwrap_or(0)
 }
 
-/// Reads ECMAScript's date-time string format, and nothing else, as
-/// milliseconds since 1970. A time without an offset is UTC (02 §11).
+/// Parses exactly ECMAScript's date-time string format into Unix milliseconds. A time without an
+/// offset is UTC (02 §11).
 pub fn parse_date_time(text: &str) -> Option<i64> {
-    let mut reader = Reader {
+    let mut parser = Parser {
         rest: text.as_bytes(),
     };
-    let days = reader.date()?;
-    let within_day = if reader.take(b'T') {
-        reader.time_of_day()?
+    let days = parser.date()?;
+    let within_day = if parser.consume(b'T') {
+        parser.time_of_day()?
     } else {
         0
     };
-    if !reader.rest.is_empty() {
+    if !parser.rest.is_empty() {
         return None;
     }
     let ms = days * MS_PER_DAY + within_day;
@@ -44,11 +44,11 @@ pub fn parse_date_time(text: &str) -> Option<i64> {
 pub(crate) fn may_be_time(text: &Text) -> bool {
     let rest = text.as_wtf8();
     let has_digit = || rest.iter().any(u8::is_ascii_digit);
-    Reader { rest }.fields_in_range().unwrap_or_else(has_digit)
+    Parser { rest }.fields_in_range().unwrap_or_else(has_digit)
 }
 
-/// Whether `text` is a real time exactly as `toISOString` writes one of the
-/// years 0000 to 9999: `YYYY-MM-DDTHH:mm:ss.sssZ` (03 §1.1).
+/// Whether `text` is a valid time in exactly the `toISOString` format for the years 0000 to 9999:
+/// `YYYY-MM-DDTHH:mm:ss.sssZ` (03 §1.1).
 pub fn is_iso_string(text: &str) -> bool {
     const FORM: &[u8; 24] = b"dddd-dd-ddTdd:dd:dd.dddZ";
     let bytes = text.as_bytes();
@@ -57,17 +57,17 @@ pub fn is_iso_string(text: &str) -> bool {
             b'd' => byte.is_ascii_digit(),
             other => byte == other,
         });
-    // `24:00` is a time to read, but not one that is ever written.
+    // `24:00` parses, but `toISOString` never produces it.
     has_form && bytes.get(11..13) != Some(b"24") && parse_date_time(text).is_some()
 }
 
-/// What is left to read of a date-time string.
-struct Reader<'a> {
+/// A cursor over the unparsed remainder of a date-time string.
+struct Parser<'a> {
     rest: &'a [u8],
 }
 
-impl Reader<'_> {
-    fn take(&mut self, byte: u8) -> bool {
+impl Parser<'_> {
+    fn consume(&mut self, byte: u8) -> bool {
         match self.rest.split_first() {
             Some((first, rest)) if *first == byte => {
                 self.rest = rest;
@@ -92,7 +92,7 @@ impl Reader<'_> {
     }
 
     /// A number of two digits, no larger than `max`.
-    fn two(&mut self, max: i64) -> Option<i64> {
+    fn two_digits(&mut self, max: i64) -> Option<i64> {
         self.digits(2).filter(|number| *number <= max)
     }
 
@@ -106,19 +106,26 @@ impl Reader<'_> {
             (b'T', 0..=24),
             (b':', 0..=59),
         ] {
-            self.take(separator).then_some(())?;
+            self.consume(separator).then_some(())?;
             in_range &= range.contains(&self.digits(2)?);
         }
         Some(in_range)
     }
 
-    /// The date, as days since 1970.
+    /// The date, in days since the Unix epoch.
     fn date(&mut self) -> Option<i64> {
         let year = self.year()?;
-        // A `-` after a year alone begins the month, so one after that begins
-        // the day.
-        let month = if self.take(b'-') { self.two(12)? } else { 1 };
-        let day = if self.take(b'-') { self.two(31)? } else { 1 };
+        // The month and the day are optional, but a day requires a month.
+        let month = if self.consume(b'-') {
+            self.two_digits(12)?
+        } else {
+            1
+        };
+        let day = if self.consume(b'-') {
+            self.two_digits(31)?
+        } else {
+            1
+        };
         if month < 1 || day < 1 || day > days_in_month(year, month) {
             return None;
         }
@@ -126,28 +133,28 @@ impl Reader<'_> {
     }
 
     fn year(&mut self) -> Option<i64> {
-        if self.take(b'+') {
+        if self.consume(b'+') {
             return self.digits(6);
         }
-        if self.take(b'-') {
-            // `-000000` is none (ECMAScript's own exception).
+        if self.consume(b'-') {
+            // ECMAScript explicitly forbids `-000000`.
             return self.digits(6).filter(|year| *year != 0).map(|year| -year);
         }
         self.digits(4)
     }
 
-    /// What follows the `T`, as milliseconds to add to the day's midnight UTC.
+    /// The part after `T`, in milliseconds from midnight UTC.
     fn time_of_day(&mut self) -> Option<i64> {
-        let hour = self.two(24)?;
-        if !self.take(b':') {
+        let hour = self.two_digits(24)?;
+        if !self.consume(b':') {
             return None;
         }
-        let minute = self.two(59)?;
+        let minute = self.two_digits(59)?;
         let mut second = 0;
         let mut ms = 0;
-        if self.take(b':') {
-            second = self.two(59)?;
-            if self.take(b'.') {
+        if self.consume(b':') {
+            second = self.two_digits(59)?;
+            if self.consume(b'.') {
                 ms = self.digits(3)?;
             }
         }
@@ -160,21 +167,21 @@ impl Reader<'_> {
 
     /// `Z`, `+HH:mm`, `-HH:mm` or nothing, in minutes east of UTC.
     fn offset_minutes(&mut self) -> Option<i64> {
-        if self.rest.is_empty() || self.take(b'Z') {
+        if self.rest.is_empty() || self.consume(b'Z') {
             return Some(0);
         }
-        let sign = if self.take(b'+') {
+        let sign = if self.consume(b'+') {
             1
-        } else if self.take(b'-') {
+        } else if self.consume(b'-') {
             -1
         } else {
             return None;
         };
-        let hour = self.two(23)?;
-        if !self.take(b':') {
+        let hour = self.two_digits(23)?;
+        if !self.consume(b':') {
             return None;
         }
-        let minute = self.two(59)?;
+        let minute = self.two_digits(59)?;
         Some(sign * (hour * 60 + minute))
     }
 }

@@ -1,4 +1,4 @@
-//! Topics and the blind tags they give (02 §8).
+//! Topics and the blind tags (HMACs) derived from their values (02 §8).
 
 use std::collections::BTreeSet;
 
@@ -10,33 +10,33 @@ use crate::derive::{SpaceKey, hkdf};
 use crate::json::Value;
 use crate::links::{Link, is_rel};
 
-/// The most tags a version carries (02 §8.3).
+/// Maximum number of tags per version (02 §8.3).
 pub const MAX_TAGS: usize = 64;
 
-/// The most parts of a field path.
+/// Maximum number of parts in a field path.
 const MAX_PATH_PARTS: usize = 4;
 
-/// The longest part of a field path.
+/// Maximum length of one part of a field path.
 const MAX_PATH_PART: usize = 64;
 
-/// How many bytes of the MAC make a tag.
+/// The length of a tag, which is a truncated MAC.
 const TAG_BYTES: usize = 16;
 
-/// Labels of ours, by substitution (02 §8.2).
+/// Key derivation labels (02 §8.2).
 const PUBLIC_TOPICS: &str = "minca/public-topics/v1|";
 const TOPIC_TAGS: &str = "minca/topic-tags/v1";
 
-/// A topic: where in a version the values are that it is found by.
+/// A topic: the location in a version of the values by which it can be looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Topic {
-    /// A path of 1 to 4 field names, as it is written.
+    /// A dotted path of 1 to 4 field names.
     Path(Box<str>),
-    /// A role of links, without the `link:` before it.
+    /// A link role, without the `link:` prefix.
     Link(Box<str>),
 }
 
 impl Topic {
-    /// Reads a topic (02 §8.1): names joined by `.`, or `link:` and a role.
+    /// Parses a dotted field path or `link:<role>` (02 §8.1).
     pub fn parse(text: &str) -> Option<Topic> {
         if let Some(rel) = text.strip_prefix("link:") {
             return is_rel(rel).then(|| Topic::Link(rel.into()));
@@ -46,7 +46,7 @@ impl Topic {
         is_path.then(|| Topic::Path(text.into()))
     }
 
-    /// The topic as it is written.
+    /// The topic in source form.
     fn text(&self) -> String {
         match self {
             Topic::Path(path) => path.to_string(),
@@ -83,46 +83,49 @@ fn path_values(body: &Value, path: &str) -> Vec<Vec<u8>> {
             None => return Vec::new(),
         }
     }
-    let is_one =
+    let is_taggable =
         |value: &&Value| matches!(value, Value::String(_) | Value::Bool(_) | Value::Number(_));
     match value {
-        Value::Array(list) => list.iter().filter(is_one).map(Value::canonical).collect(),
+        Value::Array(list) => list
+            .iter()
+            .filter(is_taggable)
+            .map(Value::canonical)
+            .collect(),
         value => Some(value)
-            .filter(is_one)
+            .filter(is_taggable)
             .into_iter()
             .map(Value::canonical)
             .collect(),
     }
 }
 
-/// The key that tags are made with (02 §8.2).
+/// The HMAC key for tags (02 §8.2).
 #[derive(Clone)]
 pub struct TagKey([u8; 32]);
 
 impl TagKey {
-    /// The tag key of a public space, which anyone can make.
-    pub fn of_public_space(space: ContentId) -> TagKey {
-        TagKey::derived(format!("{PUBLIC_TOPICS}{space}").as_bytes())
+    /// Derives the tag key of a public space. It is not secret.
+    pub fn for_public_space(space: ContentId) -> TagKey {
+        TagKey::derive(format!("{PUBLIC_TOPICS}{space}").as_bytes())
     }
 
-    /// The tag key in a private space, from the space key that the body's
-    /// `keyId` names.
-    pub fn of_space_key(space_key: &SpaceKey) -> TagKey {
-        TagKey::derived(space_key.bytes())
+    /// Derives the tag key of a private space from the space key named by the body's `keyId`.
+    pub fn from_space_key(space_key: &SpaceKey) -> TagKey {
+        TagKey::derive(space_key.bytes())
     }
 
-    /// The key itself.
+    /// The raw key.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    fn derived(secret: &[u8]) -> TagKey {
+    fn derive(secret: &[u8]) -> TagKey {
         TagKey(hkdf(secret, TOPIC_TAGS))
     }
 }
 
-/// The tags a version has under `topics` (02 §8.3): of every value of every
-/// topic, each once, ascending, the first 64.
+/// Computes a version's tags (02 §8.3): one per distinct value of each topic, limited to the lowest
+/// 64.
 pub fn tags(
     key: &TagKey,
     collection: &str,
@@ -140,7 +143,7 @@ pub fn tags(
         mac.update(&[0]);
         for value in topic.values(body, links) {
             tags.insert(tag(mac.clone(), &value));
-            // A body may hold any number of values; only the first 64 count.
+            // A body may have any number of values, so keep the set bounded.
             if tags.len() > MAX_TAGS {
                 tags.pop_last();
             }
@@ -149,7 +152,7 @@ pub fn tags(
     tags
 }
 
-/// The tag of a value; `mac` has had all that comes before it.
+/// Computes the tag for `value`. `mac` has already absorbed the collection and the topic.
 fn tag(mut mac: hmac::Context, value: &[u8]) -> String {
     mac.update(value);
     base64url::encode(mac.sign().as_ref().get(..TAG_BYTES).unwrap_or_default())

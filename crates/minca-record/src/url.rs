@@ -1,4 +1,4 @@
-//! Node URLs (04 §5.2) and relay URLs (04 §1.2).
+//! Parses and validates node URLs (04 §5.2) and relay URLs (04 §1.2).
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,16 +7,16 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 use crate::did::Did;
 
-/// The longest node URL before its `#`, and relay URL, in characters.
+/// Maximum length of a relay URL, or of a node URL without its fragment.
 pub const MAX_URL_CHARACTERS: usize = 200;
 
-/// The most URLs a list of nodes or of relays holds (03 §7.4, §10).
+/// Maximum number of URLs in a node list or relay list (03 §7.4, §10).
 pub const MAX_URLS: usize = 8;
 
-/// Hosts reached without TLS.
-const THIS_MACHINE: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
+/// Hosts that may be reached without TLS.
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 
-/// Where a node is reached, and the DID it must prove.
+/// A node's address, optionally pinned to the DID that the node must prove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeUrl {
     /// The URL without its fragment.
@@ -24,62 +24,61 @@ pub struct NodeUrl {
     pin: Option<Did>,
 }
 
-/// Why a text is no URL of this kind.
+/// Why a node or relay URL is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// Over [`MAX_URL_CHARACTERS`].
+    /// The URL is longer than [`MAX_URL_CHARACTERS`].
     #[error("expected at most {MAX_URL_CHARACTERS} characters, got {0}")]
     TooLong(usize),
-    /// Another scheme, or `ws://` off this machine.
+    /// The scheme is unsupported, or is `ws://` with a non-loopback host.
     #[error("unsupported scheme: TLS is required unless the host is localhost")]
     Scheme,
-    /// White space, control characters, a backslash or anything not ASCII.
+    /// The URL contains whitespace, a control character, a backslash or a non-ASCII character.
     #[error("the URL contains an invalid character")]
     Character,
-    /// A user or password, no host, or a port that is none.
+    /// The URL has credentials, an invalid host or an invalid port.
     #[error("expected a host and an optional port, without credentials")]
     Authority,
-    /// A node URL with a `space` of its own.
+    /// The node URL has a `space` parameter.
     #[error("the URL must not have a `space` parameter")]
     Space,
-    /// A pin that is no DID, or none where there must be one.
+    /// The pin is not a DID, or is required and missing.
     #[error("the pin after `#` is missing or not a DID")]
     Pin,
-    /// A relay URL with a fragment.
+    /// The relay URL has a fragment.
     #[error("the URL must not have a fragment")]
     Fragment,
-    /// A relay's kind that can't be one.
+    /// The relay kind is malformed.
     #[error("the relay kind must be at most 20 characters of a-z, 0-9 and -")]
     Kind,
 }
 
 impl NodeUrl {
-    /// Reads a URL from anyone: it must be pinned.
+    /// Parses a URL from an untrusted source. It must be pinned.
     ///
     /// # Errors
-    /// [`UrlError`].
+    /// Returns [`UrlError`] if the URL is invalid or has no pin.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
-        let url = Self::parse_typed(text)?;
+        let url = Self::parse_user_input(text)?;
         url.pin.map_or(Err(UrlError::Pin), |_| Ok(url))
     }
 
-    /// Reads a URL a person typed into their own settings: it may be without a
-    /// pin.
+    /// Parses a URL from the user's own settings, where the pin is optional.
     ///
     /// # Errors
-    /// [`UrlError`].
-    pub fn parse_typed(text: &str) -> Result<Self, UrlError> {
+    /// Returns [`UrlError`] if the URL is invalid.
+    pub fn parse_user_input(text: &str) -> Result<Self, UrlError> {
         let (address, fragment) = match text.split_once('#') {
             Some((address, fragment)) => (address, Some(fragment)),
             None => (text, None),
         };
         check_length(address)?;
         let rest = address.strip_prefix("wss://");
-        let (rest, plain) = match rest.or_else(|| address.strip_prefix("ws://")) {
+        let (rest, is_plaintext) = match rest.or_else(|| address.strip_prefix("ws://")) {
             Some(after) => (after, rest.is_none()),
             None => return Err(UrlError::Scheme),
         };
-        let query = check_address(rest, plain)?;
+        let query = check_address(rest, is_plaintext)?;
         if space_parameters(query).next().is_some() {
             return Err(UrlError::Space);
         }
@@ -93,7 +92,7 @@ impl NodeUrl {
         })
     }
 
-    /// The DID the node must have.
+    /// The DID that the node must prove.
     pub fn pin(&self) -> Option<Did> {
         self.pin
     }
@@ -103,15 +102,15 @@ impl NodeUrl {
         &self.address
     }
 
-    /// The URL to dial for a space: one socket per space and node.
-    pub fn dial(&self, space: &str) -> String {
-        let joint = if self.address.contains('?') { '&' } else { '?' };
+    /// The WebSocket URL for `space`. Each space uses its own socket to the node.
+    pub fn url_for_space(&self, space: &str) -> String {
+        let separator = if self.address.contains('?') { '&' } else { '?' };
         let space = utf8_percent_encode(space, NON_ALPHANUMERIC);
-        format!("{}{joint}space={space}", self.address)
+        format!("{}{separator}space={space}", self.address)
     }
 }
 
-/// Where a relay is reached.
+/// A relay's address and kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RelayUrl {
     kind: Option<String>,
@@ -119,7 +118,7 @@ pub struct RelayUrl {
 }
 
 impl RelayUrl {
-    /// The kind of relay; `None` is a Minca relay.
+    /// The relay kind. `None` means a Minca relay.
     pub fn kind(&self) -> Option<&str> {
         self.kind.as_deref()
     }
@@ -152,7 +151,7 @@ impl FromStr for RelayUrl {
         if kind.is_some_and(|kind| !is_kind(kind)) {
             return Err(UrlError::Kind);
         }
-        let plain = match scheme {
+        let is_plaintext = match scheme {
             "wss" => false,
             "ws" => true,
             _ => return Err(UrlError::Scheme),
@@ -160,7 +159,7 @@ impl FromStr for RelayUrl {
         if rest.contains('#') {
             return Err(UrlError::Fragment);
         }
-        check_address(rest, plain)?;
+        check_address(rest, is_plaintext)?;
         Ok(Self {
             kind: kind.map(str::to_owned),
             address: format!("{scheme}://{rest}"),
@@ -186,9 +185,8 @@ fn check_length(text: &str) -> Result<(), UrlError> {
     Ok(())
 }
 
-/// Checks what is behind the `://` of a URL without a fragment; gives its
-/// query.
-fn check_address(rest: &str, plain: bool) -> Result<&str, UrlError> {
+/// Validates the part after `://` of a URL without a fragment, and returns its query string.
+fn check_address(rest: &str, is_plaintext: bool) -> Result<&str, UrlError> {
     if !rest
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && byte != b'\\')
@@ -197,15 +195,15 @@ fn check_address(rest: &str, plain: bool) -> Result<&str, UrlError> {
     }
     let end = rest.find(['/', '?']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(end);
-    let host = host(authority).ok_or(UrlError::Authority)?;
-    if plain && !THIS_MACHINE.contains(&host) {
+    let host = parse_host(authority).ok_or(UrlError::Authority)?;
+    if is_plaintext && !LOOPBACK_HOSTS.contains(&host) {
         return Err(UrlError::Scheme);
     }
     Ok(path.split_once('?').map_or("", |(_, query)| query))
 }
 
-/// The host of `host` or `host:port`, in brackets if it is an IPv6 address.
-fn host(authority: &str) -> Option<&str> {
+/// Validates `host` or `host:port` and returns the host. An IPv6 address keeps its brackets.
+fn parse_host(authority: &str) -> Option<&str> {
     let (host, port) = match authority.rfind(':') {
         Some(colon) if !authority[colon..].contains(']') => {
             (&authority[..colon], Some(&authority[colon + 1..]))
@@ -231,10 +229,9 @@ fn host(authority: &str) -> Option<&str> {
     (is_host && is_port).then_some(host)
 }
 
-/// Reads a list of node URLs, as an invite has one: at most [`MAX_URLS`], each
-/// pinned, none twice as a string. One that breaks a rule is ignored whole:
-/// `None`.
-pub fn read_nodes<'a>(list: impl IntoIterator<Item = &'a str>) -> Option<Vec<NodeUrl>> {
+/// Parses an invite's node list: at most [`MAX_URLS`] distinct, pinned URLs. Returns `None` if any
+/// rule is violated, in which case the whole list is ignored.
+pub fn parse_nodes<'a>(list: impl IntoIterator<Item = &'a str>) -> Option<Vec<NodeUrl>> {
     let mut seen: Vec<&str> = Vec::new();
     let mut nodes = Vec::new();
     for text in list {
@@ -247,8 +244,7 @@ pub fn read_nodes<'a>(list: impl IntoIterator<Item = &'a str>) -> Option<Vec<Nod
     Some(nodes)
 }
 
-/// The values of the `space` parameters of a query, which is encoded as forms
-/// are.
+/// The values of all `space` parameters in a form-encoded query string.
 pub fn space_parameters(query: &str) -> impl Iterator<Item = String> + '_ {
     query
         .split('&')

@@ -1,6 +1,5 @@
-//! Sessions over a million items: what they cost the host that answers, with its items in
-//! runs, against the `negentropy` crate with its storage sealed, in one run. Neither side's
-//! storage is built in the timed part.
+//! Compares the responder's time on [`ItemRuns`] with the `negentropy` crate's on a sealed vector,
+//! for sessions over a million items. Building the sets is excluded from that comparison.
 
 #![allow(clippy::print_stdout, clippy::expect_used, clippy::unwrap_used)]
 
@@ -25,7 +24,7 @@ const ROUNDS: usize = 20;
 const LIMIT: u64 = 32_000;
 
 fn main() {
-    let items: Vec<Item> = (0..ITEMS).map(numbered).collect();
+    let items: Vec<Item> = (0..ITEMS).map(numbered_item).collect();
     let mut theirs = NegentropyStorageVector::with_capacity(items.len());
     for item in &items {
         theirs
@@ -33,65 +32,65 @@ fn main() {
             .unwrap();
     }
     theirs.seal().unwrap();
-    let ours = inserting(&items);
-    for (differences, bar) in [(1, 1.0 / 15.0), (1_000, 1.0 / 3.0)] {
-        let every = ITEMS / differences;
-        let peer = (0..ITEMS).filter(|number| number % every != every / 2);
-        let messages = session(&peer.map(numbered).collect(), &ours);
-        compare(differences, bar, &messages, &ours, &theirs);
+    let ours = bench_inserts(&items);
+    for (differences, target) in [(1, 1.0 / 15.0), (1_000, 1.0 / 3.0)] {
+        let stride = ITEMS / differences;
+        let peer = (0..ITEMS).filter(|number| number % stride != stride / 2);
+        let messages = record_session(&peer.map(numbered_item).collect(), &ours);
+        compare(differences, target, &messages, &ours, &theirs);
     }
 }
 
-fn numbered(number: u64) -> Item {
+fn numbered_item(number: u64) -> Item {
     Item {
         timestamp: 1_700_000_000 + number / 3,
         id: sha256(&number.to_be_bytes()),
     }
 }
 
-/// Puts all items into a set one by one, half of them at its end and half all over it.
-fn inserting(items: &[Item]) -> ItemRuns {
-    const BAR: f64 = 2.0;
+/// Builds a set and measures the inserts. Half of the items are appended, and half are scattered.
+fn bench_inserts(items: &[Item]) -> ItemRuns {
+    const TARGET_MICROS: f64 = 2.0;
     let half = items.len() / 2;
-    // Coprime to the count, so that each has its turn.
+    // The stride is coprime to the count, so each item is visited once.
     let scattered = (0..half).map(|number| items[number * 7_919 % half * 2 + 1]);
     let scattered: Vec<Item> = scattered.collect();
-    let before = resident();
+    let before = resident_bytes();
     let mut set = ItemRuns::new();
-    let begun = computed();
+    let started = thread_cpu_time();
     for item in items.iter().step_by(2) {
         set.insert(*item);
     }
-    let at_the_end = computed() - begun;
-    let begun = computed();
+    let append_time = thread_cpu_time() - started;
+    let started = thread_cpu_time();
     for item in &scattered {
         set.insert(*item);
     }
-    let all_over = computed() - begun;
+    let scattered_time = thread_cpu_time() - started;
     assert_eq!(set.total().count(), items.len() as u64);
-    for (place, time) in [("at the end", at_the_end), ("all over", all_over)] {
-        let each = micros(time) / half as f64;
+    for (position, time) in [("at the end", append_time), ("all over", scattered_time)] {
+        let per_item = micros(time) / half as f64;
         println!(
-            "an insert {place} of a set of up to {ITEMS} items: {each:.2} µs, {:.2} of the bar, {BAR} µs",
-            each / BAR
+            "an insert {position} of a set of up to {ITEMS} items: {per_item:.2} µs, {:.2} of the bar, {TARGET_MICROS} µs",
+            per_item / TARGET_MICROS
         );
     }
-    let each = (resident() - before) as f64 / items.len() as f64;
+    let per_item = (resident_bytes() - before) as f64 / items.len() as f64;
     println!(
-        "a set of {ITEMS} items in memory: {each:.1} bytes an item, {:.2} of the bar, 64",
-        each / 64.0
+        "a set of {ITEMS} items in memory: {per_item:.1} bytes an item, {:.2} of the bar, 64",
+        per_item / 64.0
     );
     set
 }
 
-/// The messages the host gets in a whole session.
-fn session(peer: &SortedItems, host: &ItemRuns) -> Vec<Vec<u8>> {
+/// Runs a full session and returns the messages that the host receives.
+fn record_session(peer: &SortedItems, host: &ItemRuns) -> Vec<Vec<u8>> {
     let mut messages = vec![initiate(peer).unwrap()];
     loop {
-        let answer = respond(messages.last().expect("one"), host);
-        let mut round = Initiator::new(answer, FrameLimit::SYNC).unwrap();
+        let reply = respond(messages.last().expect("an initial message"), host);
+        let mut round = Initiator::new(reply, FrameLimit::SYNC).unwrap();
         let InitiatorStep::Done { next, .. } = round.step(peer) else {
-            unreachable!("all is in memory, and little is found");
+            unreachable!("all items are loaded and there are few differences");
         };
         match next {
             Some(next) => messages.push(next),
@@ -103,14 +102,14 @@ fn session(peer: &SortedItems, host: &ItemRuns) -> Vec<Vec<u8>> {
 fn respond(message: &[u8], set: &ItemRuns) -> Vec<u8> {
     let mut responder = Responder::new(message.to_vec(), FrameLimit::SYNC).unwrap();
     match responder.step(set) {
-        ResponderStep::Done(answer) => answer,
-        ResponderStep::Needs(_) => unreachable!("all is in memory"),
+        ResponderStep::Done(reply) => reply,
+        ResponderStep::NeedsItems(_) => unreachable!("all items are loaded"),
     }
 }
 
 fn compare(
     differences: u64,
-    bar: f64,
+    target: f64,
     messages: &[Vec<u8>],
     ours: &ItemRuns,
     theirs: &NegentropyStorageVector,
@@ -118,31 +117,31 @@ fn compare(
     let mut bytes = 0;
     for message in messages {
         let mut reconciler = Negentropy::borrowed(theirs, LIMIT).unwrap();
-        let answer = respond(message, ours);
-        assert_eq!(answer, reconciler.reconcile(message).unwrap());
-        bytes += message.len() + answer.len();
+        let reply = respond(message, ours);
+        assert_eq!(reply, reconciler.reconcile(message).unwrap());
+        bytes += message.len() + reply.len();
     }
-    // Each one's best, in turns: what else the machine does is in neither.
+    // Alternate between the two and keep each one's best time, to exclude background load.
     let (mut our_time, mut their_time) = (Duration::MAX, Duration::MAX);
     for _ in 0..ROUNDS {
-        let begun = Instant::now();
+        let started = Instant::now();
         for message in messages {
             black_box(respond(black_box(message), ours));
         }
-        our_time = our_time.min(begun.elapsed());
-        let begun = Instant::now();
+        our_time = our_time.min(started.elapsed());
+        let started = Instant::now();
         for message in messages {
             let mut reconciler = Negentropy::borrowed(theirs, LIMIT).unwrap();
             black_box(reconciler.reconcile(black_box(message)).unwrap());
         }
-        their_time = their_time.min(begun.elapsed());
+        their_time = their_time.min(started.elapsed());
     }
     let ratio = micros(our_time) / micros(their_time);
     println!(
         "{differences} different of {ITEMS} items: {} rounds, {bytes} bytes, the same as the crate's; \
-         answered in {our_time:.2?}, by the crate in {their_time:.2?}: {ratio:.4} of it, {:.2} of the bar, {bar:.3}",
+         answered in {our_time:.2?}, by the crate in {their_time:.2?}: {ratio:.4} of it, {:.2} of the bar, {target:.3}",
         messages.len(),
-        ratio / bar,
+        ratio / target,
     );
 }
 
@@ -150,14 +149,14 @@ fn micros(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
 }
 
-/// The time this thread had a core, whoever else wanted it.
-fn computed() -> Duration {
+/// CPU time consumed by this thread.
+fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::try_from(time).unwrap()
 }
 
-/// Bytes of this process in memory.
-fn resident() -> usize {
+/// Resident set size of this process.
+fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kilobytes = line.unwrap().trim().trim_end_matches(" kB");

@@ -1,37 +1,38 @@
-//! Close codes, and the reasons sent with them (04 §4).
+//! WebSocket close codes and their reason strings (04 §4).
 
-/// Why a socket is closed. Clients decide by the code; reasons are for logs.
+/// The reason for closing a socket. Clients act on the code; the reason string is only for logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Close {
     /// Either side is done.
     Normal,
-    /// No `space` in the query, more than one, or an empty one.
+    /// The query's `space` parameter is missing, repeated or empty.
     MissingSpace,
-    /// The first message is no well-formed hello.
+    /// The first message is not a well-formed hello.
     ExpectedHello,
-    /// A client refuses the node.
+    /// The client rejected the node's challenge or welcome.
     ProtocolError,
-    /// The space is not held, the proof fails, or the peer is let go.
+    /// The space is not hosted, the proof failed, or the peer lost access.
     NotAReader,
-    /// No hello came in time.
+    /// The hello did not arrive before the timeout.
     NoHello,
     /// The same session DID was admitted on another socket.
     Replaced,
-    /// The host shuts down.
+    /// The host is shutting down.
     ShuttingDown,
     /// Broken or unmasked framing.
     Framing,
-    /// Text that is not UTF-8.
+    /// A text message is not valid UTF-8.
     NotUtf8,
     /// Too many malformed data messages.
     Malformed,
-    /// A message over a size limit.
+    /// A message exceeded a size limit.
     TooBig,
-    /// The space could not be opened, after the proof held.
+    /// The proof was valid, but the space could not be opened.
     CouldNotOpen,
-    /// The host failed otherwise, after the proof held.
+    /// The proof was valid, but the host failed for another reason.
     InternalError,
-    /// Full, or a DID replacing itself too often, after the proof held.
+    /// The proof was valid, but the host is at capacity or the DID replaces its connection too
+    /// often.
     TryAgainLater,
 }
 
@@ -55,7 +56,7 @@ impl Close {
         }
     }
 
-    /// The reason on the wire; empty where the text names none.
+    /// The reason string on the wire. Empty if the specification defines none.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Normal | Self::Framing | Self::NotUtf8 => "",

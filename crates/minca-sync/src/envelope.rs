@@ -1,75 +1,76 @@
-//! The envelope of every data message (04 §9).
+//! Parsing and serialization of the `{type, from, payload}` envelope around every data message (04
+//! §9).
 
 use minca_record::{
     did::Did,
-    json::{MESSAGE_DEPTH, ReadError, Text, Value, read},
+    json::{JsonError, MAX_MESSAGE_DEPTH, Text, Value, from_slice},
 };
 
 use crate::frame::Frame;
 
-/// The largest data message (04 §7.1). Whoever reads the socket keeps it.
+/// Maximum size of a data message (04 §7.1). The socket reader must enforce it.
 pub const MAX_MESSAGE_BYTES: usize = 16_777_216;
 
-/// A data message. It is from the peer its socket proved: its `from` is not
-/// looked at (04 §9).
+/// A data message. The sender is the peer that authenticated on the socket, so the `from` field is
+/// ignored (04 §9).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Envelope {
-    /// Its `type`.
+    /// The `type` field.
     pub kind: Kind,
-    /// Its `payload`; `null` where it has none.
+    /// The `payload` field, or `null` if it is absent.
     pub payload: Value,
 }
 
 /// The type of a data message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
-    /// Part 05.
+    /// A sync message (part 05).
     Sync,
-    /// Who the peer is (04 §6.4).
+    /// Identifies the peer's account (04 §6.4).
     Who,
-    /// A live message: a host drops it.
+    /// A live message. Hosts drop these.
     Live,
-    /// Anything else: ignored.
+    /// An unknown type, which is ignored.
     Other(Text),
 }
 
-/// Why a data message is dropped, and counted (04 §7.2, §9).
+/// A malformed data message. It is dropped and counted against the sender (04 §7.2, §9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum MalformedEnvelope {
-    /// Not UTF-8, not JSON, or nested too deep.
+pub enum EnvelopeError {
+    /// Invalid UTF-8, invalid JSON, or nested too deeply.
     #[error("expected JSON: {0}")]
-    Json(#[from] ReadError),
-    /// No object.
+    Json(#[from] JsonError),
+    /// The message is not a JSON object.
     #[error("expected an object")]
     NotAnObject,
-    /// `type` is no string.
+    /// `type` is missing or not a string.
     #[error("`type` must be a string")]
-    NoType,
+    MissingType,
 }
 
 impl Envelope {
-    /// Reads a data message. `None`: a text message, which means nothing.
+    /// Parses a data message. Returns `None` for a text message, which must be ignored.
     ///
     /// # Errors
-    /// [`MalformedEnvelope`].
-    pub fn read(message: Frame<'_>) -> Result<Option<Self>, MalformedEnvelope> {
+    /// Returns [`EnvelopeError`] unless the message is a JSON object with a string `type`.
+    pub fn parse(message: Frame<'_>) -> Result<Option<Self>, EnvelopeError> {
         let Frame::Binary(bytes) = message else {
             return Ok(None);
         };
-        let value = read(bytes, MESSAGE_DEPTH)?;
-        let mut object = value.into_object().ok_or(MalformedEnvelope::NotAnObject)?;
+        let value = from_slice(bytes, MAX_MESSAGE_DEPTH)?;
+        let mut object = value.into_object().ok_or(EnvelopeError::NotAnObject)?;
         let Some(Value::String(kind)) = object.remove("type") else {
-            return Err(MalformedEnvelope::NoType);
+            return Err(EnvelopeError::MissingType);
         };
         Ok(Some(Self {
-            kind: Kind::of(kind),
+            kind: Kind::from_name(kind),
             payload: object.remove("payload").unwrap_or(Value::Null),
         }))
     }
 }
 
 impl Kind {
-    fn of(kind: Text) -> Self {
+    fn from_name(kind: Text) -> Self {
         match kind.as_str() {
             Some("sync") => Self::Sync,
             Some("who") => Self::Who,
@@ -79,13 +80,13 @@ impl Kind {
     }
 }
 
-/// A `sync` message; `payload` writes one of
-/// [`message`](crate::message)'s.
+/// Serializes a `sync` message. `payload` appends the payload, normally with a `write_*` function
+/// from [`message`](crate::message).
 pub fn write_sync(from: &Did, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     write("sync", from, payload)
 }
 
-/// A `who` message: with a client's note, or, as a host sends it, without.
+/// Serializes a `who` message. Clients include their note; hosts send none.
 pub fn write_who(from: &Did, note: Option<&Value>) -> Vec<u8> {
     write("who", from, |out| {
         out.push(b'{');
@@ -97,7 +98,7 @@ pub fn write_who(from: &Did, note: Option<&Value>) -> Vec<u8> {
     })
 }
 
-/// A `live` message, as peers other than hosts send.
+/// Serializes a `live` message. Hosts never send these.
 pub fn write_live(from: &Did, payload: &Value) -> Vec<u8> {
     write("live", from, |out| payload.write_canonical(out))
 }

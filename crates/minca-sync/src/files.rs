@@ -1,14 +1,16 @@
-//! Serving a file's parts, and fetching them from one peer (05 §16.6).
+//! File transfer: splits parts into messages, and reassembles and verifies the parts received from
+//! a peer (05 §16.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minca_record::files::{ChunkList, FileId, chunk_count, chunk_len};
-use minca_record::hash::Hashing;
+use minca_record::hash::Sha256Hasher;
 
-use crate::message::{Asked, FileBytes, FileDone, MAX_FILE_BYTES, Part, RequestId, WantFile};
+use crate::message::{
+    FileBytes, FileDone, MAX_FILE_BYTES, Part, PartSelection, RequestId, WantFile,
+};
 
-/// The bytes a part of a file of `size` bytes has; `None` where it has no such
-/// part.
+/// Length in bytes of `part` in a file of `size` bytes, or `None` if the file has no such part.
 pub fn part_len(size: u64, part: Part) -> Option<u64> {
     match part {
         Part::Chunk(index) => chunk_len(size, u64::from(index)),
@@ -16,53 +18,52 @@ pub fn part_len(size: u64, part: Part) -> Option<u64> {
     }
 }
 
-/// The `file` messages a part of `length` bytes goes out in: where each begins
-/// and how many bytes it has.
+/// Splits a part of `length` bytes into `(offset, length)` pieces, one per `file` message.
 pub fn pieces(length: u64) -> impl Iterator<Item = (u64, u64)> {
-    let most = MAX_FILE_BYTES as u64;
-    (0..length.div_ceil(most)).map(move |piece| {
-        let at = piece * most;
-        (at, most.min(length - at))
+    let max = MAX_FILE_BYTES as u64;
+    (0..length.div_ceil(max)).map(move |piece| {
+        let offset = piece * max;
+        (offset, max.min(length - offset))
     })
 }
 
-/// Parts of one file being fetched from one peer: one `want-file` in flight.
+/// The state of one in-flight `want-file` request.
 ///
-/// It keeps the bytes of parts begun and not whole yet: at most all that was
-/// asked for, which is 16 MiB for 64 chunks. Who minds asks for fewer.
+/// Incomplete parts are buffered in memory, up to the total size requested (16 MiB for 64 chunks).
+/// Request fewer chunks to lower that bound.
 #[derive(Debug)]
 pub struct FileFetch {
     id: RequestId,
     file: FileId,
     size: u64,
-    asked: Asked,
-    /// Parts of which something came, not complete yet.
-    begun: BTreeMap<Part, Begun>,
-    /// Parts that came whole, good or not: nothing more is taken for them.
+    selection: PartSelection,
+    /// Parts that have been partially received.
+    partial: BTreeMap<Part, PartBuffer>,
+    /// Parts that have been fully received, valid or not. Further bytes for them are dropped.
     complete: BTreeSet<Part>,
-    good: BTreeSet<Part>,
+    verified: BTreeSet<Part>,
 }
 
-/// What came of a part so far.
+/// The bytes received so far for one part, and their running hash.
 #[derive(Debug, Default)]
-struct Begun {
+struct PartBuffer {
     length: u64,
-    hashing: Hashing,
+    hasher: Sha256Hasher,
     pieces: Vec<Vec<u8>>,
 }
 
-impl Begun {
-    /// Takes the next bytes. They stay where they are, unless a peer sends so few at a time that
-    /// keeping each apart would take more than they do. The part has `length` bytes.
-    fn take(&mut self, bytes: Vec<u8>, length: u64) {
-        let lacks = usize::try_from(length - self.length).unwrap_or(usize::MAX);
+impl PartBuffer {
+    /// Appends bytes to a part whose full size is `length`. Full-size pieces are stored without
+    /// copying. Small ones are coalesced, so that a peer cannot inflate the per-piece overhead.
+    fn append(&mut self, bytes: Vec<u8>, length: u64) {
+        let remaining = usize::try_from(length - self.length).unwrap_or(usize::MAX);
         self.length += bytes.len() as u64;
-        self.hashing.add(&bytes);
+        self.hasher.update(&bytes);
         match self.pieces.last_mut() {
             Some(last) if last.len() < MAX_FILE_BYTES => {
-                // Room for a whole piece, or the rest of the part: left to grow, it would take up to
-                // twice as much as came.
-                let rest = lacks.min(MAX_FILE_BYTES - last.len());
+                // Reserve exactly a full piece or the rest of the part. Amortized growth could
+                // double the memory used.
+                let rest = remaining.min(MAX_FILE_BYTES - last.len());
                 last.reserve_exact(bytes.len().max(rest));
                 last.extend_from_slice(&bytes);
             }
@@ -71,54 +72,53 @@ impl Begun {
     }
 }
 
-/// What became of a `file` message.
+/// The result of processing one `file` message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Took {
-    /// It belongs to no part being fetched, or not there: dropped.
+pub enum FetchProgress {
+    /// The message does not match a pending part or its next offset, and was dropped.
     Dropped,
-    /// Taken; the part isn't whole yet.
-    Bytes,
-    /// The part is whole and is the file's.
-    Whole {
-        /// Which it is.
+    /// The bytes were buffered. The part is still incomplete.
+    Partial,
+    /// The part is complete and verified.
+    Complete {
+        /// The completed part.
         part: Part,
-        /// Its bytes, as they came.
+        /// The part's bytes, in order.
         pieces: Vec<Vec<u8>>,
-        /// Their SHA-256: of a file of one chunk that is its list.
+        /// SHA-256 of the part. For a single-chunk file, this is also the chunk list.
         digest: [u8; 32],
     },
-    /// The part is whole and is not the file's: discarded.
-    Discarded(Part),
+    /// The part is complete but failed verification, and was discarded.
+    Corrupt(Part),
 }
 
-/// What came of a fetch.
+/// The final result of a fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ended {
-    /// Parts that came and were good, as [`Took::Whole`] gave them.
-    pub have: Vec<Part>,
-    /// Parts asked for that didn't come or weren't good: to be asked for
-    /// elsewhere.
-    pub ask_elsewhere: Vec<Part>,
+pub struct FetchSummary {
+    /// Parts that were delivered through [`FetchProgress::Complete`].
+    pub received: Vec<Part>,
+    /// Requested parts that were missing or corrupt and should be fetched from another source.
+    pub missing: Vec<Part>,
 }
 
 impl FileFetch {
-    /// A fetch, by the `want-file` sent. `size` is what a version names with
-    /// the file.
+    /// Starts tracking a `want-file` request. `size` is the file size declared by the version that
+    /// references the file.
     pub fn new(want: WantFile, size: u64) -> Self {
         Self {
             id: want.id,
             file: want.file,
             size,
-            asked: want.asked,
-            begun: BTreeMap::new(),
+            selection: want.selection,
+            partial: BTreeMap::new(),
             complete: BTreeSet::new(),
-            good: BTreeSet::new(),
+            verified: BTreeSet::new(),
         }
     }
 
-    /// What was asked for.
-    pub fn asked(&self) -> &Asked {
-        &self.asked
+    /// The requested parts.
+    pub fn selection(&self) -> &PartSelection {
+        &self.selection
     }
 
     /// Whether a message with this id and file belongs to this fetch.
@@ -126,63 +126,59 @@ impl FileFetch {
         self.id == id && self.file == *file
     }
 
-    /// Takes bytes that came. `list` is the file's; there need be none where it
-    /// is what is being fetched, or the file has one chunk only.
-    pub fn take(&mut self, message: FileBytes, list: Option<&ChunkList>) -> Took {
+    /// Processes a `file` message. `list` is the file's chunk list. It may be `None` if the list
+    /// itself is being fetched or the file has a single chunk.
+    pub fn receive(&mut self, message: FileBytes, list: Option<&ChunkList>) -> FetchProgress {
         let part = message.part;
-        let fits = self.is_for(message.id, &message.file)
-            && self.asked.includes(part)
+        let is_expected = self.is_for(message.id, &message.file)
+            && self.selection.includes(part)
             && !self.complete.contains(&part);
-        let Some(length) = part_len(self.size, part).filter(|_| fits) else {
-            return Took::Dropped;
+        let Some(length) = part_len(self.size, part).filter(|_| is_expected) else {
+            return FetchProgress::Dropped;
         };
-        let so_far = self.begun.get(&part).map_or(0, |begun| begun.length);
-        if message.at != so_far || message.bytes.len() as u64 > length - so_far {
-            return Took::Dropped;
+        let received = self.partial.get(&part).map_or(0, |buffer| buffer.length);
+        if message.offset != received || message.bytes.len() as u64 > length - received {
+            return FetchProgress::Dropped;
         }
-        let begun = self.begun.entry(part).or_default();
-        begun.take(message.bytes, length);
-        if begun.length < length {
-            return Took::Bytes;
+        let buffer = self.partial.entry(part).or_default();
+        buffer.append(message.bytes, length);
+        if buffer.length < length {
+            return FetchProgress::Partial;
         }
-        let Begun {
-            hashing, pieces, ..
-        } = self.begun.remove(&part).unwrap_or_default();
+        let PartBuffer { hasher, pieces, .. } = self.partial.remove(&part).unwrap_or_default();
         self.complete.insert(part);
-        let digest = hashing.finish();
-        let is_good = match (part, list) {
-            (Part::List, _) => ChunkList::read(&self.file, self.size, &pieces.concat()).is_ok(),
+        let digest = hasher.finish();
+        let is_valid = match (part, list) {
+            (Part::List, _) => ChunkList::parse(&self.file, self.size, &pieces.concat()).is_ok(),
             (Part::Chunk(index), Some(list)) => {
-                list.id() == self.file && list.is_chunk_of(u64::from(index), length, &digest)
+                list.id() == self.file && list.matches_digest(u64::from(index), length, &digest)
             }
-            (Part::Chunk(_), None) => self.file.is_of_one_chunk(self.size, &digest),
+            (Part::Chunk(_), None) => self.file.matches_single_chunk(self.size, &digest),
         };
-        if !is_good {
-            return Took::Discarded(part);
+        if !is_valid {
+            return FetchProgress::Corrupt(part);
         }
-        self.good.insert(part);
-        Took::Whole {
+        self.verified.insert(part);
+        FetchProgress::Complete {
             part,
             pieces,
             digest,
         }
     }
 
-    /// Ends the fetch with the peer's last answer; `None`, and it goes on,
-    /// where that belongs to another.
-    pub fn done(&self, message: &FileDone) -> Option<Ended> {
-        self.is_for(message.id, &message.file).then(|| self.end())
+    /// Returns the summary if this `file-done` ends the fetch, or `None` if it belongs to another
+    /// request.
+    pub fn finish(&self, message: &FileDone) -> Option<FetchSummary> {
+        self.is_for(message.id, &message.file)
+            .then(|| self.summary())
     }
 
-    /// Ends the fetch, as where the peer left or fell silent.
-    pub fn end(&self) -> Ended {
-        let (have, ask_elsewhere) = self
-            .asked
+    /// Summarizes the fetch so far. Use this if the peer disconnects or times out.
+    pub fn summary(&self) -> FetchSummary {
+        let (received, missing) = self
+            .selection
             .parts()
-            .partition(|part| self.good.contains(part));
-        Ended {
-            have,
-            ask_elsewhere,
-        }
+            .partition(|part| self.verified.contains(part));
+        FetchSummary { received, missing }
     }
 }

@@ -1,10 +1,10 @@
-//! A whole WebSocket message, whatever frames it came in.
+//! A borrowed, reassembled WebSocket message.
 
-/// A whole WebSocket message. The handshake is text, everything after it
-/// binary (04 §4).
+/// A complete WebSocket message. Handshake messages are text; all later messages are binary (04
+/// §4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frame<'a> {
-    /// A text message; UTF-8, or the socket is closed before it gets here.
+    /// A text message. The transport has already validated it as UTF-8.
     Text(&'a [u8]),
     /// A binary message.
     Binary(&'a [u8]),

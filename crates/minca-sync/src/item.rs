@@ -1,21 +1,21 @@
-//! Items: what sync compares (05 §2).
+//! Items, the `(timestamp, id)` pairs that set reconciliation compares (05 §2).
 
 use minca_record::{content_id::ContentId, time::item_timestamp};
 
-/// One kept version as sync sees it (05 §2). Items are ordered by `timestamp`,
-/// then by the bytes of `id`; two with both equal are one item.
+/// The sync identity of a stored version (05 §2). Items are ordered by `timestamp`, then by the
+/// bytes of `id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Item {
-    /// Whole seconds since 1970 by the version's own `createdAt`; 0 where that
-    /// can't be read or is not positive. It only orders.
+    /// The version's `createdAt` in Unix seconds, or 0 if that is invalid or not positive. Used
+    /// only for ordering.
     pub timestamp: u64,
     /// The digest inside the version's content id.
     pub id: [u8; 32],
 }
 
 impl Item {
-    /// The item of the version with this `createdAt` and id.
-    pub fn of_version(created_at: &str, id: &ContentId) -> Self {
+    /// Creates the item for a version with this `createdAt` and id.
+    pub fn from_version(created_at: &str, id: &ContentId) -> Self {
         Self {
             timestamp: item_timestamp(created_at),
             id: *id.digest(),

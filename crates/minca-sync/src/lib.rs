@@ -1,18 +1,20 @@
-//! Part 05 §2–§8 and the texts of part 04.
+//! The peer-to-peer wire protocol: part 05 §2–§8 and the message formats of part 04.
 //!
-//! What two peers say to each other, and how each side judges it: the
-//! [handshake], the [envelope] of what comes after it, the sync
-//! [messages](message), [Negentropy](negentropy) over sets of [items](item)
-//! with their [sums](sum), and [files] by chunks. All of it decides without a
-//! socket, a clock or a random source.
+//! - [`handshake`] authenticates a connection.
+//! - [`envelope`] wraps every message after the handshake.
+//! - [`message`] parses and serializes the sync messages.
+//! - [`negentropy`] reconciles sets of [items](item) by comparing their [sums](sum).
+//! - [`files`] transfers files in chunks.
+//!
+//! The crate is sans-I/O: callers supply the bytes, the time and any randomness.
 
-pub mod allowance;
 pub mod close;
 pub mod envelope;
 pub mod files;
 pub mod frame;
 pub mod handshake;
 pub mod item;
+pub mod live;
 pub mod message;
 pub mod negentropy;
 pub mod peer_state;

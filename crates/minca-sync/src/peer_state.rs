@@ -1,56 +1,59 @@
-//! How long a peer stays admitted, and what it may be sent (04 §6.3).
+//! Re-evaluates an admitted peer's access to a private space as membership and keys change (04
+//! §6.3).
 
 use minca_record::did::Did;
 
-/// Milliseconds a peer's `who` is waited for (04 §7.1).
-pub const WHO_WAIT_MS: u64 = 10_000;
+/// How long a host waits for a peer's `who` (04 §7.1).
+pub const WHO_TIMEOUT_MS: u64 = 10_000;
 
-/// What may be sent to a peer of a private space.
+/// Whether a peer of a private space may be sent data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PeerState {
-    /// Everything.
+    /// The peer may be sent anything.
     Open,
-    /// Nothing until its `who` comes or its time is over.
+    /// Send nothing until the peer's `who` arrives or times out.
     Held,
-    /// Nothing: a former member that is about to be disconnected. Its pushes are still accepted.
+    /// Send nothing to this former member, which is about to be disconnected. Its pushes are still
+    /// accepted.
     Silent,
-    /// It is closed [`NotAReader`](crate::close::Close::NotAReader).
+    /// Disconnect the peer with [`NotAReader`](crate::close::Close::NotAReader).
     Gone,
 }
 
-/// What a host remembers of a peer of a private space.
+/// The facts about a connected peer that determine its [`PeerState`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// Its session DID.
+    /// The peer's session DID.
     pub session: Did,
-    /// The read key it was admitted on.
-    pub admitted_on: Did,
-    /// When it was admitted, in the host's milliseconds.
+    /// The read key that the peer proved in the handshake.
+    pub read_key: Did,
+    /// Admission time on the host's clock.
     pub admitted_at_ms: u64,
-    /// What its `who` showed; `None` while none has come.
-    pub who: Option<Shown>,
+    /// The identity from the peer's `who`, or `None` if none has arrived.
+    pub who: Option<PeerIdentity>,
 }
 
 impl Peer {
-    /// The account its note showed, or else its session key, which may be an account's own key.
+    /// The account proved by the peer's note. Falls back to the session key, which may be an
+    /// account's own key.
     pub fn account(&self) -> Did {
         match self.who {
-            Some(Shown::Account(account)) => account,
-            Some(Shown::Nothing) | None => self.session,
+            Some(PeerIdentity::Account(account)) => account,
+            Some(PeerIdentity::Anonymous) | None => self.session,
         }
     }
 }
 
-/// What a peer's `who` showed.
+/// The identity established by a peer's `who`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shown {
-    /// No account.
-    Nothing,
-    /// The account of a good note.
+pub enum PeerIdentity {
+    /// The message had no valid note.
+    Anonymous,
+    /// The account that issued the peer's valid note.
     Account(Did),
 }
 
-/// What the access history says now.
+/// Queries about the current state of a space's access history.
 pub trait Membership {
     /// The current read key.
     fn current_read_key(&mut self) -> Did;
@@ -58,22 +61,22 @@ pub trait Membership {
     /// Whether a key change is due (03 §9.2).
     fn key_due(&mut self) -> bool;
 
-    /// Whether the account is a reader now.
+    /// Whether the account is currently a reader.
     fn is_reader(&mut self, account: &Did) -> bool;
 
-    /// Whether the account had a place once and is no reader now.
+    /// Whether the account was once a member and is no longer a reader.
     fn is_former_member(&mut self, account: &Did) -> bool;
 }
 
-/// What may be sent to `peer` now. It is looked at whenever the access history
-/// changes, when a peer is admitted, when a `who` is taken, and
-/// [`WHO_WAIT_MS`] after a peer was admitted.
+/// Computes the current state of `peer`. Call this when the access history changes, when the peer
+/// is admitted, when its `who` arrives, and [`WHO_TIMEOUT_MS`] after admission.
 pub fn peer_state(space: &mut impl Membership, peer: &Peer, now_ms: u64) -> PeerState {
     let account = peer.account();
     let is_reader = space.is_reader(&account);
-    let waits = peer.who.is_none() && now_ms.saturating_sub(peer.admitted_at_ms) < WHO_WAIT_MS;
-    if peer.admitted_on != space.current_read_key() {
-        return match (is_reader, waits) {
+    let awaiting_who =
+        peer.who.is_none() && now_ms.saturating_sub(peer.admitted_at_ms) < WHO_TIMEOUT_MS;
+    if peer.read_key != space.current_read_key() {
+        return match (is_reader, awaiting_who) {
             (true, _) => PeerState::Open,
             (false, true) => PeerState::Held,
             (false, false) => PeerState::Gone,
@@ -85,7 +88,7 @@ pub fn peer_state(space: &mut impl Membership, peer: &Peer, now_ms: u64) -> Peer
     if space.is_former_member(&account) {
         return PeerState::Silent;
     }
-    if !is_reader && waits {
+    if !is_reader && awaiting_who {
         PeerState::Held
     } else {
         PeerState::Open

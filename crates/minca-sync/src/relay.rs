@@ -1,16 +1,16 @@
-//! Names a relay and its clients agree on (upstream's 04 §1).
+//! Derivation of relay room names, mailbox ids and TURN credentials (upstream's 04 §1).
 
 use aws_lc_rs::hmac;
 use data_encoding::{BASE32_NOPAD, BASE64};
 use minca_record::{base64url, hash::sha256};
 
-/// The label of a space's room.
+/// The domain separation prefix for room names.
 pub const ROOM_LABEL: &str = "minca-room/v1";
 
-/// Bytes of the hash that name a room.
+/// Number of hash bytes in a room name.
 const ROOM_BYTES: usize = 20;
 
-/// The room of a space, on every relay.
+/// The name of a space's room, which is the same on every relay.
 pub fn room(space: &str) -> String {
     let hash = sha256(format!("{ROOM_LABEL}|{space}").as_bytes());
     BASE32_NOPAD
@@ -18,19 +18,19 @@ pub fn room(space: &str) -> String {
         .to_ascii_lowercase()
 }
 
-/// The id of a blob in a mailbox: the hash of its text (07 §5).
+/// The id of a mailbox blob, which is the hash of its text (07 §5).
 pub fn mail_id(blob: &str) -> String {
     base64url::encode(&sha256(blob.as_bytes()))
 }
 
-/// A TURN user name that expires: `expires` in seconds since 1970, `random`
-/// from the system's secure source.
+/// Builds a time-limited TURN user name. `expires` is in Unix seconds, and `random` must come from
+/// a cryptographically secure generator.
 pub fn turn_username(expires: u64, random: &[u8; 9]) -> String {
     format!("{expires}:{}", base64url::encode(random))
 }
 
-/// The password to a TURN user name, by the secret shared with the TURN server.
-/// HMAC-SHA1 is what coturn takes.
+/// Derives the password for a TURN user name from the secret shared with the TURN server. coturn
+/// requires HMAC-SHA1.
 pub fn turn_credential(secret: &[u8], username: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
     BASE64.encode(hmac::sign(&key, username.as_bytes()).as_ref())

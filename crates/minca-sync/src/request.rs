@@ -1,27 +1,27 @@
-//! The target of an upgrade: `/peer?space=…` (04 §5.1, §5.3 step 1).
+//! Parsing of the WebSocket upgrade's request target, `/peer?space=…` (04 §5.1, §5.3 step 1).
 
 use minca_record::url::space_parameters;
 
-/// What an upgrade asks for.
+/// The destination of an upgrade request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The node, for the space with this id. It may be no space id: it is
-    /// challenged like any, and refused afterwards.
+    /// A peer connection to one space. An invalid space id still gets a challenge and is rejected
+    /// afterwards.
     Peer {
         /// The `space` parameter, decoded.
         space: String,
     },
-    /// The node, without exactly one space that is not empty: closed
-    /// [`MissingSpace`](crate::close::Close::MissingSpace), with no challenge.
+    /// A peer connection without exactly one non-empty `space`. It is closed with
+    /// [`MissingSpace`](crate::close::Close::MissingSpace) before any challenge.
     MissingSpace,
-    /// Any other path: the relay's, where there is one.
+    /// Any other path. It belongs to the relay, if there is one.
     Other,
 }
 
 impl Target {
-    /// Reads a request's target as it was sent. The path is compared byte for
-    /// byte; parameters other than `space` are ignored.
-    pub fn read(target: &str) -> Self {
+    /// Parses a raw request target. The path must match byte for byte. Parameters other than
+    /// `space` are ignored.
+    pub fn parse(target: &str) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         if path != "/peer" {
             return Self::Other;

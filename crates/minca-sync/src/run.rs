@@ -1,54 +1,54 @@
-//! Runs: neighbouring items with their count and sum.
+//! Runs: groups of consecutive items, summarized by their count and sum.
 
 use crate::{item::Item, sum::Sum};
 
-/// The most items one run holds; one more and it is cut in two.
+/// Maximum number of items in a run. A run that exceeds it is split in two.
 ///
-/// Who comes to a large collection reads all of its runs once, and then the items of some
-/// forty. In a million items that is least with about a hundred in each.
-pub const RUN_ITEMS: usize = 128;
+/// A session on a large, uncached collection reads all run summaries once, then the items of about
+/// 40 runs. For a million items, about 100 items per run minimizes the total.
+pub const MAX_RUN_ITEMS: usize = 128;
 
-/// A run of at most [`RUN_ITEMS`] neighbouring items.
+/// The summary of at most [`MAX_RUN_ITEMS`] consecutive items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Its least item when it was cut; items before the next run's `first` belong to
-    /// it. The first run of a collection also takes all that sorts before it. In a
-    /// shallow set this is only a bound: the item itself may not be in the set.
+    /// The run's smallest item when it was created. The run extends to the next run's `first`, and
+    /// a collection's first run also covers all smaller items. In a shallow set this is only a
+    /// bound: the item itself may not be in the set.
     pub first: Item,
     /// Count and sum of its items.
     pub sum: Sum,
 }
 
-/// All items between two places.
+/// A half-open range of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The least there may be; `None`: from the first of all.
+    /// Inclusive start, or `None` if unbounded.
     pub from: Option<Item>,
-    /// The least that is past it; `None`: to the last of all.
+    /// Exclusive end, or `None` if unbounded.
     pub to: Option<Item>,
 }
 
 impl Span {
-    /// Every item there is.
+    /// The unbounded span.
     pub const ALL: Self = Self {
         from: None,
         to: None,
     };
 
-    /// Whether `item` is in it.
+    /// Whether the span contains `item`.
     pub fn contains(&self, item: &Item) -> bool {
         self.from.is_none_or(|from| from <= *item) && self.to.is_none_or(|to| *item < to)
     }
 }
 
-/// Cuts items, which are in order, into as many as runs hold, equally many each: two where
-/// one run gained an item too much, and where there are many, runs with room for more.
-pub fn cut(items: &[Item]) -> impl Iterator<Item = &[Item]> {
-    const WITH_ROOM: usize = RUN_ITEMS * 3 / 4;
+/// Splits sorted items into evenly sized runs. If they do not fit in one, each run is at most three
+/// quarters full, which leaves space for inserts.
+pub fn split_into_runs(items: &[Item]) -> impl Iterator<Item = &[Item]> {
+    const TARGET_ITEMS: usize = MAX_RUN_ITEMS * 3 / 4;
     let count = items.len();
     let pieces = match count {
-        0..=RUN_ITEMS => 1,
-        _ => count.div_ceil(WITH_ROOM),
+        0..=MAX_RUN_ITEMS => 1,
+        _ => count.div_ceil(TARGET_ITEMS),
     };
     (0..pieces).map(move |piece| &items[piece * count / pieces..(piece + 1) * count / pieces])
 }

@@ -19,7 +19,7 @@ impl Depth {
     pub const ALL: [Self; 2] = [Self::Full, Self::Shallow];
 
     /// The depth that a `hello` or `reconcile` asks for.
-    pub(crate) fn read(message: &Object) -> Self {
+    pub(crate) fn from_json(message: &Object) -> Self {
         match message.get("shallow").and_then(Value::as_bool) {
             Some(true) => Self::Shallow,
             _ => Self::Full,
@@ -36,7 +36,7 @@ pub fn is_always_shallow(key: &str, seq: u64, retain: bool, deleted: bool) -> bo
     seq == 0 || retain || deleted || key.split_once(".line:").is_some_and(is_line)
 }
 
-/// The sums of some versions at both depths, or a change to such sums.
+/// The sums of a set of versions at both depths, or a delta to such sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sums {
     full: Sum,
@@ -50,15 +50,15 @@ impl Sums {
     }
 
     /// The sums of a single version.
-    pub fn of_version(id: &[u8; 32], is_shallow: bool) -> Self {
+    pub fn for_version(id: &[u8; 32], is_shallow: bool) -> Self {
         let sum = Sum::from_parts(*id, 1);
         Self::new(sum, if is_shallow { sum } else { Sum::EMPTY })
     }
 
-    /// The change when a stored version that is not always shallow gains or loses its body.
-    pub fn of_body_change(id: &[u8; 32], has_body: bool) -> Self {
-        let mut change = Self::of_version(id, has_body);
-        change.subtract(&Self::of_version(id, !has_body));
+    /// The delta when a stored version that is not always shallow gains or loses its body.
+    pub fn for_body_change(id: &[u8; 32], has_body: bool) -> Self {
+        let mut change = Self::for_version(id, has_body);
+        change.subtract(&Self::for_version(id, !has_body));
         change
     }
 
@@ -70,7 +70,7 @@ impl Sums {
         }
     }
 
-    /// Adds other versions, or applies a change.
+    /// Adds the sums of other versions, or applies a delta.
     pub fn merge(&mut self, other: &Self) {
         self.full.merge(&other.full);
         self.shallow.merge(&other.shallow);

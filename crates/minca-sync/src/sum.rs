@@ -1,17 +1,17 @@
-//! Sums of ids, and the fingerprints made from them (05 §3.3).
+//! Incremental sums of ids, and the fingerprints derived from them (05 §3.3).
 
 use minca_record::hash::sha256;
 
 use crate::negentropy::varint;
 
-/// Bytes of a [fingerprint](Sum::fingerprint).
+/// Length of a [fingerprint](Sum::fingerprint).
 pub const FINGERPRINT_BYTES: usize = 16;
 
-/// The sum of a set of ids, each a little-endian 256-bit number, modulo 2^256,
-/// with how many there are (05 §3.3).
+/// The count of a set of ids and their sum modulo 2^256, with each id read as a little-endian
+/// integer (05 §3.3).
 ///
-/// Sums can be put together and taken apart, so a store keeps them as items
-/// come and go and never adds up a set again.
+/// Sums can be added and subtracted, so a store maintains them incrementally and never rescans a
+/// set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub struct Sum {
     /// Least significant first.
@@ -20,13 +20,13 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// The sum of no ids.
+    /// The sum of the empty set.
     pub const EMPTY: Self = Self {
         limbs: [0; 4],
         count: 0,
     };
 
-    /// A sum from what [`value`](Self::value) and [`count`](Self::count) gave.
+    /// Rebuilds a sum from its [`value`](Self::value) and [`count`](Self::count).
     pub fn from_parts(value: [u8; 32], count: u64) -> Self {
         Self {
             limbs: limbs(&value),
@@ -34,7 +34,7 @@ impl Sum {
         }
     }
 
-    /// Takes one id in.
+    /// Adds one id.
     pub fn add(&mut self, id: &[u8; 32]) {
         self.merge(&Self {
             limbs: limbs(id),
@@ -42,8 +42,7 @@ impl Sum {
         });
     }
 
-    /// Takes one id out. It must have been added: a sum can't tell, and taking
-    /// out another gives the sum of no set.
+    /// Removes one id. The id must have been added before; otherwise the sum is silently corrupted.
     pub fn remove(&mut self, id: &[u8; 32]) {
         self.subtract(&Self {
             limbs: limbs(id),
@@ -51,36 +50,36 @@ impl Sum {
         });
     }
 
-    /// Takes in all the ids `other` sums.
+    /// Adds all ids summed in `other`.
     pub fn merge(&mut self, other: &Self) {
         let mut carry = false;
         for (ours, theirs) in self.limbs.iter_mut().zip(other.limbs) {
-            let (sum, over) = ours.overflowing_add(theirs);
-            let (sum, over_by_carry) = sum.overflowing_add(u64::from(carry));
+            let (sum, overflow) = ours.overflowing_add(theirs);
+            let (sum, carry_overflow) = sum.overflowing_add(u64::from(carry));
             *ours = sum;
-            carry = over || over_by_carry;
+            carry = overflow || carry_overflow;
         }
         self.count = self.count.wrapping_add(other.count);
     }
 
-    /// Takes out all the ids `other` sums, all of which must be in this sum.
+    /// Removes all ids summed in `other`, which must be a subset of this set.
     pub fn subtract(&mut self, other: &Self) {
         let mut borrow = false;
         for (ours, theirs) in self.limbs.iter_mut().zip(other.limbs) {
-            let (rest, under) = ours.overflowing_sub(theirs);
-            let (rest, under_by_borrow) = rest.overflowing_sub(u64::from(borrow));
+            let (rest, underflow) = ours.overflowing_sub(theirs);
+            let (rest, borrow_underflow) = rest.overflowing_sub(u64::from(borrow));
             *ours = rest;
-            borrow = under || under_by_borrow;
+            borrow = underflow || borrow_underflow;
         }
         self.count = self.count.wrapping_sub(other.count);
     }
 
-    /// How many ids it sums.
+    /// The number of ids.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The sum itself, 32 bytes little-endian, as a store keeps it.
+    /// The sum as 32 little-endian bytes, which is its stored form.
     pub fn value(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
         for (chunk, limb) in bytes.chunks_exact_mut(8).zip(self.limbs) {

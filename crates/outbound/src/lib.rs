@@ -54,7 +54,7 @@ pub fn tls_config(extra_roots: &[CertificateDer<'static>]) -> io::Result<ClientC
 /// requests to another server. The caller sets the timeouts.
 ///
 /// # Errors
-/// As [`tls_config`].
+/// If [`tls_config`] fails.
 pub fn client_builder(
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<reqwest::ClientBuilder> {
@@ -82,7 +82,7 @@ pub async fn read_body(
     Ok(Some(body))
 }
 
-/// An error followed by its causes.
+/// Iterates over an error and its chain of causes.
 pub fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

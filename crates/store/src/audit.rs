@@ -1,58 +1,63 @@
-//! The operator's own record of what was asked of the host that changes something.
+//! The audit log of the operator's state-changing calls.
 
 use async_trait::async_trait;
 
 use crate::StoreError;
 use crate::codec::{count, to_integer};
 
-/// How long a call is kept, in seconds: a year.
-pub const AUDIT_SECONDS: u64 = 365 * 24 * 60 * 60;
+/// How long an audit entry is retained, in seconds: one year.
+pub const AUDIT_RETENTION_SECONDS: u64 = 365 * 24 * 60 * 60;
 
-/// A call that is about to be made. It names whom it is about: nobody but the operator reads it.
+/// An operator call that is about to be executed. It may contain identifiers, because only the
+/// operator can read the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditedCall {
-    /// When, in seconds since 1970.
+    /// The start time, in seconds since 1970.
     pub at: u64,
-    /// Which call.
+    /// The name of the call.
     pub call: String,
-    /// The subscription, account, space or address it is about, if it is about one.
-    pub about: Option<String>,
-    /// What it asks for, where the call alone doesn't say that.
+    /// The subscription, account, space or address that the call concerns, if any.
+    pub subject: Option<String>,
+    /// The call's arguments, if its name is not descriptive enough.
     pub detail: Option<String>,
 }
 
-/// How a call ended.
+/// The result of an audited call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CallEnd {
-    /// When, in seconds since 1970.
+pub struct CallOutcome {
+    /// The end time, in seconds since 1970.
     pub at: u64,
-    /// Why it wasn't done; `None` where it was.
+    /// The cause of the failure, or `None` on success.
     pub error: Option<String>,
 }
 
-/// A call as it is kept.
+/// An entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEntry {
-    /// Grows from call to call.
+    /// The entry's number. Later calls have higher numbers.
     pub number: u64,
     /// The call.
     pub call: AuditedCall,
-    /// How it ended; `None` while it is being made, and where the host ended before it did.
-    pub end: Option<CallEnd>,
+    /// `None` while the call is in progress, or if the host stopped before it finished.
+    pub outcome: Option<CallOutcome>,
 }
 
-/// Where calls are noted. One conformance suite runs against every kind of store.
+/// The audit log.
 #[async_trait]
-pub trait AuditTrail: Send + Sync + 'static {
-    /// Notes a call before it is made, and gives its number. Some of those made more than
-    /// [`AUDIT_SECONDS`] before it are forgotten.
-    async fn begin_call(&self, call: &AuditedCall) -> Result<u64, StoreError>;
+pub trait AuditStore: Send + Sync + 'static {
+    /// Records a call before it is executed and returns the entry's number. Also deletes a few
+    /// entries that are more than [`AUDIT_RETENTION_SECONDS`] older.
+    async fn begin_audit_entry(&self, call: &AuditedCall) -> Result<u64, StoreError>;
 
-    /// Notes how a call ended. The first end stands.
-    async fn end_call(&self, number: u64, end: &CallEnd) -> Result<(), StoreError>;
+    /// Records the outcome of a call. Only the first outcome is stored.
+    async fn finish_audit_entry(
+        &self,
+        number: u64,
+        outcome: &CallOutcome,
+    ) -> Result<(), StoreError>;
 
-    /// Calls, the latest first; those before number `before`, at most `limit`.
-    async fn audited_calls(
+    /// At most `limit` entries with numbers below `before`, newest first.
+    async fn audit_entries(
         &self,
         before: Option<u64>,
         limit: usize,
@@ -79,17 +84,17 @@ pub(crate) fn read(columns: Columns) -> Result<AuditEntry, StoreError> {
     let (number, at, call, about, detail, ended_at, error) = columns;
     let end = ended_at.map(|at| {
         let at = count(at)?;
-        Ok::<_, StoreError>(CallEnd { at, error })
+        Ok::<_, StoreError>(CallOutcome { at, error })
     });
     Ok(AuditEntry {
         number: count(number)?,
         call: AuditedCall {
             at: count(at)?,
             call,
-            about,
+            subject: about,
             detail,
         },
-        end: end.transpose()?,
+        outcome: end.transpose()?,
     })
 }
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use hosting::reasons::PASS_GONE_SECONDS;
-use hosting::sweep::MAX_CLOCK_DIFFERENCE_SECONDS;
+use hosting::references::PASS_REMOVED_RETENTION_SECONDS;
+use hosting::sweep::MAX_CLOCK_SKEW_SECONDS;
 use tokio::sync::Mutex;
 
 use crate::StoreError;
@@ -17,7 +17,7 @@ use crate::codec::to_integer;
 
 /// The confirmation period, in seconds. It equals the longest retention, so a deadline stamped by a slow
 /// clock still gets its full delay when the clock is corrected.
-pub(crate) const PERIOD: i64 = PASS_GONE_SECONDS.cast_signed();
+pub(crate) const PERIOD: i64 = PASS_REMOVED_RETENTION_SECONDS.cast_signed();
 
 /// Steps up to this many seconds are accepted at once. Also the most running time that one reading can
 /// add, because the monotonic clock can jump too, as when a virtual machine resumes.
@@ -201,7 +201,7 @@ impl ClockStatus {
 
     /// The problem to report to the operator, if any.
     pub fn problem(&self) -> Option<ClockProblem> {
-        if self.skew > MAX_CLOCK_DIFFERENCE_SECONDS {
+        if self.skew > MAX_CLOCK_SKEW_SECONDS {
             Some(ClockProblem::Skew(self.skew))
         } else if self.lag() < REPORTED_LAG {
             None
@@ -294,7 +294,7 @@ impl RetentionClock {
             // Also once per period, for an excursion that no reading saw.
             let needs_clamp =
                 next.observed < state.observed - TOLERANCE || next.period_end != state.period_end;
-            if needs_clamp && status.skew <= MAX_CLOCK_DIFFERENCE_SECONDS {
+            if needs_clamp && status.skew <= MAX_CLOCK_SKEW_SECONDS {
                 self.store
                     .clamp_timestamps(to_integer(status.latest()))
                     .await?;
@@ -331,7 +331,9 @@ mod tests {
     /// Steps the system clock by `jump`, then runs for `seconds`.
     fn run(state: ClockState, jump: i64, seconds: i64) -> ClockState {
         let jumped = state.advance(state.observed + jump, 0);
-        (0..seconds / 60).fold(jumped, |it, _| it.advance(it.observed + 60, it.uptime + 60))
+        (0..seconds / 60).fold(jumped, |state, _| {
+            state.advance(state.observed + 60, state.uptime + 60)
+        })
     }
 
     #[test]
@@ -359,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_host_that_is_off_every_night_has_a_bounded_lag() {
-        let state = (0..365).fold(initial(), |it, _| run(it, DAY / 2, DAY / 2));
+        let state = (0..365).fold(initial(), |state, _| run(state, DAY / 2, DAY / 2));
         assert!(state.observed - state.trusted <= 2 * PERIOD);
     }
 
@@ -378,9 +380,9 @@ mod tests {
 
     #[test]
     fn concurrent_processes_count_running_time_once() {
-        let state = [30, 30, 20]
-            .into_iter()
-            .fold(initial(), |it, uptime| it.advance(START + DAY, uptime));
+        let state = [30, 30, 20].into_iter().fold(initial(), |state, uptime| {
+            state.advance(START + DAY, uptime)
+        });
         assert_eq!(state.trusted, START + 30);
     }
 }

@@ -1,58 +1,56 @@
-//! How values of ours are written in a database's types, and read back.
+//! Conversions between model types and column values.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::rows::FileToFetch;
+use engine::rows::PendingFile;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
 use crate::failure::corrupt;
-use crate::{Door, DroppedFile, FileUpload, KeptFile, StoreError};
+use crate::{DroppedFile, FileUpload, ReadPolicy, StoreError, StoredFile};
 
-/// A DID to check where there is none to check, so that [`Store::door`](crate::Store::door) costs the same.
-const SOME_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+/// Parsed in place of a missing read key, so that [`Store::read_policy`](crate::Store::read_policy)
+/// takes the same time for every space.
+const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-/// Bytes of [`item_key`].
+/// The length of an [`item_key`].
 const ITEM_KEY_BYTES: usize = 40;
 
-/// A number of ours as a database's. One over 2^63 − 1, which no count or counter
-/// reaches, becomes that.
+/// Converts to a database integer. Saturates at 2^63 − 1, which no counter reaches.
 pub(crate) fn to_integer(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// A limit as a database's.
+/// Converts to the parameter of a `LIMIT`.
 pub(crate) fn to_limit(limit: usize) -> i64 {
     i64::try_from(limit).unwrap_or(i64::MAX)
 }
 
-/// A length of time in milliseconds, rounded down.
+/// Converts to milliseconds, rounding down.
 pub(crate) fn to_milliseconds(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A count as it was written.
+/// Decodes a non-negative integer.
 pub(crate) fn count(number: i64) -> Result<u64, StoreError> {
     u64::try_from(number).map_err(|_| corrupt("a count is negative"))
 }
 
-/// An id as it was written.
+/// Decodes a content id.
 pub(crate) fn id(bytes: &[u8]) -> Result<ContentId, StoreError> {
     Ok(ContentId::from_digest(digest(bytes)?))
 }
 
-/// An id as it was written, if one was.
 pub(crate) fn optional_id(bytes: Option<&[u8]>) -> Result<Option<ContentId>, StoreError> {
     bytes.map(id).transpose()
 }
 
-/// A sum as it was written.
 fn sum(items: i64, value: &[u8]) -> Result<Sum, StoreError> {
     Ok(Sum::from_parts(digest(value)?, count(items)?))
 }
@@ -74,7 +72,7 @@ pub(crate) fn sum_columns(sums: &Sums) -> (i64, Vec<u8>, Vec<u8>) {
     (to_integer(full.count()), full.value().to_vec(), shallow)
 }
 
-/// An item as two columns of the index have it.
+/// Decodes an item from the `timestamp` and `id` columns.
 pub(crate) fn item(timestamp: i64, id: &[u8]) -> Result<Item, StoreError> {
     Ok(Item {
         timestamp: count(timestamp)?,
@@ -82,17 +80,16 @@ pub(crate) fn item(timestamp: i64, id: &[u8]) -> Result<Item, StoreError> {
     })
 }
 
-/// Where a span begins and ends as the index of items is searched: at or after the
-/// first, before the second.
-pub(crate) fn span_ends(span: &Span) -> ((i64, Vec<u8>), (i64, Vec<u8>)) {
-    let end = |item: Item| (to_integer(item.timestamp), item.id.to_vec());
-    let from = span.from.map_or((0, Vec::new()), end);
-    // Longer than any id, so that every item is before it.
-    let to = span.to.map_or_else(|| (i64::MAX, vec![0xff; 33]), end);
+/// The inclusive lower and exclusive upper bound of a span in the index `versions_by_item`.
+pub(crate) fn span_bounds(span: &Span) -> ((i64, Vec<u8>), (i64, Vec<u8>)) {
+    let bound = |item: Item| (to_integer(item.timestamp), item.id.to_vec());
+    let from = span.from.map_or((0, Vec::new()), bound);
+    // Longer than any id, so it sorts after every item.
+    let to = span.to.map_or_else(|| (i64::MAX, vec![0xff; 33]), bound);
     (from, to)
 }
 
-/// An item in bytes that sort as items do: the timestamp, big-endian, and the id.
+/// Encodes an item so that byte order is item order: the big-endian timestamp, then the id.
 pub(crate) fn item_key(item: &Item) -> [u8; ITEM_KEY_BYTES] {
     let mut key = [0; ITEM_KEY_BYTES];
     key[..8].copy_from_slice(&item.timestamp.to_be_bytes());
@@ -100,8 +97,8 @@ pub(crate) fn item_key(item: &Item) -> [u8; ITEM_KEY_BYTES] {
     key
 }
 
-/// The item whose [`item_key`] this is.
-pub(crate) fn item_of_key(key: &[u8]) -> Result<Item, StoreError> {
+/// The inverse of [`item_key`].
+pub(crate) fn decode_item_key(key: &[u8]) -> Result<Item, StoreError> {
     let key: &[u8; ITEM_KEY_BYTES] = key
         .try_into()
         .map_err(|_| corrupt("an item's key is not 40 bytes long"))?;
@@ -112,16 +109,15 @@ pub(crate) fn item_of_key(key: &[u8]) -> Result<Item, StoreError> {
     })
 }
 
-/// A DID as it was written. It was checked when it was stored, but its point is
-/// checked again, which costs a square root: see [`Dids`](minca_record::did::Dids)
-/// where there are many.
+/// Decodes a DID. Validating its curve point costs a square root, so use
+/// [`DidCache`](minca_record::did::Dids) for many rows.
 pub(crate) fn did(text: &str) -> Result<Did, StoreError> {
     Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }
 
-/// A file as its id and its size were written.
-pub(crate) fn named_file(id: &[u8], size: i64) -> Result<NamedFile, StoreError> {
-    Ok(NamedFile {
+/// Decodes a file's id and size.
+pub(crate) fn named_file(id: &[u8], size: i64) -> Result<FileRef, StoreError> {
+    Ok(FileRef {
         id: FileId::from_bytes(digest(id)?),
         size: count(size)?,
     })
@@ -131,8 +127,8 @@ pub(crate) fn named_file(id: &[u8], size: i64) -> Result<NamedFile, StoreError> 
 pub(crate) type KeptColumns = (Vec<u8>, i64, Vec<u8>);
 
 /// A kept file as it was written.
-pub(crate) fn kept_file((id, size, writer): &KeptColumns) -> Result<KeptFile, StoreError> {
-    Ok(KeptFile {
+pub(crate) fn kept_file((id, size, writer): &KeptColumns) -> Result<StoredFile, StoreError> {
+    Ok(StoredFile {
         named: named_file(id, *size)?,
         writer: writer_id(writer)?,
     })
@@ -174,11 +170,11 @@ pub(crate) fn file_upload(rows: Vec<UploadColumns>) -> Result<Option<FileUpload>
 }
 
 /// A space's read policy, from its row.
-pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<Door>, StoreError> {
+pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<ReadPolicy>, StoreError> {
     let read_key = row.as_ref().and_then(Option::as_deref);
     let is_private = read_key.is_some();
-    let checked = did(read_key.unwrap_or(SOME_DID))?;
-    Ok(row.map(|_| Door {
+    let checked = did(read_key.unwrap_or(PLACEHOLDER_DID))?;
+    Ok(row.map(|_| ReadPolicy {
         read_key: is_private.then_some(checked),
     }))
 }
@@ -190,12 +186,16 @@ pub(crate) fn part(index: i64) -> Result<u32, StoreError> {
 
 /// Where files that are gone through from the last to the first go on: before this one, or
 /// before all, by the time in seconds, the id and the size.
-pub(crate) fn before_file(file: Option<&FileToFetch>) -> (i64, Vec<u8>, i64) {
+pub(crate) fn before_file(file: Option<&PendingFile>) -> (i64, Vec<u8>, i64) {
     // Longer than any id.
     let all = || (i64::MAX, vec![0xff; 33], i64::MAX);
     file.map_or_else(all, |file| {
         let id = file.named.id.as_bytes().to_vec();
-        (to_integer(file.since), id, to_integer(file.named.size))
+        (
+            to_integer(file.wanted_since),
+            id,
+            to_integer(file.named.size),
+        )
     })
 }
 
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn item_keys_sort_as_items_do() {
+    fn item_keys_sort_like_items() {
         let items = [
             Item {
                 timestamp: 0,
@@ -245,7 +245,7 @@ mod tests {
             assert!(item_key(&pair[0]) < item_key(&pair[1]));
         }
         for item in items {
-            assert_eq!(item_of_key(&item_key(&item)).unwrap(), item);
+            assert_eq!(decode_item_key(&item_key(&item)).unwrap(), item);
         }
     }
 }

@@ -1,20 +1,18 @@
-//! A store's errors, in words of ours: a database's own could carry a path, a login
-//! or a value.
+//! Error constructors. They use fixed messages, because a database's own could contain a path, a
+//! login or a value.
 
 use crate::StoreError;
 
-/// What is stored is not what this program writes.
-pub(crate) fn corrupt(what: &str) -> StoreError {
-    StoreError::Corrupt(what.to_owned())
+pub(crate) fn corrupt(cause: &str) -> StoreError {
+    StoreError::Corrupt(cause.to_owned())
 }
 
-/// The database can't now.
-pub(crate) fn unavailable(what: &str) -> StoreError {
-    StoreError::Unavailable(what.to_owned())
+pub(crate) fn unavailable(cause: &str) -> StoreError {
+    StoreError::Unavailable(cause.to_owned())
 }
 
-/// What a failure of the driver's, and not of the database, means.
-pub(crate) fn of_driver(error: &sqlx::Error) -> StoreError {
+/// Translates an error that comes from the driver rather than the database.
+pub(crate) fn driver_error(error: &sqlx::Error) -> StoreError {
     match error {
         sqlx::Error::PoolTimedOut => {
             unavailable("all connections are busy; check the disk's latency and load")

@@ -1,28 +1,28 @@
-//! Folders that are on the disk before anything is put in them.
+//! Durable creation of private folders.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-/// The owner's alone: what is in there says who writes where, even where it is sealed.
+/// Owner only: even encrypted data reveals which accounts write to which spaces.
 const FOLDER_MODE: u32 = 0o700;
 
-/// Makes a folder and all that is missing above it, for its owner alone, each on the
-/// disk before the next. One that is there keeps its mode.
+/// Creates a folder and its missing ancestors, accessible only to the owner, and syncs each to
+/// disk. An existing folder keeps its mode.
 ///
 /// # Errors
-/// The system's; [`ErrorKind::AlreadyExists`] where something else has the name.
-pub fn make_folder(path: &Path) -> io::Result<()> {
-    let above = match path.parent() {
-        Some(above) if above.as_os_str().is_empty() => Path::new("."),
-        Some(above) => above,
-        // The root of all is there, or nothing is.
+/// I/O errors, including [`ErrorKind::AlreadyExists`] if the path is not a folder.
+pub fn create_folder(path: &Path) -> io::Result<()> {
+    let parent = match path.parent() {
+        Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
+        Some(parent) => parent,
+        // The root directory cannot be created.
         None => return Ok(()),
     };
     if path.is_dir() {
-        // Whoever made it may have ended before it was on the disk.
-        return match sync_folder(above) {
+        // The process that created it may have crashed before syncing.
+        return match sync_folder(parent) {
             // The parent of a mount point may be unreadable, or an image without fsync.
             Err(error)
                 if matches!(
@@ -37,19 +37,19 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
             result => result,
         };
     }
-    if !above.is_dir() {
-        make_folder(above)?;
+    if !parent.is_dir() {
+        create_folder(parent)?;
     }
     match DirBuilder::new().mode(FOLDER_MODE).create(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
-        _ => sync_folder(above),
+        _ => sync_folder(parent),
     }
 }
 
-/// Brings the names in a folder to the disk.
+/// Syncs a folder's entries to disk.
 ///
 /// # Errors
-/// The system's.
+/// I/O errors.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -65,24 +65,24 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_made_for_their_owner_alone_and_one_that_is_there_is_left() {
+    fn new_folders_are_private_and_existing_ones_keep_their_mode() {
         let root = tempfile::tempdir().unwrap();
         std::fs::set_permissions(root.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let inner = root.path().join("one/two");
-        make_folder(&inner).unwrap();
-        make_folder(&inner).unwrap();
+        create_folder(&inner).unwrap();
+        create_folder(&inner).unwrap();
         assert_eq!(mode(&inner), 0o700);
         assert_eq!(mode(&root.path().join("one")), 0o700);
         assert_eq!(mode(root.path()), 0o755);
     }
 
     #[test]
-    fn a_file_where_a_folder_is_wanted_is_refused() {
+    fn a_file_in_place_of_the_folder_is_an_error() {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("file");
         std::fs::write(&file, "").unwrap();
-        let error = make_folder(&file).unwrap_err();
+        let error = create_folder(&file).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AlreadyExists);
-        assert!(make_folder(&file.join("below")).is_err());
+        assert!(create_folder(&file.join("below")).is_err());
     }
 }

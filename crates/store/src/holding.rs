@@ -3,9 +3,9 @@
 //! Both kinds of store read whom a space is [`HeldFor`] in the transaction that changed that, and
 //! write the [`Holding`] that follows into its row.
 
-use engine::rows::{Takes, Terms};
-use hosting::reasons::CARRY_SPACE_BYTES;
-use hosting::room::Fullness;
+use engine::rows::{IngestMode, IngestPolicy};
+use hosting::quota::QuotaLevel;
+use hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::content_id::ContentId;
 
 use crate::{StoreError, codec};
@@ -110,27 +110,27 @@ pub(crate) fn spaces_to_notify(
 }
 
 /// How much a carry space's subscriptions take, as its row has it.
-pub(crate) fn by_number(fullness: Fullness) -> i16 {
+pub(crate) fn by_number(fullness: QuotaLevel) -> i16 {
     match fullness {
-        Fullness::HasRoom => 0,
-        Fullness::Full => 1,
-        Fullness::FarOver => 2,
+        QuotaLevel::Under => 0,
+        QuotaLevel::Full => 1,
+        QuotaLevel::FarOver => 2,
     }
 }
 
 /// What is taken in of a space that has `bytes` of versions.
-pub(crate) fn terms(is_carry_space: bool, takes: i16, bytes: u64) -> Terms {
+pub(crate) fn terms(is_carry_space: bool, takes: i16, bytes: u64) -> IngestPolicy {
     let takes = match takes {
-        SYSTEM => Takes::System {
-            most_bytes: CARRY_SPACE_BYTES,
-            bytes,
+        SYSTEM => IngestMode::SystemOnly {
+            max_bytes: MAX_CARRY_SPACE_BYTES,
+            used_bytes: bytes,
         },
-        FROZEN => Takes::Frozen,
-        ALL_BUT_FILES => Takes::AllButFiles,
-        _ => Takes::All,
+        FROZEN => IngestMode::Frozen,
+        ALL_BUT_FILES => IngestMode::NoNewFiles,
+        _ => IngestMode::All,
     };
-    Terms {
+    IngestPolicy {
         is_carry_space,
-        takes,
+        mode: takes,
     }
 }

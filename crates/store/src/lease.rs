@@ -61,32 +61,32 @@ impl LeaderLease {
     }
 }
 
-/// The outcome of [`crate::Store::take_lease`].
+/// The outcome of [`ClusterStore::acquire_lease`](crate::ClusterStore::acquire_lease).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TakeLease {
+pub enum AcquireOutcome {
     /// The caller holds the lease.
-    Taken(Lease),
+    Acquired(Lease),
     /// Another process holds it.
     HeldByOther {
         /// Time to expiry by the database's clock, unless the lease is renewed or released.
-        runs_out_in: Duration,
+        expires_in: Duration,
     },
 }
 
 /// Acquires one lease, retrying while the previous owner's transactions end.
-pub(crate) async fn take(
+pub(crate) async fn acquire(
     store: &(impl ClusterStore + ?Sized),
     shard: Shard,
     holder: Holder,
     ttl: Duration,
-) -> Result<TakeLease, StoreError> {
+) -> Result<AcquireOutcome, StoreError> {
     let attempt = || async {
         if let Some(lease) = store.acquire_leases(holder, &[shard], ttl).await?.pop() {
-            return Ok(TakeLease::Taken(lease));
+            return Ok(AcquireOutcome::Acquired(lease));
         }
         match store.cluster_snapshot().await?.lease(shard) {
-            Some(status) if status.lease.holder != holder => Ok(TakeLease::HeldByOther {
-                runs_out_in: status.expires_in,
+            Some(status) if status.lease.holder != holder => Ok(AcquireOutcome::HeldByOther {
+                expires_in: status.expires_in,
             }),
             _ => Err(StoreError::Aborted(STILL_LOCKED.to_owned())),
         }

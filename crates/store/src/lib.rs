@@ -6,8 +6,8 @@
 //! that only believes it still owns a shard can't write.
 //!
 //! [`Subscriptions`] is what hosting keeps beside them: it belongs to no shard, and any process
-//! writes it. [`Reasons`] is what they ask to have held.
-//! [`AuditTrail`] is what the operator asked.
+//! writes it. [`SpaceRefStore`] is what they ask to have held.
+//! [`AuditStore`] is what the operator asked.
 //!
 //! [`SqliteStore`] keeps them in one file, which a [`SqliteReader`] reads beside it;
 //! [`PostgresStore`] in a database that several processes may have open. What every kind
@@ -47,17 +47,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use engine::rows::{Batch, FileToFetch, FilesToFetch, Found, OpenedSpace, StoredVersion, Wanted};
+use engine::rows::{
+    Batch, OpenedSpace, PendingFile, PendingFiles, RowQuery, RowSet, StoredVersion,
+};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 
-pub use around::{Answer, Around, Call, Step, StepKind, StoreAround};
-pub use audit::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd};
+pub use around::{Call, InstrumentedStore, Middleware, Operation, OperationKind, StoreResult};
+pub use audit::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditStore, AuditedCall, CallOutcome};
 pub use clock::{ClockProblem, ClockState, ClockStatus, ClockStore, RetentionClock, check_clock};
 pub use cluster::notifications::{Listener, Topic};
 pub use cluster::snapshot::{ClusterSnapshot, LeaseStatus, WorkerStatus};
@@ -65,42 +67,44 @@ pub use cluster::{ClusterStore, WorkerInfo, WorkerLoad};
 pub use control::{
     ChangeKind, Control, ControlError, ControlStore, FlushStatus, PauseState, Scope, SpaceChange,
 };
-pub use files::{DroppedFile, FileUpload, KeptFile};
-pub use folder::{make_folder, sync_folder};
-pub use lease::{Holder, LeaderLease, Lease, Shard, TakeLease};
+pub use files::{DroppedFile, FileUpload, StoredFile};
+pub use folder::{create_folder, sync_folder};
+pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use maintenance::{MaintenanceStore, are_references_known};
 pub use metrics::{PoolMetrics, StoreMetrics};
 pub use postgres::{PostgresReader, PostgresStore};
-pub use proving::Tally;
+pub use proving::SpaceCounters;
 pub use rate_limits::{RateLimit, RateLimitStore};
-pub use reader::{HeldSpace, SpaceReader};
+pub use reader::{SpaceReader, SpaceStatus};
 pub use reasons::{
-    AskedSpace, ChangedPass, HeldAs, HostingStore, Reasons, RoomTaken, Suspended, WhyHeld,
-    subscription_of,
+    ChangedPass, HostingState, HostingStore, PassTarget, SpaceRefStore, SpaceReferences,
+    SuspensionTarget, Usage, referencing_subscription,
 };
 pub use recovery::{RecoveryStore, RollbackDetector, Watermark};
-pub use room::{room_left, room_of};
-pub use segments::{Backlog, Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
+pub use room::{quota_usage, remaining_quota};
+pub use segments::{
+    BackupLag, FlushBacklog, SegmentKey, SegmentReplacement, SegmentRow, StoreWriter,
+};
 pub use sqlite::{
     DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, SqliteStore, is_folder_locked, lock_folder,
 };
 pub use subscriptions::{
-    AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
+    AcceptedRequest, OverdueSubscription, SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 pub use totals::Totals;
 
-/// After so many segments of a store writer, the small ones are worth putting together.
+/// A space is queued for compaction each time a store writer has written this many segments.
 pub(crate) const SEGMENTS_TO_COMPACT: u64 = 64;
 
-/// A space the host is to hold.
+/// A space to be hosted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSpace {
     /// The space's id.
     pub space: ContentId,
     /// Canonical JSON of the constitution, without the `id` member.
     pub constitution: Vec<u8>,
-    /// The read key to let readers in on, in a private space. The constitution's
-    /// unless the operator named a later one.
+    /// The read key that admits readers to a private space. It is the constitution's, unless the
+    /// operator supplied a later one.
     pub read_key: Option<Did>,
 }
 
@@ -114,54 +118,54 @@ impl From<&Constitution> for NewSpace {
     }
 }
 
-/// A space that the bucket lists as held and whose entries are there, not here.
+/// A space that has a metadata backup in the bucket and must be restored from there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostSpace {
-    /// The space, with the read key to let readers in on until its history is read back.
+pub struct BackedUpSpace {
+    /// The space, with the read key to use until its access history is restored.
     pub space: NewSpace,
-    /// What the bucket's record of it counts.
+    /// The revision of the metadata backup.
     pub revision: u64,
-    /// When it was last written to, in seconds since 1970, as far as the bucket tells.
-    pub written: u64,
-    /// Whether it is held by the operator's word, and not for subscriptions alone.
+    /// The time of the last write according to the bucket, in seconds since 1970.
+    pub last_written_at: u64,
+    /// Whether the operator references the space.
     pub by_operator: bool,
 }
 
-/// A space the host holds.
+/// A hosted space and its counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CarriedSpace {
+pub struct HostedSpace {
     /// The space's id.
     pub space: ContentId,
     /// Canonical JSON of the constitution, without the `id` member.
     pub constitution: Vec<u8>,
     /// The current read key of a private space.
     pub read_key: Option<Did>,
-    /// Counts changes of this row, for the bucket's copy of it (08 §14.1).
+    /// Incremented by every change that the metadata backup must reflect (08 §14.1).
     pub revision: u64,
-    /// Bytes of all versions kept, as [`engine::rows::VersionRow::stored_bytes`] counts them.
+    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
     pub bytes: u64,
-    /// Versions kept, whole and stubs.
+    /// The number of stored versions, including stubs.
     pub versions: u64,
-    /// Bytes of the files that are whole in the bucket, with their chunk lists, and of the parts that
-    /// are there of others.
+    /// Bytes of the stored files and their chunk lists, plus the uploaded parts of incomplete
+    /// files.
     pub file_bytes: u64,
-    /// Whether it is held by the operator's word, and not for subscriptions alone.
+    /// Whether the operator references the space.
     pub by_operator: bool,
 }
 
-/// A space whose record in the bucket isn't known to be as its row is.
+/// A space whose metadata backup may be out of date.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnlistedSpace {
-    /// Its row.
-    pub row: CarriedSpace,
-    /// Whether anybody wants it held, be it suspended. Where nobody does, the bucket is to have no
-    /// record of it.
-    pub is_held: bool,
+pub struct PendingMetadata {
+    /// The space's current row.
+    pub row: HostedSpace,
+    /// Whether anything references the space, even if it is suspended. If not, the backup must be
+    /// deleted.
+    pub is_referenced: bool,
 }
 
-/// What a front-end needs to judge a proof (04 §5.3, §6.3).
+/// The information that a front-end needs to verify a reader's proof (04 §5.3, §6.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Door {
+pub struct ReadPolicy {
     /// The current read key of a private space; `None` for a public one.
     pub read_key: Option<Did>,
 }
@@ -169,52 +173,52 @@ pub struct Door {
 /// One space's batch in a group commit.
 #[derive(Clone, Debug)]
 pub struct SpaceBatch {
-    /// The space it is for.
+    /// The space to write to.
     pub space: ContentId,
-    /// What is to be written.
+    /// The changes.
     pub batch: Arc<Batch>,
 }
 
-/// Why the store could not do what it was asked.
+/// The failure of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The lease's term is over. Nothing was written; whoever holds it must stop.
+    /// The lease's term is over. Nothing was written, and the former owner must stop.
     #[error("the shard's lease was taken over: its term is no longer current")]
     Fenced,
-    /// The space was never carried here, so there is nothing to write about it.
+    /// The database has no row for the space.
     #[error("the space is not hosted here")]
-    NotHeld,
-    /// Everything of the space is being deleted, which is to end before it is held again.
+    NotHosted,
+    /// The space is being deleted and cannot be hosted again until that has finished.
     #[error("the space's earlier data is still being deleted: try again later")]
     Deleting,
-    /// The database did not answer, or answered that it can't now. Worth trying again.
+    /// The database did not respond or cannot serve requests. Worth retrying.
     #[error("the database is unavailable: {0}")]
     Unavailable(String),
     /// This operation failed, for example in a deadlock, while others may succeed. Worth retrying.
     #[error("the database aborted an operation: {0}")]
     Aborted(String),
-    /// What is stored is not what this program writes. Trying again won't help.
+    /// The stored data is invalid. Retrying will not help.
     #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
     Corrupt(String),
     /// The schema is older than this program's, or newer and not declared compatible with it.
     #[error("the database schema is at version {found}, but this release uses version {known}{}", schema::remedy(*.found, *.known))]
     UnknownSchema {
-        /// The last migration the database has been through.
+        /// The last migration applied to the database.
         found: i64,
         /// The last migration of this program.
         known: i64,
     },
 }
 
-/// Why one batch was cut out of a group commit while the rest landed.
+/// The reason why one batch of a group commit was rejected. The other batches are unaffected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BatchError {
-    /// The space is not held (any more).
+    /// The space is not hosted.
     #[error("the space is not hosted here")]
-    NotHeld,
-    /// The batch contradicts what is stored. Nothing of it was written.
+    NotHosted,
+    /// The batch contradicts the stored state. None of it was written.
     #[error("the batch conflicts with the stored state: {0}")]
-    DoesNotFit(String),
+    Conflict(String),
 }
 
 /// Where a host's entries live. One conformance suite runs against every kind.
@@ -223,23 +227,23 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
     /// The outbox, flush requests and bucket pause. Handlers use [`Control`] instead.
     fn control(&self) -> &dyn ControlStore;
 
-    /// How many shards spaces are divided into.
+    /// The number of shards.
     fn shards(&self) -> u32;
 
-    /// The shard a space is in.
+    /// The shard that contains a space.
     fn shard_of(&self, space: &ContentId) -> Shard;
 
     // Single leases, for commands. Workers use the batches of `ClusterStore`.
 
     /// Like [`ClusterStore::acquire_leases`] for one shard, but waits for the previous owner's
     /// transactions to end. [`StoreError::Aborted`] if that takes over ten seconds.
-    async fn take_lease(
+    async fn acquire_lease(
         &self,
         shard: Shard,
         holder: Holder,
         ttl: Duration,
-    ) -> Result<TakeLease, StoreError> {
-        lease::take(self, shard, holder, ttl).await
+    ) -> Result<AcquireOutcome, StoreError> {
+        lease::acquire(self, shard, holder, ttl).await
     }
     /// Renews a lease for `ttl`. [`StoreError::Fenced`] if it was taken over.
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> Result<(), StoreError>;
@@ -248,45 +252,44 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
 
     // Which spaces the host holds.
 
-    /// Holds a space by the operator's word, or, when it is held by that already, changes its read key.
-    /// One that is held for subscriptions and has versions keeps the read key that its history says.
-    /// Returns the row as it is now.
-    async fn carry(&self, lease: &Lease, space: &NewSpace) -> Result<CarriedSpace, StoreError>;
-    /// Takes the operator's word for a space back. It is held on if a subscription asks for it; its
-    /// entries stay in any case. False if it was not held by the operator's word.
-    async fn stop_carrying(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError>;
-    /// The spaces held, by id (order of digests), after `after`, at most `limit`.
-    async fn carried(
+    /// Adds the operator's reference to a space, or changes its read key if that reference exists.
+    /// A space that has versions and is hosted only for subscriptions keeps the read key from its
+    /// access history. Returns the updated row.
+    async fn host_space(&self, lease: &Lease, space: &NewSpace) -> Result<HostedSpace, StoreError>;
+    /// Removes the operator's reference to a space, which stays hosted if a subscription references
+    /// it. Its data is kept either way. False if there was no such reference.
+    async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError>;
+    /// At most `limit` hosted spaces with ids after `after`, ordered by digest.
+    async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> Result<Vec<CarriedSpace>, StoreError>;
-    /// What a front-end needs to let someone in; `None` where the space is not held.
-    /// Costs the same either way.
-    async fn door(&self, space: &ContentId) -> Result<Option<Door>, StoreError>;
+    ) -> Result<Vec<HostedSpace>, StoreError>;
+    /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
+    async fn read_policy(&self, space: &ContentId) -> Result<Option<ReadPolicy>, StoreError>;
 
-    /// Has everything of a space deleted that is held no more; it can't be held again until
-    /// that is done. False where it is held.
+    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. False
+    /// if it is still hosted.
     async fn begin_deleting(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError>;
-    /// Spaces of a shard that are being deleted, the longest first.
+    /// At most `limit` spaces that are being deleted, oldest first.
     async fn spaces_to_delete(
         &self,
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Deletes some thousand rows of a space that is being deleted. True once there was
-    /// nothing but the space's own row.
-    async fn delete_some(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError>;
-    /// Forgets the space itself.
-    async fn end_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
+    /// Deletes a few thousand rows of a space that is being deleted. True if only its row in
+    /// `spaces` was left.
+    async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError>;
+    /// Deletes the space's row in `spaces`.
+    async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
 
     // One space.
 
-    /// What a space needs at first touch; `None` where it is not held.
-    async fn open(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError>;
-    /// What is held of what a batch names.
-    async fn read(&self, space: &ContentId, wanted: &Wanted) -> Result<Found, StoreError>;
-    /// The runs of each of some collections, in order, all of one moment. Both depths have the same
+    /// The state that the engine needs to open a space, or `None` if it is not hosted.
+    async fn open_space(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError>;
+    /// Looks up the stored versions, record heads and bodies that an inbound batch refers to.
+    async fn read(&self, space: &ContentId, wanted: &RowQuery) -> Result<RowSet, StoreError>;
+    /// The runs of each collection, in order and from one snapshot. Both depths have the same
     /// boundaries, so a shallow run may be empty.
     async fn runs(
         &self,
@@ -294,7 +297,7 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
         collections: &[String],
         depth: Depth,
     ) -> Result<Vec<Vec<Run>>, StoreError>;
-    /// The items of a collection that are in each of some spans, in sync's order.
+    /// The items of a collection within each span, in sync order.
     async fn items(
         &self,
         space: &ContentId,
@@ -302,20 +305,20 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
         depth: Depth,
         spans: &[Span],
     ) -> Result<Vec<Vec<Item>>, StoreError>;
-    /// Versions by id, in the order asked, those held only; stops before `max_bytes`
-    /// of pieces but always gives the first that is held.
+    /// The stored versions among `ids`, in the order requested. Stops before exceeding `max_bytes`,
+    /// but always returns the first stored one.
     async fn versions(
         &self,
         space: &ContentId,
         ids: &[ContentId],
         max_bytes: usize,
     ) -> Result<Vec<StoredVersion>, StoreError>;
-    /// Bytes of the versions that count where a space may take in only so many: all of them, or
-    /// those of `sys.*` where it is held for these alone. Not held, it has none.
-    async fn bytes_taken(&self, space: &ContentId) -> Result<u64, StoreError>;
-    /// Writes batches of spaces of the lease's shard in one transaction. A batch that
-    /// fails is cut out and the rest lands; the outer error means that nothing did.
-    /// The answers are in the order of `batches`.
+    /// The bytes that count toward a space's size limit: those of all versions, or only those of
+    /// `sys.*` if it is hosted just as a carry space. 0 if it is not hosted.
+    async fn bytes_used(&self, space: &ContentId) -> Result<u64, StoreError>;
+    /// Commits batches for spaces of the lease's shard in one transaction, and returns a result for
+    /// each, in order. A rejected batch does not affect the others. The outer error applies to all
+    /// batches.
     async fn commit(
         &self,
         lease: &Lease,
@@ -324,219 +327,223 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
 
     // What is to be read back from the bucket.
 
-    /// Holds spaces of the lease's shard that are known from the bucket, in one step. They
-    /// are to be read back; until they are, what comes from there ([`Batch::in_bucket`]) waits for
-    /// no segment. One that was ever held here is left as it is, unless `also_held`: then it is
-    /// to be read back as well if it is held now. Says how many are to be read back since.
-    async fn carry_lost(
+    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
+    /// restore, atomically. Until a space is restored, versions read from the bucket
+    /// ([`Batch::in_bucket`]) are not flushed. A space that already has a row is left unchanged,
+    /// unless it is hosted and `include_hosted` is set. Returns the number of spaces scheduled.
+    async fn schedule_restores(
         &self,
         lease: &Lease,
-        spaces: &[LostSpace],
-        also_held: bool,
+        spaces: &[BackedUpSpace],
+        include_hosted: bool,
     ) -> Result<u64, StoreError>;
-    /// Spaces of a shard that are yet to be read back, those written to last first.
+    /// At most `limit` spaces that need a restore, most recently written first.
     async fn spaces_to_restore(
         &self,
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Notes of which versions a segment has a body that is not kept: before the segment itself is
-    /// noted, so that it comes to be rewritten.
-    async fn note_dropped_bodies(
+    /// Records versions whose dropped bodies a segment still contains. Call it before recording
+    /// that segment, so that compaction rewrites it.
+    async fn record_dropped_bodies(
         &self,
         lease: &Lease,
         space: &ContentId,
         versions: &[ContentId],
     ) -> Result<(), StoreError>;
-    /// Notes that a space was read back whole. What came from the bucket and is in no segment that
-    /// is noted waits for one from now on.
+    /// Records that a restore is complete. Restored versions that are in no recorded segment now
+    /// need a flush.
     async fn mark_restored(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
 
     // What is in the bucket.
 
-    /// Spaces of a shard whose records in the bucket are to be written or taken away.
-    async fn spaces_to_list(
+    /// At most `limit` spaces whose metadata backups must be written or deleted.
+    async fn pending_metadata_backups(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> Result<Vec<UnlistedSpace>, StoreError>;
-    /// The space's row, if it is among [`Store::spaces_to_list`].
-    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError>;
-    /// Notes of which revision a space's record in the bucket is; of a space that is held no
-    /// more, since which there is none.
-    async fn mark_listed(
+    ) -> Result<Vec<PendingMetadata>, StoreError>;
+    /// The space's row, if its metadata backup must be written or deleted.
+    async fn pending_metadata_backup(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<PendingMetadata>, StoreError>;
+    /// Records the revision at which a space's metadata backup was written or deleted.
+    async fn mark_metadata_backed_up(
         &self,
         lease: &Lease,
         space: &ContentId,
         revision: u64,
     ) -> Result<(), StoreError>;
 
-    /// Spaces of a shard with versions (or a changed body) no segment holds yet, oldest first.
-    async fn spaces_to_segment(
+    /// At most `limit` spaces with unflushed versions or bodies, oldest first.
+    async fn spaces_to_flush(
         &self,
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// How far the bucket is behind in these shards. Costs the same however much waits, but for the
-    /// files to be fetched: of these at most `most_files` are counted.
-    async fn behind(&self, shards: &[Shard], most_files: usize) -> Result<Behind, StoreError>;
-    /// Versions no segment holds yet, in the order they were written, up to `max_bytes` (at least one).
-    async fn unsegmented(
+    /// The backup lag of these shards. The cost does not depend on the backlog, except that it
+    /// counts up to `max_files` files to fetch.
+    async fn backup_lag(&self, shards: &[Shard], max_files: usize)
+    -> Result<BackupLag, StoreError>;
+    /// Unflushed versions in commit order: at least one, and otherwise up to `max_bytes`.
+    async fn unflushed_versions(
         &self,
         space: &ContentId,
         max_bytes: usize,
     ) -> Result<Vec<StoredVersion>, StoreError>;
-    /// The extent of [`Store::unsegmented`], without reading the versions. `None` if there are none.
-    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError>;
-    /// The store writer of this lease's term for a space, made from `fresh` if there is none yet.
+    /// The extent of [`Self::unflushed_versions`], without reading them. `None` if there are none.
+    async fn flush_backlog(&self, space: &ContentId) -> Result<Option<FlushBacklog>, StoreError>;
+    /// The space's store writer for this lease's term. Creates it with `new_id` if there is none.
     async fn store_writer(
         &self,
         lease: &Lease,
         space: &ContentId,
-        fresh: [u8; 16],
+        new_id: [u8; 16],
     ) -> Result<StoreWriter, StoreError>;
-    /// The store writers of a space of all terms that this database saw.
+    /// The ids of the space's store writers, for all terms known to this database.
     async fn store_writers(&self, space: &ContentId) -> Result<Vec<[u8; 16]>, StoreError>;
-    /// Notes that `host/writers/…` names the store writer in the bucket.
+    /// Records that `host/writers/…` in the bucket lists the store writer.
     async fn mark_writer_announced(
         &self,
         lease: &Lease,
         space: &ContentId,
         writer: [u8; 16],
     ) -> Result<(), StoreError>;
-    /// Notes a segment that is in the bucket, and then marks its versions known. One that is cut short
-    /// may leave a space among [`Store::spaces_to_segment`] of which nothing is [`Store::unsegmented`]:
-    /// whoever comes upon it calls [`Store::none_to_segment`].
+    /// Records an uploaded segment, then marks its versions as flushed. An interrupted call may
+    /// leave the space in [`Self::spaces_to_flush`] with nothing to flush;
+    /// [`Self::refresh_flush_state`] repairs that.
     async fn record_segment(
         &self,
         lease: &Lease,
         space: &ContentId,
         segment: &SegmentRow,
     ) -> Result<(), StoreError>;
-    /// Has a space no longer wait for a segment if nothing of it does.
-    async fn none_to_segment(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
-    /// The segments recorded for a space, by writer and counter.
+    /// Removes a space from [`Self::spaces_to_flush`] if it has no unflushed versions.
+    async fn refresh_flush_state(&self, lease: &Lease, space: &ContentId)
+    -> Result<(), StoreError>;
+    /// A space's recorded segments, ordered by store writer and counter.
     async fn segments(&self, space: &ContentId) -> Result<Vec<SegmentRow>, StoreError>;
-    /// Where these are, without what is in them.
+    /// Like [`Self::segments`], but returns only the keys.
     async fn segment_keys(&self, space: &ContentId) -> Result<Vec<SegmentKey>, StoreError>;
 
-    /// Spaces of a shard with segments that have been worth rewriting for at least so long:
-    /// with a body that was dropped, with many small ones, or after others wrote there. The
-    /// longest first.
+    /// At most `limit` spaces that have needed compaction for at least `min_age`, oldest first. The
+    /// causes are a dropped body, many small segments, or writes by an earlier owner.
     async fn spaces_to_compact(
         &self,
         shard: Shard,
-        waited: Duration,
+        min_age: Duration,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Versions whose bodies were dropped, and which a segment may still hold.
+    /// Versions whose dropped bodies a segment may still contain.
     async fn dropped_bodies(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError>;
-    /// Versions that were removed ([`Reasons::narrow`]), and which a segment may still hold.
+    /// Pruned versions ([`SpaceRefStore::prune`](crate::SpaceRefStore::prune)) that a segment may
+    /// still contain.
     async fn removed_versions(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError>;
-    /// Notes segments that are in the bucket in the place of others, in one step. The others
-    /// are [`Store::replaced_segments`] from then on.
+    /// Atomically records uploaded segments in place of others, which become
+    /// [`Self::replaced_segments`].
     async fn replace_segments(
         &self,
         lease: &Lease,
         space: &ContentId,
-        replacement: &Replacement,
+        replacement: &SegmentReplacement,
     ) -> Result<(), StoreError>;
-    /// Segments that are to be deleted from the bucket, since others hold what they held.
+    /// Segments that compaction has superseded and that must be deleted from the bucket.
     async fn replaced_segments(&self, space: &ContentId) -> Result<Vec<SegmentKey>, StoreError>;
-    /// Notes that replaced segments are gone from the bucket. What came to be worth rewriting
-    /// meanwhile still is.
+    /// Records that the replaced segments were deleted. The space stays queued if it has needed
+    /// compaction again since.
     async fn mark_compacted(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
 
     // Files that versions kept whole name (05 §16.6). A commit says who names which; with a
     // body that is dropped go its names.
 
-    /// Files of a space to be fetched: those wanted last first, and of one second by id and size,
-    /// the greatest first; after `after`, at most `limit`.
+    /// At most `limit` files to fetch, continuing after `after`. They are in descending order of
+    /// the time they became wanted, then id, then size.
     async fn files_to_fetch(
         &self,
         space: &ContentId,
-        after: Option<&FileToFetch>,
+        after: Option<&PendingFile>,
         limit: usize,
-    ) -> Result<FilesToFetch, StoreError>;
-    /// Versions whose files aren't to be fetched, since they didn't stand when a batch named them, in
-    /// the order they were written; after `after`, at most `limit`.
-    async fn withheld(
+    ) -> Result<PendingFiles, StoreError>;
+    /// At most `limit` versions after `after`, in commit order, whose files are not fetched because
+    /// the version did not stand when it was committed.
+    async fn withheld_versions(
         &self,
         space: &ContentId,
         after: Option<&ContentId>,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// What is in the bucket of a file being put. `None` where nothing was begun, or where it
-    /// isn't to be fetched (any more).
+    /// The progress of a file's upload. `None` if none was started or the file is no longer wanted.
     async fn file_upload(
         &self,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
     ) -> Result<Option<FileUpload>, StoreError>;
-    /// Notes how a file is about to be put, in place of what was noted before, which the caller
-    /// gave up. Its size must be known to be the one its id has. False, and nothing is noted,
-    /// where it isn't to be fetched any more.
-    async fn begin_file(
+    /// Records the start of an upload, replacing any earlier one, which the caller must have
+    /// aborted. The size must have been verified against the id. False, with no change, if the file
+    /// is no longer wanted.
+    async fn begin_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
         upload: Option<&str>,
     ) -> Result<bool, StoreError>;
-    /// Notes a part that is in the bucket, which counts for the space from then on. False where the
-    /// file isn't to be fetched any more, or `upload` isn't the one noted.
-    async fn note_file_part(
+    /// Records an uploaded part, which then counts toward the space's size. False if the file is no
+    /// longer wanted or `upload` is not the recorded upload.
+    async fn record_file_part(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         upload: &str,
         index: u32,
         tag: &str,
     ) -> Result<bool, StoreError>;
-    /// Notes that a file and its chunk list are whole in the bucket, under a store writer. From
-    /// then on all of it counts for the space, and other sizes of its id are not to be fetched. False
-    /// where no version names it, or it is being deleted: it is among the dropped ones then.
-    async fn keep_file(
+    /// Records that a file and its chunk list are complete in the bucket. The whole file then
+    /// counts toward the space's size, and other sizes of its id are no longer fetched. False if
+    /// the file is unreferenced or being deleted, in which case it is queued for deletion.
+    async fn finish_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
     ) -> Result<bool, StoreError>;
-    /// A file that is whole in the bucket and that a version kept whole names. Costs the same
-    /// where there is none.
-    async fn kept_file(
+    /// Looks up a stored file that a whole version references. Takes the same time if there is
+    /// none.
+    async fn stored_file(
         &self,
         space: &ContentId,
         id: &FileId,
-    ) -> Result<Option<KeptFile>, StoreError>;
-    /// All of these of a space, by id, after `after`, at most `limit`.
-    async fn kept_files(
+    ) -> Result<Option<StoredFile>, StoreError>;
+    /// At most `limit` stored files with ids after `after`, ordered by id.
+    async fn stored_files(
         &self,
         space: &ContentId,
         after: Option<FileId>,
         limit: usize,
-    ) -> Result<Vec<KeptFile>, StoreError>;
-    /// Notes that the bucket hasn't a kept file as it should be. What is there is to be deleted,
-    /// and once that is done the file is to be fetched again.
-    async fn lose_file(
+    ) -> Result<Vec<StoredFile>, StoreError>;
+    /// Records that a stored file is missing or damaged in the bucket. Its objects are deleted, and
+    /// then it is fetched again.
+    async fn mark_file_lost(
         &self,
         lease: &Lease,
         space: &ContentId,
         id: &FileId,
     ) -> Result<(), StoreError>;
-    /// Spaces of a shard with files dropped by `cutoff` (seconds since 1970) or lost, oldest first.
+    /// At most `limit` spaces with files that are lost or were dropped by `cutoff` (seconds since
+    /// 1970), oldest first.
     async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
         cutoff: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Begins to delete a space's files dropped by `cutoff`, at most `limit`, oldest first. Those whose
-    /// deletion was begun and not ended come again. Of a space that is being deleted these are all
-    /// of which there is something in the bucket.
+    /// Starts deleting at most `limit` files dropped by `cutoff`, oldest first. Unfinished
+    /// deletions are returned again. For a space that is being deleted, this covers every file with
+    /// objects in the bucket.
     async fn begin_deleting_files(
         &self,
         lease: &Lease,
@@ -544,54 +551,53 @@ pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
         cutoff: u64,
         limit: usize,
     ) -> Result<Vec<DroppedFile>, StoreError>;
-    /// Notes that files are gone from the bucket. One that versions came to name meanwhile is to
-    /// be fetched; one that was put again since its deletion was begun is to be deleted again.
-    async fn end_deleting_files(
+    /// Records that files were deleted from the bucket. A file that was referenced again in the
+    /// meantime is fetched again; one that was uploaded again is deleted again.
+    async fn finish_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
-        files: &[NamedFile],
+        files: &[FileRef],
     ) -> Result<(), StoreError>;
 
     // What is proven.
 
-    /// What a space held is said to come to; `None` where it is not held.
-    async fn tally(&self, space: &ContentId) -> Result<Option<Tally>, StoreError>;
-    /// Has versions wait for a segment again, since none in the bucket holds them.
-    async fn segment_again(
+    /// The counters that a scrub verifies, or `None` if the space is not hosted.
+    async fn space_counters(&self, space: &ContentId) -> Result<Option<SpaceCounters>, StoreError>;
+    /// Queues versions for another flush because no segment in the bucket contains them.
+    async fn requeue_for_flush(
         &self,
         lease: &Lease,
         space: &ContentId,
         versions: &[ContentId],
     ) -> Result<(), StoreError>;
-    /// Has a space held be read back from the bucket, all of it. What is stored of it is set
-    /// aside: it stays under an id that no space has, as of a space that is no longer held, until
-    /// the space is proven whole again.
-    async fn set_aside(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
-    /// Spaces of a shard with how long ago each was proven, the longest first. One that came
-    /// to be held since had nothing to prove then.
-    async fn spaces_to_prove(
+    /// Schedules a full restore of a hosted space. Its current rows move to a synthetic id that is
+    /// not hosted, and stay there until the restored space passes a scrub.
+    async fn quarantine(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError>;
+    /// At most `limit` spaces with the time since their last scrub, longest first. A new space
+    /// counts as scrubbed when it was added.
+    async fn spaces_to_scrub(
         &self,
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<(ContentId, Duration)>, StoreError>;
-    /// Notes that a space was proven now. Where it is whole, was read back, and holds as many
-    /// versions as what was set aside of it, that is to be deleted from then on.
-    async fn mark_proven(
+    /// Records a scrub. Starts deleting the space's quarantined rows if it is intact, restored, and
+    /// has at least as many versions as they do.
+    async fn mark_scrubbed(
         &self,
         lease: &Lease,
         space: &ContentId,
-        is_whole: bool,
+        is_intact: bool,
     ) -> Result<(), StoreError>;
 
     // The host itself.
 
-    /// A fact about the host kept with its entries, such as its DID.
-    async fn host_fact(&self, name: &str) -> Result<Option<String>, StoreError>;
-    /// Keeps a fact unless there is one by that name; returns the one that is kept.
-    async fn keep_host_fact(&self, name: &str, value: &str) -> Result<String, StoreError>;
+    /// A host-wide property, such as the host's DID.
+    async fn host_property(&self, name: &str) -> Result<Option<String>, StoreError>;
+    /// Sets a property unless it exists, and returns the stored value.
+    async fn init_host_property(&self, name: &str, value: &str) -> Result<String, StoreError>;
     /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
     async fn probe(&self) -> Result<(), StoreError>;
-    /// Finishes what is under way and closes the database.
+    /// Waits for operations in flight, then closes the database.
     async fn close(&self);
 }

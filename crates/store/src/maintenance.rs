@@ -23,10 +23,11 @@ pub(crate) const CLEAR_BACKLOG: &str = "DELETE FROM host_facts WHERE name = 'pas
 /// Storage for host-wide maintenance.
 #[async_trait]
 pub trait MaintenanceStore: Send + Sync {
-    /// A handle on the same connections for the leader's jobs. These writes check the term inside their
-    /// transaction and fail with [`StoreError::Fenced`] once it is over: `write_subscription`,
-    /// `forget_subscription`, `mark_documented`, `mark_document_deleted`, `write_room`,
-    /// `give_up_unexplained`, `track_pass_backlog` and `prune_rate_limits`.
+    /// A handle on the same connections for the leader's jobs. These writes check the term inside
+    /// their transaction and fail with [`StoreError::Fenced`] once it is over:
+    /// `write_subscription`, `delete_subscription`, `mark_subscription_backed_up`,
+    /// `mark_subscription_backup_deleted`, `set_quota_state`, `orphan_unclaimed_spaces`,
+    /// `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 
     /// Records that passes were pending at `seen_at`, or that none are. Returns since when every check
@@ -43,8 +44,8 @@ pub trait MaintenanceStore: Send + Sync {
 /// # Errors
 /// The store's.
 pub async fn are_references_known(store: &dyn HostingStore, now: u64) -> Result<bool, StoreError> {
-    let is_restored = store.is_restored().await?;
-    let has_backlog = is_restored && !store.knows_all_reasons().await?;
+    let is_restored = store.is_restore_complete().await?;
+    let has_backlog = is_restored && !store.are_references_current().await?;
     let since = store.track_pass_backlog(has_backlog.then_some(now)).await?;
     Ok(is_restored && since.is_none_or(|since| now.saturating_sub(since) >= MAX_BACKLOG_SECONDS))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use instrumentation::{OperationMetrics, Registry, child_span};
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
-use crate::{Answer, Around, Call, Step, StoreAround, StoreError};
+use crate::{Call, InstrumentedStore, Middleware, Operation, StoreError, StoreResult};
 
 /// The values of [`Call::group`]. A histogram per method would be over a thousand series.
 const GROUPS: &[&str] = &[
@@ -51,27 +51,30 @@ impl StoreMetrics {
     }
 
     /// Wraps `store`. The result implements the same store traits.
-    pub fn instrument<S: ?Sized>(&self, store: Arc<S>) -> Arc<StoreAround<StoreMetrics, S>> {
+    pub fn instrument<S: ?Sized>(&self, store: Arc<S>) -> Arc<InstrumentedStore<StoreMetrics, S>> {
         let around = self.clone();
-        Arc::new(StoreAround { store, around })
+        Arc::new(InstrumentedStore {
+            store,
+            middleware: around,
+        })
     }
 }
 
-impl Around for StoreMetrics {
-    fn around<T: Send>(
+impl Middleware for StoreMetrics {
+    fn call<T: Send>(
         &self,
-        step: Step,
-        answer: impl Future<Output = Answer<T>> + Send,
-    ) -> impl Future<Output = Answer<T>> + Send {
-        let Step { name, group, .. } = step;
+        step: Operation,
+        answer: impl Future<Output = StoreResult<T>> + Send,
+    ) -> impl Future<Output = StoreResult<T>> + Send {
+        let Operation { name, group, .. } = step;
         self.around_call(Call { name, group }, answer)
     }
 
     fn around_call<T: Send>(
         &self,
         Call { name, group }: Call,
-        answer: impl Future<Output = Answer<T>> + Send,
-    ) -> impl Future<Output = Answer<T>> + Send {
+        answer: impl Future<Output = StoreResult<T>> + Send,
+    ) -> impl Future<Output = StoreResult<T>> + Send {
         debug_assert!(GROUPS.contains(&group), "unlisted group {group}");
         let span = child_span!("database", operation = group, method = name);
         self.operations.observe(group, span, answer, is_healthy)
@@ -79,9 +82,9 @@ impl Around for StoreMetrics {
 }
 
 /// Whether the database worked, even if its answer is negative.
-fn is_healthy<T>(result: &Answer<T>) -> bool {
-    use StoreError::{Deleting, Fenced, NotHeld};
-    matches!(result, Ok(_) | Err(Fenced | NotHeld | Deleting))
+fn is_healthy<T>(result: &StoreResult<T>) -> bool {
+    use StoreError::{Deleting, Fenced, NotHosted};
+    matches!(result, Ok(_) | Err(Fenced | NotHosted | Deleting))
 }
 
 /// The metrics of the Postgres connection pool. Clones share their values.

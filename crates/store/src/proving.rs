@@ -6,15 +6,15 @@ use minca_record::hash::sha256;
 /// Bytes of an id that a space's shard may be made of.
 const SHARD_BYTES: usize = 8;
 
-/// What a space's row says of its entries, and which of them wait for a segment.
+/// The counters of a space that a scrub verifies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Bytes of all versions kept, as [`engine::rows::VersionRow::stored_bytes`] counts them.
+pub struct SpaceCounters {
+    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
     pub bytes: u64,
-    /// Versions kept, whole and stubs.
+    /// The number of stored versions, including stubs.
     pub versions: u64,
-    /// Versions that no segment holds as they are now.
-    pub waiting: Vec<ContentId>,
+    /// Versions whose current form is in no segment yet.
+    pub unflushed: Vec<ContentId>,
 }
 
 /// The id under which entries of a space are set aside that had this number in its database.

@@ -1,32 +1,30 @@
-//! Reading all of a space beside whoever writes it.
+//! Read-only access to whole spaces while a host may be running.
 
 use async_trait::async_trait;
 use engine::rows::StoredVersion;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
 
-use crate::{CarriedSpace, StoreError};
+use crate::{HostedSpace, StoreError};
 
-/// What is stored of spaces, for whoever takes them elsewhere. No lock and no lease is taken,
-/// and nothing is written.
+/// Reads spaces for export. It takes no lock or lease and writes nothing.
 #[async_trait]
 pub trait SpaceReader: Send {
-    /// A space's row; `None` where it is not held.
-    async fn held(&mut self, space: &ContentId) -> Result<Option<HeldSpace>, StoreError>;
-    /// All versions of a space, in the order they were written, all of one moment. Read as
-    /// they are taken: few are in memory at a time. [`StoreError::NotHeld`] where there is no
-    /// such space.
+    /// A space's row, or `None` if it is not hosted.
+    async fn space_status(&mut self, space: &ContentId) -> Result<Option<SpaceStatus>, StoreError>;
+    /// Streams all versions of a space in commit order, from one snapshot. Only a few are in memory
+    /// at a time. [`StoreError::NotHosted`] if the space is unknown.
     async fn all_versions<'a>(
         &'a mut self,
         space: &ContentId,
     ) -> Result<BoxStream<'a, Result<StoredVersion, StoreError>>, StoreError>;
 }
 
-/// A space that is held, as it is read beside its host.
+/// A hosted space and its restore state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldSpace {
-    /// Its row.
-    pub row: CarriedSpace,
-    /// Whether it is yet to be read back from the bucket, so that not all of it is stored.
-    pub is_lost: bool,
+pub struct SpaceStatus {
+    /// The space's row.
+    pub row: HostedSpace,
+    /// Whether a restore is pending, in which case the stored data is incomplete.
+    pub needs_restore: bool,
 }

@@ -12,20 +12,22 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use engine::rows::Terms;
-use hosting::reasons::Reason;
-use hosting::room::{Fullness, PassedSpace};
+use engine::rows::IngestPolicy;
+use hosting::quota::{QuotaLevel, RequestedSpace};
+use hosting::references::Reference;
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
 use crate::codec::{count, did, id};
 use crate::holding::terms;
 use crate::subscriptions::id as subscription_id;
-use crate::{Lease, MaintenanceStore, NewSpace, RateLimitStore, Shard, StoreError, Subscriptions};
+use crate::{
+    Lease, MaintenanceStore, NewSpace, RateLimitStore, Shard, StoreError, SubscriptionStore,
+};
 
-/// A record of a carry space that may be a pass, and was written since it was last read.
+/// A record of a carry space that may be a pass and has changed since it was last processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedPass {
     /// The carry space.
@@ -36,116 +38,117 @@ pub struct ChangedPass {
     pub version: ContentId,
 }
 
-/// What a pass that was read asks for.
+/// The space that a valid pass references.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AskedSpace {
+pub struct PassTarget {
     /// The space, with its constitution's read key.
     pub space: NewSpace,
-    /// Whether there is no room for it, so that it is held only once there is. What is held for the pass
-    /// already stays, and so does what is held since a restore.
-    pub waits: bool,
+    /// Whether the pass must wait for free quota. Ignored if the pass is already active, or if the
+    /// space was restored and is still unclaimed.
+    pub is_waiting: bool,
 }
 
-/// What a carry space and the spaces its passes name take.
+/// The storage used by a carry space and the spaces that its passes reference.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoomTaken {
-    /// Bytes of the carry space.
+pub struct Usage {
+    /// The size of the carry space itself, in bytes.
     pub carry_space_bytes: u64,
-    /// The spaces that its passes name, in the order they were first seen.
-    pub passed: Vec<PassedSpace>,
+    /// The spaces that its passes reference, in the order they were first seen.
+    pub passed: Vec<RequestedSpace>,
 }
 
-/// Why one space is held, or isn't.
+/// The references to a space, and their effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WhyHeld {
-    /// Whether it is held.
-    pub is_held: bool,
-    /// Whether the operator says that it is.
+pub struct SpaceReferences {
+    /// Whether the space is hosted.
+    pub is_hosted: bool,
+    /// Whether the operator references the space.
     pub by_operator: bool,
-    /// The subscriptions that ask for it, and whether each waits for room.
-    pub asked: Vec<(Reason, bool)>,
-    /// Whether the operator suspended it.
+    /// The references by subscriptions, each with whether it is waiting for quota.
+    pub by_subscriptions: Vec<(Reference, bool)>,
+    /// Whether the operator suspended the space.
     pub is_suspended: bool,
-    /// Whether only the space's own records are taken in.
+    /// Whether only `sys.*` records are accepted.
     pub is_frozen: bool,
-    /// Whether no more files are begun for it, since nobody who asks for it has room.
-    pub do_files_wait: bool,
-    /// When it may be deleted, in seconds since 1970, if nobody asks for it until then.
+    /// Whether new files are refused because every referencing subscription is at its quota.
+    pub are_files_paused: bool,
+    /// When the space may be deleted unless it is referenced again, in seconds since 1970.
     pub delete_at: Option<u64>,
 }
 
-/// How a space is held.
+/// The conditions under which a space is hosted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldAs {
+pub struct HostingState {
     /// The current read key of a private space.
     pub read_key: Option<Did>,
-    /// What is taken in of it.
-    pub terms: Terms,
+    /// The writes that the space accepts.
+    pub policy: IngestPolicy,
 }
 
-impl HeldAs {
-    /// Whether it is held alike, however much there is of it.
-    pub fn is_like(&self, other: &HeldAs) -> bool {
-        self.read_key == other.read_key && self.terms.are_like(&other.terms)
+impl HostingState {
+    /// Whether two states are equal apart from the space's size.
+    pub fn is_equivalent(&self, other: &HostingState) -> bool {
+        self.read_key == other.read_key && self.policy.is_same_kind(&other.policy)
     }
 }
 
-/// Whom an operator shuts out. What is stored stays, and comes back with them.
+/// The target of a suspension. Its data is kept, and is served again when the suspension ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Suspended {
-    /// An account: nothing is held for its carry spaces, and it can attach none.
+pub enum SuspensionTarget {
+    /// An account: its carry spaces reference nothing, and it cannot attach one.
     Account(Did),
-    /// A space: it is as if it weren't held.
+    /// A space: it is treated as not hosted.
     Space(ContentId),
-    /// An address: nobody is served there.
+    /// A client address: its connections are refused.
     Address(IpAddr),
 }
 
 /// See the module's documentation. One conformance suite runs against every kind of store.
 #[async_trait]
-pub trait Reasons: Send + Sync + 'static {
-    /// Passes that were written to a shard's carry spaces and not read since, the longest ago
-    /// first; those of carry spaces that are held. A commit notes them, and all that a carry space has
-    /// where it changes who may write there; so does attaching a space that has some.
+pub trait SpaceRefStore: Send + Sync + 'static {
+    /// At most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A commit
+    /// queues the passes it changes. An access change or attaching a carry space queues all of that
+    /// space's passes.
     async fn changed_passes(
         &self,
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<ChangedPass>, StoreError>;
 
-    /// As [`Reasons::changed_passes`], for one carry space.
-    async fn changed_passes_of(
+    /// Like [`Self::changed_passes`], for one carry space.
+    async fn changed_passes_in(
         &self,
         carry_space: &ContentId,
         limit: usize,
     ) -> Result<Vec<ChangedPass>, StoreError>;
 
-    /// Notes what a pass asks for, or that there is none that counts at that key (any more), and that
-    /// it was read: unless the record has another version by now, which is yet to be read.
-    /// `lease` is the carry space's. What is held no more for it may be deleted from `delete_at` on,
-    /// in seconds since 1970. Does nothing where the carry space isn't attached.
-    async fn write_pass(
+    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and
+    /// dequeues it. `lease` is the carry space's. A space that loses its last reference may be
+    /// deleted from `delete_at` (seconds since 1970). Does nothing if the record has a newer
+    /// version or the carry space is not attached.
+    async fn apply_pass(
         &self,
         lease: &Lease,
         changed: &ChangedPass,
-        asked: Option<&AskedSpace>,
+        target: Option<&PassTarget>,
         delete_at: u64,
     ) -> Result<(), StoreError>;
 
-    /// The subscriptions that have a carry space attached, by id.
-    async fn subscriptions_of(
+    /// The subscriptions that have attached a carry space, ordered by id.
+    async fn subscriptions_for(
         &self,
         carry_space: &ContentId,
     ) -> Result<Vec<Subscription>, StoreError>;
 
-    /// What a carry space and its passes' spaces take, from counters that commits keep.
-    async fn room_taken(&self, carry_space: &ContentId) -> Result<RoomTaken, StoreError>;
+    /// The usage of a carry space, from the counters that commits maintain.
+    async fn usage(&self, carry_space: &ContentId) -> Result<Usage, StoreError>;
 
-    /// Attached carry spaces, by id, after `after`, that take all they may with what they have carried,
-    /// or for which something waits or is frozen. What one may take is the greatest
-    /// [`Subscription::quota`] of those that have it attached; `quota` for one where none is set, and
-    /// `None` for any. Looks at `limit` carry spaces at most, and gives the last it looked at beside
-    /// them; `None` where there are no more. Costs next to nothing where no quota is set at all.
+    /// Finds the attached carry spaces that are at their quota or have waiting or frozen passes.
+    /// The quota is the largest [`Subscription::quota`] among the attaching subscriptions, with
+    /// `quota` as the default; `None` is unlimited.
+    ///
+    /// Examines at most `limit` carry spaces after `after`, in id order. Also returns the cursor
+    /// for the next call, or `None` at the end. Very cheap if no quota is set at all.
     async fn carry_spaces_to_measure(
         &self,
         quota: Option<u64>,
@@ -153,21 +156,22 @@ pub trait Reasons: Send + Sync + 'static {
         limit: usize,
     ) -> Result<(Vec<ContentId>, Option<ContentId>), StoreError>;
 
-    /// Notes which spaces passed by a carry space wait for room, which are frozen on its account, and
-    /// how much it takes of what it may. All others neither wait nor are frozen. What is held already
-    /// doesn't come to wait. A space is frozen while that is so for every carry space that has it held
-    /// by a pass, and the operator doesn't hold it; its files wait while none of these has room.
-    async fn write_room(
+    /// Records a carry space's quota state, and the complete lists of its waiting and frozen
+    /// spaces. An active pass never returns to waiting.
+    ///
+    /// A space is frozen while all carry spaces that pass it freeze it and the operator does not
+    /// reference it. Its files are paused while none of them is under its quota.
+    async fn set_quota_state(
         &self,
         carry_space: &ContentId,
         waiting: &[ContentId],
         frozen: &[ContentId],
-        fullness: Fullness,
+        fullness: QuotaLevel,
     ) -> Result<(), StoreError>;
 
     /// Records whether a carry space is at its quota at `now`, and returns since when it has been
     /// recorded as such; `None` if it is not. Times are in seconds since 1970.
-    async fn track_full(
+    async fn track_quota_reached(
         &self,
         carry_space: &ContentId,
         is_full: bool,
@@ -183,79 +187,97 @@ pub trait Reasons: Send + Sync + 'static {
     ) -> Result<Option<NewSpace>, StoreError>;
 
     /// Whether any restored space is still hosted without a subscription that references it.
-    async fn has_unexplained(&self) -> Result<bool, StoreError>;
+    async fn has_unclaimed_spaces(&self) -> Result<bool, StoreError>;
 
-    /// How each of these spaces is held now, in their order; `None` for one that isn't. For each it
-    /// costs about what [`Store::door`](crate::Store::door) does.
-    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError>;
+    /// The state of each space, in order, or `None` for one that is not hosted. Costs one index
+    /// lookup per space.
+    async fn hosting_states(
+        &self,
+        spaces: &[ContentId],
+    ) -> Result<Vec<Option<HostingState>>, StoreError>;
 
-    /// Those that have a space carried, by what they ask by, and aren't full: at most a few. None where
-    /// the operator has it held.
-    async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError>;
+    /// A few of the carry spaces that reference `space` and are under their quota. Empty if the
+    /// operator references the space.
+    async fn carry_spaces_under_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Vec<ContentId>, StoreError>;
 
-    /// Why a space is held, or isn't; `None` where the host knows nothing of it.
-    async fn why_held(&self, space: &ContentId) -> Result<Option<WhyHeld>, StoreError>;
+    /// The references to a space, or `None` if the host knows nothing about it.
+    async fn references(&self, space: &ContentId) -> Result<Option<SpaceReferences>, StoreError>;
 
-    /// Spaces of a shard that are held no more and may be deleted at `now`, the longest first.
-    async fn spaces_given_up(
+    /// At most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
+    async fn orphaned_spaces(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
 
-    /// Has everything of such a space deleted, as [`Store::begin_deleting`](crate::Store::begin_deleting)
-    /// does. False where it is asked for again by now, or is to be kept for longer.
-    async fn begin_deleting_given_up(
+    /// Marks an orphaned space for deletion, like
+    /// [`SpaceStore::begin_deleting`](crate::SpaceStore::begin_deleting). False if it is referenced
+    /// again or its retention has not ended.
+    async fn begin_deleting_orphan(
         &self,
         lease: &Lease,
         space: &ContentId,
         now: u64,
     ) -> Result<bool, StoreError>;
 
-    /// Spaces of a shard that are held for their `sys.*` alone, and have others that needn't be kept
-    /// any longer at `now`; the longest first.
-    async fn spaces_to_narrow(
+    /// At most `limit` spaces that are hosted only as carry spaces and have collections outside
+    /// `sys.*` whose retention has ended at `now`, oldest first.
+    async fn spaces_to_prune(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Removes some thousand versions from such a space (05 §10.1), none of `sys.*`. True once it has
-    /// no others, or is to keep them.
-    async fn narrow(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError>;
+    /// Removes a few thousand versions outside `sys.*` from such a space (05 §10.1). True once none
+    /// are left, or if they must be kept.
+    async fn prune(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError>;
 
-    /// Whether all that is known of subscriptions is read: no space held is yet to be read back from
-    /// the bucket, and no pass to be read. Until then nobody can tell what is asked for by none.
-    async fn knows_all_reasons(&self) -> Result<bool, StoreError>;
+    /// Whether no hosted space needs a restore or has unprocessed passes. Until then, a space that
+    /// looks unreferenced may still have a reference.
+    async fn are_references_current(&self) -> Result<bool, StoreError>;
 
-    /// Whether no space held is yet to be read back from the bucket.
-    async fn is_restored(&self) -> Result<bool, StoreError>;
+    /// Whether no hosted space needs a restore.
+    async fn is_restore_complete(&self) -> Result<bool, StoreError>;
 
-    /// Stops holding spaces that are held since they were restored, and that nobody turned out to ask
-    /// for; at most `limit`. Says how many. None while a carry space is yet to be read, also that of
-    /// somebody suspended, which [`Reasons::knows_all_reasons`] doesn't wait for.
-    async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError>;
-
-    /// Suspends somebody, or resumes. False where it is so already. What an account or a space had
-    /// held isn't held meanwhile, and isn't deleted.
-    async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError>;
-
-    /// Whether somebody is suspended.
-    async fn is_suspended(&self, whom: &Suspended) -> Result<bool, StoreError>;
-
-    /// Everybody suspended, in order; after `after`, at most `limit`.
-    async fn suspended(
+    /// Stops hosting at most `limit` restored spaces that no subscription has claimed, and returns
+    /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
+    /// Unlike [`Self::are_references_current`], that includes suspended accounts.
+    async fn orphan_unclaimed_spaces(
         &self,
-        after: Option<&Suspended>,
+        delete_at: u64,
         limit: usize,
-    ) -> Result<Vec<Suspended>, StoreError>;
+    ) -> Result<u64, StoreError>;
+
+    /// Starts or ends a suspension. False if nothing changed. The affected spaces are neither
+    /// hosted nor deleted while it lasts.
+    async fn set_suspended(
+        &self,
+        target: &SuspensionTarget,
+        is_suspended: bool,
+    ) -> Result<bool, StoreError>;
+
+    /// Whether `target` is suspended.
+    async fn is_suspended(&self, target: &SuspensionTarget) -> Result<bool, StoreError>;
+
+    /// At most `limit` suspensions after `after`, in order.
+    async fn suspensions(
+        &self,
+        after: Option<&SuspensionTarget>,
+        limit: usize,
+    ) -> Result<Vec<SuspensionTarget>, StoreError>;
 }
 
 /// All that hosting keeps.
-pub trait HostingStore: Subscriptions + Reasons + MaintenanceStore + RateLimitStore {}
+pub trait HostingStore:
+    SubscriptionStore + SpaceRefStore + MaintenanceStore + RateLimitStore
+{
+}
 
-impl<T: Subscriptions + Reasons + MaintenanceStore + RateLimitStore> HostingStore for T {}
+impl<T: SubscriptionStore + SpaceRefStore + MaintenanceStore + RateLimitStore> HostingStore for T {}
 
 /// Decodes a row of `changed_passes`.
 pub(crate) fn changed_pass(
@@ -270,7 +292,7 @@ pub(crate) fn changed_pass(
 
 /// Decodes a space from its id and constitution. The read key is the constitution's.
 pub(crate) fn new_space((space, constitution): (Vec<u8>, Vec<u8>)) -> Result<NewSpace, StoreError> {
-    let members = json::read(&constitution, MESSAGE_DEPTH).ok();
+    let members = json::from_slice(&constitution, MAX_MESSAGE_DEPTH).ok();
     let read_key = members
         .as_ref()
         .and_then(|it| it.as_object()?.get("readKey")?.as_str());
@@ -295,15 +317,15 @@ pub(crate) struct HeldRow {
 pub(crate) fn held_as(
     spaces: &[ContentId],
     rows: Vec<HeldRow>,
-) -> Result<Vec<Option<HeldAs>>, StoreError> {
+) -> Result<Vec<Option<HostingState>>, StoreError> {
     let held = rows.into_iter().map(|row| {
-        let held = HeldAs {
+        let held = HostingState {
             read_key: row.read_key.as_deref().map(did).transpose()?,
-            terms: terms(row.is_carry_space, row.takes, count(row.bytes)?),
+            policy: terms(row.is_carry_space, row.takes, count(row.bytes)?),
         };
         Ok::<_, StoreError>((id(&row.id)?, held))
     });
-    let held: HashMap<ContentId, HeldAs> = held.collect::<Result<_, _>>()?;
+    let held: HashMap<ContentId, HostingState> = held.collect::<Result<_, _>>()?;
     Ok(spaces
         .iter()
         .map(|space| held.get(space).copied())
@@ -335,36 +357,39 @@ pub(crate) struct WhyRow {
 pub(crate) fn why_held(
     space: &ContentId,
     rows: Vec<WhyRow>,
-) -> Result<Option<WhyHeld>, StoreError> {
-    let (mut why, mut is_known) = (WhyHeld::default(), false);
+) -> Result<Option<SpaceReferences>, StoreError> {
+    let (mut why, mut is_known) = (SpaceReferences::default(), false);
     for row in rows {
         is_known |= row.is_known || row.is_suspended || row.subscription.is_some();
         let Some(id) = row.subscription else {
-            why.is_held = row.is_held;
+            why.is_hosted = row.is_held;
             why.by_operator = row.by_operator;
             why.is_suspended = row.is_suspended;
             why.is_frozen = row.is_held && row.is_frozen;
-            why.do_files_wait = row.is_held && row.do_files_wait;
+            why.are_files_paused = row.is_held && row.do_files_wait;
             why.delete_at = row.delete_at.map(count).transpose()?;
             continue;
         };
         let id = subscription_id(&id)?;
         let reason = match row.is_carry_space {
-            true => Reason::CarrySpace(id),
-            false if id == SubscriptionId::Space(*space) => Reason::Own,
-            false => Reason::Pass(id),
+            true => Reference::CarrySpace(id),
+            false if id == SubscriptionId::Space(*space) => Reference::SelfFunded,
+            false => Reference::Pass(id),
         };
-        why.asked.push((reason, row.waits));
+        why.by_subscriptions.push((reason, row.waits));
     }
-    why.asked.sort_unstable();
+    why.by_subscriptions.sort_unstable();
     Ok(is_known.then_some(why))
 }
 
-/// The subscription that a reason to hold `space` is of, if it is of one.
-pub fn subscription_of(reason: &Reason, space: &ContentId) -> Option<SubscriptionId> {
-    match reason {
-        Reason::CarrySpace(id) | Reason::Pass(id) => Some(*id),
-        Reason::Own => Some(SubscriptionId::Space(*space)),
-        Reason::Operator => None,
+/// The subscription that a reference to `space` belongs to, or `None` for the operator's.
+pub fn referencing_subscription(
+    reference: &Reference,
+    space: &ContentId,
+) -> Option<SubscriptionId> {
+    match reference {
+        Reference::CarrySpace(id) | Reference::Pass(id) => Some(*id),
+        Reference::SelfFunded => Some(SubscriptionId::Space(*space)),
+        Reference::Operator => None,
     }
 }

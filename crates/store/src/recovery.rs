@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::codec::{count, to_integer};
 use crate::failure::unavailable;
-use crate::{Lease, LostSpace, Shard, StoreError};
+use crate::{BackedUpSpace, Lease, Shard, StoreError};
 
 /// The position of a database in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,12 +51,13 @@ pub trait RecoveryStore: Send + Sync + 'static {
     async fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> Result<(), StoreError>;
     /// Schedules every space of a shard for restore, and cancels its pending segment deletions.
     async fn invalidate_shard(&self, lease: &Lease) -> Result<(), StoreError>;
-    /// Updates existing rows that are older than their documents in the bucket. Returns those of
-    /// them that are being deleted; [`crate::Store::set_aside`] gives such a space a new row.
+    /// Updates existing rows that are older than their metadata backups. Returns those that are
+    /// being deleted; [`ScrubStore::quarantine`](crate::ScrubStore::quarantine) gives such a space
+    /// a new row.
     async fn update_stale_spaces(
         &self,
         lease: &Lease,
-        spaces: &[LostSpace],
+        spaces: &[BackedUpSpace],
     ) -> Result<Vec<ContentId>, StoreError>;
     /// Ends the recovery that started `epoch`.
     async fn finish_recovery(&self, epoch: u64) -> Result<(), StoreError>;

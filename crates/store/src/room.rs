@@ -1,54 +1,55 @@
-//! What those take who have spaces carried, and how much more that may be (08 §17.1).
+//! Storage usage and remaining quota of carry spaces (08 §17.1).
 
 use hosting::policy::Policy;
-use hosting::room::Room;
-use hosting::subscription::greatest_quota;
+use hosting::quota::QuotaReport;
+use hosting::subscription::max_quota;
 use minca_record::content_id::ContentId;
 
-use crate::{HostingStore, RoomTaken, StoreError};
+use crate::{HostingStore, StoreError, Usage};
 
-/// What is taken for a carry space, or for a space that pays for itself, by the id it
-/// [asks by](hosting::subscription::Subscription::asks_by), and what that means.
+/// The usage and quota state of a carry space. A self-paying space is identified by its synthetic
+/// carry space id.
 ///
 /// # Errors
-/// [`StoreError`].
-pub async fn room_of(
+/// The store's.
+pub async fn quota_usage(
     store: &dyn HostingStore,
     policy: &Policy,
-    asks_by: &ContentId,
-) -> Result<(RoomTaken, Room), StoreError> {
-    let quota = greatest_quota(&store.subscriptions_of(asks_by).await?, policy);
-    room_within(store, quota, asks_by).await
+    carry_space: &ContentId,
+) -> Result<(Usage, QuotaReport), StoreError> {
+    let quota = max_quota(&store.subscriptions_for(carry_space).await?, policy);
+    measure(store, quota, carry_space).await
 }
 
-/// How many bytes a space may take beyond those it has: as many as the one has left who has the most, of
-/// a few that have it carried and aren't full. `None` for any, as where the operator has it held.
+/// The bytes by which a space may still grow: the largest remaining quota among a few of the carry
+/// spaces that reference it and are under their quota. `None` is unlimited, for example if the
+/// operator references the space.
 ///
 /// # Errors
-/// [`StoreError`].
-pub async fn room_left(
+/// The store's.
+pub async fn remaining_quota(
     store: &dyn HostingStore,
     policy: &Policy,
     space: &ContentId,
 ) -> Result<Option<u64>, StoreError> {
-    let mut most = None;
-    for asks_by in store.with_room(space).await? {
-        let quota = greatest_quota(&store.subscriptions_of(&asks_by).await?, policy);
+    let mut max = None;
+    for carry_space in store.carry_spaces_under_quota(space).await? {
+        let quota = max_quota(&store.subscriptions_for(&carry_space).await?, policy);
         let Some(quota) = quota else {
             return Ok(None);
         };
-        let room = room_within(store, Some(quota), &asks_by).await?.1;
-        most = most.max(Some(quota.saturating_sub(room.bytes)));
+        let state = measure(store, Some(quota), &carry_space).await?.1;
+        max = max.max(Some(quota.saturating_sub(state.bytes)));
     }
-    Ok(most)
+    Ok(max)
 }
 
-async fn room_within(
+async fn measure(
     store: &dyn HostingStore,
     quota: Option<u64>,
-    asks_by: &ContentId,
-) -> Result<(RoomTaken, Room), StoreError> {
-    let taken = store.room_taken(asks_by).await?;
-    let room = Room::of(quota, taken.carry_space_bytes, &taken.passed);
-    Ok((taken, room))
+    carry_space: &ContentId,
+) -> Result<(Usage, QuotaReport), StoreError> {
+    let usage = store.usage(carry_space).await?;
+    let state = QuotaReport::evaluate(quota, usage.carry_space_bytes, &usage.passed);
+    Ok((usage, state))
 }

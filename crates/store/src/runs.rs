@@ -1,9 +1,9 @@
-//! What becomes of runs that gain items. Reading and writing them is each store's.
+//! Computes how a collection's runs change when items are added. The backends do the I/O.
 
 use std::collections::BTreeMap;
 
 use minca_sync::item::Item;
-use minca_sync::run::{self, RUN_ITEMS, Span};
+use minca_sync::run::{self, MAX_RUN_ITEMS, Span};
 use minca_sync::shallow::{Depth, Sums};
 
 use crate::StoreError;
@@ -19,51 +19,60 @@ pub(crate) struct StoredRun {
 }
 
 /// A run whose sums change.
-pub(crate) struct Touched {
+pub(crate) struct TouchedRun {
     pub(crate) run: StoredRun,
-    /// It is the collection's first, and so takes all before it too.
+    /// The collection's first run also covers all items before its start.
     pub(crate) is_first: bool,
-    /// Where the run after it begins.
+    /// The start of the next run.
     pub(crate) next: Option<Item>,
 }
 
-/// Runs that gained items.
-pub(crate) struct Grown {
-    /// To be written as they are now.
+/// The result of [`grow`].
+pub(crate) struct RunUpdate {
+    /// Runs that can be written as they are.
     pub(crate) written: Vec<StoredRun>,
-    /// To be read and cut.
+    /// Runs that must be read and split.
     pub(crate) long: Vec<LongRun>,
 }
 
-/// A run that came out longer than [`RUN_ITEMS`]: it goes, and what [`cut`] makes of its
-/// span's items takes its place.
+/// A run that has exceeded [`MAX_RUN_ITEMS`]. It is replaced by the result of [`split`] for its span.
 pub(crate) struct LongRun {
     pub(crate) first: Item,
     pub(crate) span: Span,
 }
 
-/// How many runs behind the first of `items` items are looked at: to read some more costs less
-/// than to search for each item's.
-pub(crate) fn reach(items: usize) -> usize {
+/// How many runs to read after the first of `items` items. Reading a few extra is cheaper than one
+/// search per item.
+pub(crate) fn lookahead(items: usize) -> usize {
     4 * items + 1
 }
 
-/// Of the runs around `items`, both in order, those that the items belong to. `around` begins
-/// with the last run at or before the first item, if there is one, and goes on as far as
-/// [`reach`] says, or to the collection's end. `None` where that isn't past the last item.
-pub(crate) fn among(mut around: Vec<Touched>, items: &[Item]) -> Option<Vec<Touched>> {
-    let (least, greatest) = items.first().zip(items.last())?;
-    let nexts: Vec<Item> = around.iter().skip(1).map(|it| it.run.first).collect();
-    let behind = around.iter().filter(|it| it.run.first > *least).count();
-    if behind >= reach(items.len()) && nexts.last().is_some_and(|last| last <= greatest) {
+/// Selects the runs that contain `items`. Both lists are sorted. `nearby` starts with the last run
+/// at or before the first item, if any, and continues for [`lookahead`] runs or to the end of the
+/// collection. Returns `None` if that does not reach past the last item.
+pub(crate) fn select_touched(
+    mut nearby: Vec<TouchedRun>,
+    items: &[Item],
+) -> Option<Vec<TouchedRun>> {
+    let (smallest, largest) = items.first().zip(items.last())?;
+    let nexts: Vec<Item> = nearby
+        .iter()
+        .skip(1)
+        .map(|touched| touched.run.first)
+        .collect();
+    let following = nearby
+        .iter()
+        .filter(|touched| touched.run.first > *smallest)
+        .count();
+    if following >= lookahead(items.len()) && nexts.last().is_some_and(|last| last <= largest) {
         return None;
     }
-    for (place, touched) in around.iter_mut().enumerate() {
-        touched.next = nexts.get(place).copied();
-        // Nothing is before it: it takes what is before all runs.
-        touched.is_first |= place == 0 && touched.run.first > *least;
+    for (index, touched) in nearby.iter_mut().enumerate() {
+        touched.next = nexts.get(index).copied();
+        // No run precedes this one, so it also covers the earlier items.
+        touched.is_first |= index == 0 && touched.run.first > *smallest;
     }
-    let gains = |touched: &Touched| {
+    let gains_items = |touched: &TouchedRun| {
         let from = match touched.is_first {
             true => 0,
             false => items.partition_point(|item| *item < touched.run.first),
@@ -71,39 +80,38 @@ pub(crate) fn among(mut around: Vec<Touched>, items: &[Item]) -> Option<Vec<Touc
         let next = items.get(from);
         next.is_some_and(|item| touched.next.is_none_or(|next| *item < next))
     };
-    around.retain(gains);
-    Some(around)
+    nearby.retain(gains_items);
+    Some(nearby)
 }
 
-/// Adds `items`, in order, to the runs they belong to, in order; to no runs where these
-/// are the collection's first items.
-pub(crate) fn grow(mut touched: Vec<Touched>, items: &ItemSums) -> Grown {
+/// Adds `items` to the sorted runs that contain them. `touched` is empty for a new collection.
+pub(crate) fn grow(mut touched: Vec<TouchedRun>, items: &ItemSums) -> RunUpdate {
     if touched.is_empty() {
-        return Grown {
-            written: cut(items),
+        return RunUpdate {
+            written: split(items),
             long: Vec::new(),
         };
     }
-    let mut place = 0;
+    let mut index = 0;
     for (item, change) in items {
         // Items before all runs belong to the first.
         while touched
-            .get(place + 1)
+            .get(index + 1)
             .is_some_and(|after| after.run.first <= *item)
         {
-            place += 1;
+            index += 1;
         }
-        touched[place].run.sums.merge(change);
+        touched[index].run.sums.merge(change);
     }
 
     let (mut written, mut long) = (Vec::new(), Vec::new());
-    for Touched {
+    for TouchedRun {
         run,
         is_first,
         next,
     } in touched
     {
-        if run.sums.at(Depth::Full).count() <= RUN_ITEMS as u64 {
+        if run.sums.at(Depth::Full).count() <= MAX_RUN_ITEMS as u64 {
             written.push(run);
             continue;
         }
@@ -115,37 +123,36 @@ pub(crate) fn grow(mut touched: Vec<Touched>, items: &ItemSums) -> Grown {
             },
         });
     }
-    Grown { written, long }
+    RunUpdate { written, long }
 }
 
-/// Cuts items into runs.
-pub(crate) fn cut(items: &ItemSums) -> Vec<StoredRun> {
+/// Splits items into runs.
+pub(crate) fn split(items: &ItemSums) -> Vec<StoredRun> {
     let keys: Vec<Item> = items.keys().copied().collect();
     let mut values = items.values();
-    let runs = run::cut(&keys).filter_map(|piece| {
+    let runs = run::split_into_runs(&keys).filter_map(|piece| {
         let mut sums = Sums::default();
         values
             .by_ref()
             .take(piece.len())
-            .for_each(|it| sums.merge(it));
+            .for_each(|item_sums| sums.merge(item_sums));
         let first = *piece.first()?;
         Some(StoredRun { first, sums })
     });
     runs.collect()
 }
 
-/// What a statement found for each of `count` things asked for, by their places from 0,
-/// each in order.
-pub(crate) fn by_place<T, K: Ord>(
+/// Groups rows by their 0-based position among `count` requests, and sorts each group by `key`.
+pub(crate) fn group_by_position<T, K: Ord>(
     rows: impl Iterator<Item = Result<(i64, T), StoreError>>,
     count: usize,
     key: impl Fn(&T) -> K,
 ) -> Result<Vec<Vec<T>>, StoreError> {
     let mut found: Vec<Vec<T>> = (0..count).map(|_| Vec::new()).collect();
     for row in rows {
-        let (place, row) = row?;
-        let place = usize::try_from(place).ok();
-        let found = place.and_then(|place| found.get_mut(place));
+        let (index, row) = row?;
+        let index = usize::try_from(index).ok();
+        let found = index.and_then(|index| found.get_mut(index));
         found
             .ok_or_else(|| corrupt("a query returned a row that was not requested"))?
             .push(row);
@@ -168,19 +175,19 @@ mod tests {
         Item { timestamp, id }
     }
 
-    /// What a store finds around items in a collection whose runs begin there.
-    fn around(runs: &[u64], items: &[Item]) -> Vec<Touched> {
+    /// Simulates the query for nearby runs, in a collection whose runs start at `runs`.
+    fn nearby_runs(runs: &[u64], items: &[Item]) -> Vec<TouchedRun> {
         let least = items[0].timestamp;
         let before = runs.iter().rposition(|first| *first <= least);
-        let behind = runs.partition_point(|first| *first <= least);
-        let places = before.into_iter().chain(behind..runs.len());
-        let count = reach(items.len()) + usize::from(before.is_some());
-        let touched = places.take(count).map(|place| Touched {
+        let following = runs.partition_point(|first| *first <= least);
+        let indexes = before.into_iter().chain(following..runs.len());
+        let count = lookahead(items.len()) + usize::from(before.is_some());
+        let touched = indexes.take(count).map(|index| TouchedRun {
             run: StoredRun {
-                first: item(runs[place]),
+                first: item(runs[index]),
                 sums: Default::default(),
             },
-            is_first: before == Some(0) && place == 0,
+            is_first: before == Some(0) && index == 0,
             next: None,
         });
         touched.collect()
@@ -198,22 +205,22 @@ mod tests {
             let mut items = (0..40).sample(&mut random, count);
             items.sort_unstable();
             let items: Vec<Item> = items.into_iter().map(item).collect();
-            let Some(found) = among(around(&runs, &items), &items) else {
+            let Some(found) = select_touched(nearby_runs(&runs, &items), &items) else {
                 scattered += 1;
                 continue;
             };
             let found: Vec<_> = found
                 .iter()
-                .map(|it| (it.run.first, it.is_first, it.next))
+                .map(|touched| (touched.run.first, touched.is_first, touched.next))
                 .collect();
             let mut expected: Vec<_> = items
                 .iter()
                 .filter(|_| !runs.is_empty())
-                .map(|one| {
-                    let place = runs.partition_point(|first| item(*first) <= *one);
-                    let place = place.saturating_sub(1);
-                    let next = runs.get(place + 1).copied().map(item);
-                    (item(runs[place]), place == 0, next)
+                .map(|wanted| {
+                    let index = runs.partition_point(|first| item(*first) <= *wanted);
+                    let index = index.saturating_sub(1);
+                    let next = runs.get(index + 1).copied().map(item);
+                    (item(runs[index]), index == 0, next)
                 })
                 .collect();
             expected.dedup();

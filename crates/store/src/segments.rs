@@ -1,4 +1,4 @@
-//! Segments that are in the bucket, and who wrote them (05 §16.2–16.4).
+//! Segments in the bucket and their store writers (05 §16.2–16.4).
 
 use std::time::Duration;
 
@@ -7,20 +7,22 @@ use minca_record::content_id::ContentId;
 use crate::StoreError;
 use crate::codec::count;
 
-/// The versions of a space that no segment holds yet.
+/// The extent of a space's unflushed versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backlog {
+pub struct FlushBacklog {
     /// The sequence number of the oldest.
     pub first: u64,
     /// The sequence number of the newest. Versions committed later get higher ones.
     pub last: u64,
-    /// The size of the oldest's envelope and body, in bytes.
+    /// The size of the oldest version's envelope and body, in bytes.
     pub first_bytes: u64,
 }
 
-impl Backlog {
-    pub(crate) fn from_row((first, last, bytes): (i64, i64, i64)) -> Result<Backlog, StoreError> {
-        Ok(Backlog {
+impl FlushBacklog {
+    pub(crate) fn from_row(
+        (first, last, bytes): (i64, i64, i64),
+    ) -> Result<FlushBacklog, StoreError> {
+        Ok(FlushBacklog {
             first: count(first)?,
             last: count(last)?,
             first_bytes: count(bytes)?,
@@ -28,38 +30,38 @@ impl Backlog {
     }
 }
 
-/// A store writer id of this host for a space, under one term (05 §16.2, 08 §14.4).
+/// This host's store writer for one space and lease term (05 §16.2, 08 §14.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreWriter {
-    /// Its id, written as 32 hex characters in the bucket.
+    /// The id, which appears in the bucket as 32 hex digits.
     pub id: [u8; 16],
-    /// The counter of the last segment it wrote; 0 before the first.
+    /// The counter of its last segment; 0 before the first.
     pub last_counter: u64,
-    /// Whether `host/writers/…` names it in the bucket already.
+    /// Whether `host/writers/…` in the bucket lists it.
     pub announced: bool,
 }
 
-/// A segment that is in the bucket.
+/// A segment in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentRow {
-    /// The store writer under whose prefix it is.
+    /// The store writer whose prefix contains the segment.
     pub writer: [u8; 16],
-    /// Its place among that store writer's segments, from 1.
+    /// The position among that store writer's segments, starting at 1.
     pub counter: u64,
     /// The file name, `<counter>-<hash>.seg`.
     pub name: String,
-    /// Length of the file.
+    /// The size of the file, in bytes.
     pub bytes: u64,
-    /// The versions in it.
+    /// The ids of the versions in the segment.
     pub versions: Vec<ContentId>,
 }
 
-/// A segment in the bucket, by where it is.
+/// The location of a segment in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SegmentKey {
-    /// The store writer under whose prefix it is.
+    /// The store writer whose prefix contains the segment.
     pub writer: [u8; 16],
-    /// Its place among that store writer's segments.
+    /// The position among that store writer's segments.
     pub counter: u64,
     /// The file name.
     pub name: String,
@@ -75,28 +77,27 @@ impl From<&SegmentRow> for SegmentKey {
     }
 }
 
-/// For how long the bucket has lacked what it lacks.
+/// The age of the oldest changes that the bucket does not reflect yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Behind {
-    /// Since the oldest commit of which a space has something that no segment holds.
-    pub to_write: Duration,
-    /// Since the oldest thing that makes segments worth rewriting, as a dropped body that one
-    /// still holds.
-    pub to_rewrite: Duration,
-    /// Since the file came to be wanted that has waited longest for a device that brings it, in
-    /// whole seconds.
-    pub to_fetch: Duration,
-    /// How many files wait so, as far as they were counted.
+pub struct BackupLag {
+    /// The age of the oldest unflushed commit.
+    pub flush: Duration,
+    /// The age of the oldest change that needs compaction, such as a dropped body.
+    pub compaction: Duration,
+    /// The longest time that a file has been waiting for a device to upload it, in whole seconds.
+    pub file_fetch: Duration,
+    /// The number of such files, up to the requested limit.
     pub files_to_fetch: u64,
 }
 
-/// Segments put in the place of others (05 §16.4 "Compaction").
+/// The result of a compaction (05 §16.4 "Compaction").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Replacement {
-    /// They are in the bucket, and hold what is kept of the others.
+pub struct SegmentReplacement {
+    /// The uploaded segments, which contain everything retained from the old ones.
     pub new: Vec<SegmentRow>,
-    /// They are to be deleted, whether they were recorded or not.
+    /// The segments to delete, whether or not they were recorded.
     pub old: Vec<SegmentKey>,
-    /// Versions that no segment holds any more, or none with the body that was dropped.
+    /// Versions that were pruned, or whose bodies were dropped, and that no segment now contains in
+    /// the old form.
     pub dropped: Vec<ContentId>,
 }

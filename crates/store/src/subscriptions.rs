@@ -5,14 +5,14 @@ use hosting::request::ReplayKey;
 use hosting::subscription::{
     Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember,
 };
-use hosting::sweep::Overdue;
+use hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{count, to_integer};
 use crate::failure::corrupt;
-use crate::{AskedSpace, NewSpace, StoreError};
+use crate::{NewSpace, PassTarget, StoreError};
 
 /// How many requests, or audited calls, that are over a new one forgets, so that as many go as come.
 pub(crate) const FORGOTTEN_AT_ONCE: i64 = 10;
@@ -26,163 +26,172 @@ pub(crate) fn charges_since(noted: Option<&str>) -> u64 {
     noted.and_then(|noted| noted.parse().ok()).unwrap_or(0)
 }
 
-/// A signed request that changes something.
+/// An accepted signed request that changes state. It is stored to detect replays (08 §5.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptedRequest {
-    /// What it is remembered by.
+    /// The request's identity.
     pub key: ReplayKey,
-    /// The time now, in seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub now: u64,
-    /// Until when it is remembered, in seconds since 1970.
-    pub remember_until: u64,
+    /// When the entry expires, in seconds since 1970.
+    pub expires_at: u64,
 }
 
-/// A change of a subscription.
+/// A change to a subscription.
 #[derive(Clone, Copy, Debug)]
 pub struct SubscriptionChange<'a> {
-    /// The subscription as it is to be.
+    /// The new state of the subscription.
     pub subscription: &'a Subscription,
-    /// The revision that it takes the place of, which must be a lower one; `None` for a new one.
+    /// The revision that it replaces, which must be lower. `None` for a new subscription.
     pub replaces: Option<u64>,
-    /// The signed request that asked for it, if one did.
+    /// The signed request that caused the change, if any.
     pub request: Option<&'a AcceptedRequest>,
-    /// What it asks for by itself, which is held from now on: the carry space attached to it, or the
-    /// space whose own it is. To be given wherever that is another carry space
-    /// than before or another pass, and harmless otherwise: a carry space's passes are then read again.
-    pub asked: Option<&'a NewSpace>,
-    /// Whether this is known from the bucket: what it asks for and was never held here is to be read
-    /// back.
+    /// The space that the subscription references directly: its carry space, or the space itself if
+    /// that pays for itself. Required when the carry space or pass changes. Otherwise harmless: the
+    /// carry space's passes are processed again.
+    pub space: Option<&'a NewSpace>,
+    /// Whether the change comes from a backup. The space is then restored, unless it already has a
+    /// row.
     pub is_from_bucket: bool,
-    /// When what isn't held any more for it may be deleted, in seconds since 1970.
+    /// When spaces that lose their last reference may be deleted, in seconds since 1970.
     pub delete_at: u64,
 }
 
 impl<'a> SubscriptionChange<'a> {
-    /// A change that no signed request asked for and that leaves what is carried as it is.
+    /// A change that has no signed request and does not affect the referenced spaces.
     pub fn new(subscription: &'a Subscription, replaces: Option<u64>) -> SubscriptionChange<'a> {
         SubscriptionChange {
             subscription,
             replaces,
             request: None,
-            asked: None,
+            space: None,
             is_from_bucket: false,
             delete_at: 0,
         }
     }
 }
 
-/// What became of a subscription that was to be written.
+/// The outcome of
+/// [`SubscriptionStore::write_subscription`](crate::SubscriptionStore::write_subscription).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Written {
-    /// It is written, and so is the request.
-    Now,
-    /// Nothing is: the request was accepted before.
-    Before,
-    /// Nothing is: the subscription isn't as it was read any more. Read it again and decide anew.
-    Changed,
+pub enum WriteOutcome {
+    /// The subscription and the request were written.
+    Written,
+    /// Nothing was written, because the request had already been accepted.
+    Replayed,
+    /// Nothing was written, because the subscription changed after it was read. Read it again and
+    /// retry.
+    Conflict,
 }
 
-/// A subscription that a sweep has something to do with.
+/// A subscription that the sweep must process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverdueSubscription {
-    /// Whose it is.
+    /// The subscription's id.
     pub id: SubscriptionId,
-    /// Until when it was paid, in seconds since 1970.
+    /// The end of the paid period, in seconds since 1970.
     pub paid_until: u64,
 }
 
-/// Where a host's subscriptions live. They belong to no shard and need no lease: whoever writes
-/// one says which revision it read. One conformance suite runs against every kind.
+/// Subscriptions and their backups (08 §4 to §8). They belong to no shard and need no lease: writes
+/// use optimistic concurrency on the revision.
 #[async_trait]
-pub trait Subscriptions: Send + Sync + 'static {
-    /// A subscription; `None` where the host knows none.
+pub trait SubscriptionStore: Send + Sync + 'static {
+    /// Looks up a subscription.
     async fn subscription(&self, id: &SubscriptionId) -> Result<Option<Subscription>, StoreError>;
 
-    /// Writes a subscription, and in the same transaction the request that asked for it, and which
-    /// spaces are held since: a carry space that no subscription has any more takes its passes along.
+    /// Atomically writes a subscription, its request, and the resulting hosting states. A carry
+    /// space that loses its last subscription also loses its passes.
     ///
     /// # Errors
-    /// [`StoreError::NotHeld`] where another carry space than before isn't given with the change, and
-    /// no other subscription has it attached; or the space whose own it is, with the first pass.
+    /// [`StoreError::NotHosted`] if [`SubscriptionChange::space`] is required but missing, and no
+    /// other subscription has attached that carry space.
     async fn write_subscription(
         &self,
         change: &SubscriptionChange<'_>,
-    ) -> Result<Written, StoreError>;
+    ) -> Result<WriteOutcome, StoreError>;
 
-    /// Forgets a subscription that is at `revision`, as [`Subscriptions::write_subscription`] takes its
-    /// carry space from it, and has its document deleted from the bucket. False where it is at another.
-    async fn forget_subscription(
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. False
+    /// if it is not at `revision`.
+    async fn delete_subscription(
         &self,
         id: &SubscriptionId,
         revision: u64,
         delete_at: u64,
     ) -> Result<bool, StoreError>;
 
-    /// Subscriptions by id, after `after`, at most `limit`.
+    /// At most `limit` subscriptions with ids after `after`, ordered by id.
     async fn subscriptions(
         &self,
         after: Option<&SubscriptionId>,
         limit: usize,
     ) -> Result<Vec<Subscription>, StoreError>;
 
-    /// Takes in subscriptions that are known from the bucket, each with what it asks for by itself, in
-    /// one step. Of that, what was never held here is to be read back. A subscription that
-    /// is here already stays as it is, and one swept at that revision or later stays deleted.
-    /// Says how many were taken in.
+    /// Atomically inserts subscriptions from their backups, each with the space that it references
+    /// directly. That space is scheduled for restore unless it has a row. Skips a subscription that
+    /// exists, or that was swept at the same or a later revision. Returns the number inserted.
     async fn restore_subscriptions(
         &self,
-        known: &[(Subscription, Option<NewSpace>)],
+        backups: &[(Subscription, Option<NewSpace>)],
     ) -> Result<u64, StoreError>;
 
-    /// Remembers a request that had nothing to change. One that was accepted before stays as it is.
+    /// Records a request that changed nothing. An existing entry is left unchanged.
     async fn accept_request(&self, request: &AcceptedRequest) -> Result<(), StoreError>;
 
-    /// Whether a request was accepted before and is still remembered at `now`, in seconds since 1970.
+    /// Whether a request was accepted and its entry has not expired at `now` (seconds since 1970).
     async fn has_accepted(&self, request: &ReplayKey, now: u64) -> Result<bool, StoreError>;
 
-    /// Subscriptions that a sweep has something to do with, those over for longest first, and of one
-    /// second by id; after `after`, at most `limit`.
+    /// At most `limit` subscriptions for the sweep to process, after `after`, ordered by
+    /// `paid_until` and id.
     async fn overdue_subscriptions(
         &self,
-        overdue: &Overdue,
+        overdue: &OverdueFilter,
         after: Option<&OverdueSubscription>,
         limit: usize,
     ) -> Result<Vec<OverdueSubscription>, StoreError>;
 
-    /// Subscriptions whose documents in the bucket aren't known to be as they are, the oldest first,
-    /// and of one second by id; after `after`, at most `limit`.
-    async fn subscriptions_to_document(
+    /// At most `limit` subscriptions whose backups may be out of date, after `after`, ordered by
+    /// creation time and id.
+    async fn subscriptions_to_back_up(
         &self,
         after: Option<&Subscription>,
         limit: usize,
     ) -> Result<Vec<Subscription>, StoreError>;
 
-    /// Notes of which revision a subscription's document in the bucket is. That may be an earlier one
-    /// than noted, of a process that was slow to write it: then it is to be written anew.
-    async fn mark_documented(&self, id: &SubscriptionId, revision: u64) -> Result<(), StoreError>;
-
-    /// Whether a subscription's document in the bucket is known to be of `revision` or a later one.
-    async fn is_documented(&self, id: &SubscriptionId, revision: u64) -> Result<bool, StoreError>;
-
-    /// Subscriptions that were forgotten and whose documents are to be deleted from the bucket, with
-    /// the revision each was at, at most `limit`. None that was made again since.
-    async fn documents_to_delete(
-        &self,
-        limit: usize,
-    ) -> Result<Vec<(SubscriptionId, u64)>, StoreError>;
-
-    /// Records that the backup of a subscription swept at `revision` needs no more deleting.
-    async fn mark_document_deleted(
+    /// Records the revision of a subscription's backup. A slow process may report an earlier
+    /// revision than the recorded one, which queues the backup again.
+    async fn mark_subscription_backed_up(
         &self,
         id: &SubscriptionId,
         revision: u64,
     ) -> Result<(), StoreError>;
 
-    /// Notes whether the host is free. Says since when it charges if it was free before, in seconds
-    /// since 1970; 0 if it always did, as far as this database knows. `now` is the same.
-    async fn note_terms(&self, is_free: bool, now: u64) -> Result<u64, StoreError>;
+    /// Whether a subscription's backup is known to have `revision` or a later one.
+    async fn is_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<bool, StoreError>;
 
-    /// The time by the database's clock, in seconds since 1970.
+    /// At most `limit` deleted subscriptions whose backups must be deleted, with their last
+    /// revisions. Excludes any that were created again.
+    async fn subscription_backups_to_delete(
+        &self,
+        limit: usize,
+    ) -> Result<Vec<(SubscriptionId, u64)>, StoreError>;
+
+    /// Records that the backup of a subscription swept at `revision` needs no more deleting.
+    async fn mark_subscription_backup_deleted(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError>;
+
+    /// Records whether the host is free. Returns when it began to charge, or 0 if it is free or has
+    /// always charged. Times are in seconds since 1970.
+    async fn record_billing_mode(&self, is_free: bool, now: u64) -> Result<u64, StoreError>;
+
+    /// The database's time, in seconds since 1970.
     async fn database_clock(&self) -> Result<u64, StoreError>;
 }
 
@@ -215,7 +224,7 @@ impl Columns {
     pub(crate) fn of(subscription: &Subscription) -> Result<Columns, StoreError> {
         let text = |json: &JsonText| json.as_str().to_owned();
         let carry = subscription.carry.as_ref();
-        let asks_by = subscription.asks_by();
+        let asks_by = subscription.referrer_id();
         let invoice = subscription.invoice.as_ref();
         let unknown = subscription.unknown.iter();
         let unknown = unknown.map(|(name, it)| (name.clone(), text(&it.json), it.is_sealed));
@@ -229,9 +238,9 @@ impl Columns {
         Ok(Columns {
             id: subscription.id.to_string(),
             paid_until: to_integer(subscription.paid_until),
-            since: to_integer(subscription.since),
+            since: to_integer(subscription.created_at),
             revision: to_integer(subscription.revision),
-            invoice_at: invoice.map(|invoice| to_integer(invoice.at)),
+            invoice_at: invoice.map(|invoice| to_integer(invoice.issued_at)),
             quota: subscription.quota.map(to_integer),
             carry: asks_by.map(|id| id.digest().to_vec()),
             details: details.map_err(|_| corrupt("a subscription cannot be serialized as JSON"))?,
@@ -255,7 +264,10 @@ impl Columns {
         let invoice = details.invoice.zip(self.invoice_at);
         let invoice = invoice.map(|(text, at)| {
             let (at, json) = (count(at)?, member(&text)?);
-            Ok::<_, StoreError>(Invoice { at, json })
+            Ok::<_, StoreError>(Invoice {
+                issued_at: at,
+                json,
+            })
         });
         let unknown = details.unknown.into_iter().map(|(name, text, is_sealed)| {
             let json = member(&text)?;
@@ -264,7 +276,7 @@ impl Columns {
         Ok(Subscription {
             id: id(&self.id)?,
             paid_until: count(self.paid_until)?,
-            since: count(self.since)?,
+            created_at: count(self.since)?,
             revision: count(self.revision)?,
             quota: self.quota.map(count).transpose()?,
             carry: carry.transpose()?,
@@ -280,10 +292,10 @@ impl Columns {
 pub(crate) const OWN_PASS: &str = "own";
 
 /// What the pass of a space that pays for itself asks for.
-pub(crate) fn asked_by_itself(space: &NewSpace) -> AskedSpace {
-    AskedSpace {
+pub(crate) fn asked_by_itself(space: &NewSpace) -> PassTarget {
+    PassTarget {
         space: space.clone(),
-        waits: false,
+        is_waiting: false,
     }
 }
 

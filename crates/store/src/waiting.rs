@@ -2,7 +2,7 @@
 
 use engine::rows::WaitingRow;
 use minca_record::content_id::ContentId;
-use minca_record::did::Dids;
+use minca_record::did::DidCache;
 use serde::Deserialize;
 
 use crate::StoreError;
@@ -34,13 +34,13 @@ pub(crate) fn encode(row: &WaitingRow) -> Vec<u8> {
 pub(crate) fn decode(
     id: &[u8],
     metadata: &[u8],
-    dids: &mut Dids,
+    dids: &mut DidCache,
 ) -> Result<WaitingRow, StoreError> {
     let row = parse(codec::id(id)?, metadata, dids);
     row.ok_or_else(|| corrupt("a waiting version has malformed metadata"))
 }
 
-fn parse(id: ContentId, metadata: &[u8], dids: &mut Dids) -> Option<WaitingRow> {
+fn parse(id: ContentId, metadata: &[u8], dids: &mut DidCache) -> Option<WaitingRow> {
     let metadata: Metadata<'_> = serde_json::from_slice(metadata).ok()?;
     let missing = metadata.missing.into_iter().map(ContentId::parse);
     Some(WaitingRow {

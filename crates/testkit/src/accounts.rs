@@ -1,4 +1,5 @@
-//! What the tests share: the vectors' keys and spaces, and an account that writes in its carry space.
+//! Fixtures for hosting tests: keys and spaces from hosting.json, and builders for an account's
+//! notes, invites and carry space records.
 
 use std::sync::LazyLock;
 
@@ -9,17 +10,17 @@ use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, identity_key};
 use minca_record::did::Did;
 use minca_record::envelope::{self, RECORD_BODY};
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
-use minca_record::version::{Checked, check};
+use minca_record::version::{VerifiedVersion, check};
 
-/// The vectors' own time, in seconds since 1970.
+/// The current time in the vectors, in Unix seconds.
 pub const NOW: u64 = 1_790_422_901;
 pub const DAY: u64 = 24 * 60 * 60;
-const WRITTEN: &str = "2026-09-26T11:00:00.000Z";
+const CREATED_AT: &str = "2026-09-26T11:00:00.000Z";
 
-/// The vectors, read once.
+/// The contents of hosting.json, loaded once.
 pub fn vectors() -> &'static serde_json::Value {
     static VECTORS: LazyLock<serde_json::Value> = LazyLock::new(|| {
         let path = concat!(
@@ -34,24 +35,24 @@ pub fn vectors() -> &'static serde_json::Value {
 pub fn text(value: &serde_json::Value) -> &str {
     value
         .as_str()
-        .unwrap_or_else(|| panic!("no string: {value}"))
+        .unwrap_or_else(|| panic!("not a string: {value}"))
 }
 
 pub fn number(value: &serde_json::Value) -> u64 {
     value
         .as_u64()
-        .unwrap_or_else(|| panic!("no number: {value}"))
+        .unwrap_or_else(|| panic!("not a number: {value}"))
 }
 
 pub fn list(value: &serde_json::Value) -> &[serde_json::Value] {
     value
         .as_array()
-        .unwrap_or_else(|| panic!("no list: {value}"))
+        .unwrap_or_else(|| panic!("not an array: {value}"))
 }
 
-/// A vector's JSON as the protocol's crates read it.
-pub fn read(value: &serde_json::Value) -> Value {
-    json::read(value.to_string().as_bytes(), MESSAGE_DEPTH).unwrap()
+/// Converts a `serde_json` value to the protocol crates' JSON type.
+pub fn to_protocol_json(value: &serde_json::Value) -> Value {
+    json::from_slice(value.to_string().as_bytes(), MAX_MESSAGE_DEPTH).unwrap()
 }
 
 /// One of the vectors' keys: `host`, `subscription`, `other` or `account`.
@@ -66,7 +67,7 @@ pub fn did(name: &str) -> Did {
 
 /// One of the vectors' spaces: `public`, `private` or `carry`.
 pub fn space(name: &str) -> Constitution {
-    Constitution::check(read(&vectors()["spaces"][name]["space"])).unwrap()
+    Constitution::check(to_protocol_json(&vectors()["spaces"][name]["space"])).unwrap()
 }
 
 pub fn space_key(name: &str, member: &str) -> SpaceKey {
@@ -74,11 +75,11 @@ pub fn space_key(name: &str, member: &str) -> SpaceKey {
     SpaceKey::new(key)
 }
 
-pub fn some_id(n: u8) -> ContentId {
+pub fn dummy_id(n: u8) -> ContentId {
     ContentId::of(&[n])
 }
 
-/// A private space with these founders and the first key `key`.
+/// A private space with these founders and `key` as its initial key.
 pub fn private_space(founders: &[Did], key: &SpaceKey) -> Constitution {
     let mut space = space("carry").object().clone();
     let founders: Vec<Value> = founders.iter().map(|did| did.to_string().into()).collect();
@@ -90,7 +91,7 @@ pub fn private_space(founders: &[Did], key: &SpaceKey) -> Constitution {
     Constitution::check(space.into()).unwrap()
 }
 
-/// A note by which `account` lets `device` do what `command` covers.
+/// A note in which `account` delegates `command` to `device`.
 pub fn note(account: &SigningKey, device: &Did, command: &str) -> Value {
     let payload = Object::from([
         ("iss", Value::from(account.did().to_string())),
@@ -120,16 +121,16 @@ pub fn invite(
         relays: &[],
         nodes: &[],
     };
-    encode_invite(&draft.sign(author, note, WRITTEN, [7; 16]), None)
+    encode_invite(&draft.sign(author, note, CREATED_AT, [7; 16]), None)
 }
 
-/// The invite by which the vectors' account shares its carry space.
+/// The invite with which the vectors' account shares its carry space.
 pub fn carry_invite() -> String {
     let (space, key) = (space("carry"), space_key("carry", "key"));
     invite(&space, Some(&key), None, &self::key("account"), None)
 }
 
-/// A record's version, signed and checked.
+/// The fields of a record's first version. [`Record::sign`] signs and validates it.
 pub struct Record<'a> {
     pub space: ContentId,
     pub collection: &'a str,
@@ -140,12 +141,12 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    pub fn sign(self, author: &SigningKey) -> Checked {
+    pub fn sign(self, author: &SigningKey) -> VerifiedVersion {
         let mut version = Object::from([
             ("author", Value::from(author.did().to_string())),
             ("collection", self.collection.into()),
             ("space", self.space.to_string().into()),
-            ("createdAt", WRITTEN.into()),
+            ("createdAt", CREATED_AT.into()),
             ("key", self.key.into()),
             ("seq", 0u32.into()),
             ("log", Object::from([("n", Value::from(0u32))]).into()),
@@ -171,7 +172,7 @@ impl Record<'_> {
     }
 }
 
-/// A body sealed with `space_key` for one place in `space`.
+/// Encrypts `body` with `space_key`, bound to this space, collection and record key.
 pub fn sealed(
     space_key: &SpaceKey,
     space: ContentId,
@@ -179,8 +180,8 @@ pub fn sealed(
     key: &str,
     body: impl Into<Value>,
 ) -> Value {
-    let inside = Object::from([("body", body)]).canonical();
-    sealed_text(space_key, space, collection, key, &inside, [9; 12])
+    let plaintext = Object::from([("body", body)]).canonical();
+    sealed_text(space_key, space, collection, key, &plaintext, [9; 12])
 }
 
 pub fn sealed_text(
@@ -192,13 +193,19 @@ pub fn sealed_text(
     nonce: [u8; 12],
 ) -> Value {
     let key_id = space_key.key_id();
-    let bound = Object::from([
+    let context = Object::from([
         ("space", space.to_string()),
         ("collection", collection.to_owned()),
         ("key", key.to_owned()),
         ("keyId", key_id.clone()),
     ]);
-    let sealed = envelope::seal(&space_key.seal_key(), RECORD_BODY, &bound, plaintext, nonce);
+    let sealed = envelope::seal(
+        &space_key.seal_key(),
+        RECORD_BODY,
+        &context,
+        plaintext,
+        nonce,
+    );
     let sealed = base64url::encode(&sealed.unwrap());
     Object::from([("sealed", sealed), ("keyId", key_id)]).into()
 }

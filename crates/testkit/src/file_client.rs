@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use minca_record::files::{ChunkList, NamedFile, chunk_count};
-use minca_sync::files::{FileFetch, Took};
-use minca_sync::message::{Asked, MAX_CHUNKS_ASKED, Message, Part, WantFile};
+use minca_record::files::{ChunkList, FileRef, chunk_count};
+use minca_sync::files::{FetchProgress, FileFetch};
+use minca_sync::message::{MAX_CHUNKS_PER_REQUEST, Message, Part, PartSelection, WantFile};
 
 const IDLE_TIMEOUT: u64 = 5_000;
 const REQUEST_TIMEOUT: u64 = 30_000;
-/// Delay before asking again after a reply that brought nothing.
+/// Delay before retrying after an empty reply.
 const RETRY_DELAY: u64 = 15_000;
 
 /// The downloads on one connection.
@@ -24,7 +24,7 @@ pub struct FileClient {
 
 #[derive(Debug)]
 struct Download {
-    file: NamedFile,
+    file: FileRef,
     list: Option<ChunkList>,
     missing: BTreeSet<u32>,
     request: Option<Request>,
@@ -40,7 +40,7 @@ struct Request {
 
 impl FileClient {
     /// Schedules a download to start at `at`.
-    pub fn download(&mut self, file: NamedFile, at: u64) {
+    pub fn download(&mut self, file: FileRef, at: u64) {
         self.downloads.push(Download {
             file,
             list: None,
@@ -51,13 +51,13 @@ impl FileClient {
     }
 
     /// Whether every chunk of `file` has arrived and been verified.
-    pub fn has(&self, file: &NamedFile) -> bool {
+    pub fn has(&self, file: &FileRef) -> bool {
         self.downloads
             .iter()
-            .any(|it| it.file == *file && it.missing.is_empty())
+            .any(|download| download.file == *file && download.missing.is_empty())
     }
 
-    /// Number of replies that brought no complete chunk or list.
+    /// Number of replies that contained no complete chunk or list.
     pub fn empty_replies(&self) -> usize {
         self.empty_replies
     }
@@ -71,17 +71,21 @@ impl FileClient {
             let Some(&first) = download.missing.first().filter(|_| is_due) else {
                 continue;
             };
-            let NamedFile { id: file, size } = download.file;
-            let asked = if download.list.is_none() && chunk_count(size) != Some(1) {
-                Asked::List
+            let FileRef { id: file, size } = download.file;
+            let selection = if download.list.is_none() && chunk_count(size) != Some(1) {
+                PartSelection::List
             } else {
-                let run = (first..first + MAX_CHUNKS_ASKED)
-                    .take_while(|it| download.missing.contains(it));
-                Asked::Chunks(first..=run.last().unwrap())
+                let run = (first..first + MAX_CHUNKS_PER_REQUEST)
+                    .take_while(|index| download.missing.contains(index));
+                PartSelection::Chunks(first..=run.last().unwrap())
             };
             self.last_id += 1;
             let id = self.last_id.into();
-            let want = WantFile { id, file, asked };
+            let want = WantFile {
+                id,
+                file,
+                selection,
+            };
             download.request = Some(Request {
                 fetch: FileFetch::new(want.clone(), size),
                 sent_at: now,
@@ -103,27 +107,27 @@ impl FileClient {
         let download = self
             .downloads
             .iter_mut()
-            .find(|it| it.file.id == id)
+            .find(|download| download.file.id == id)
             .unwrap();
         let request = download.request.as_mut().expect("a request in flight");
         if let Message::FileDone(done) = &message {
-            let ended = request.fetch.done(done).expect("the request's id");
-            assert_eq!(done.missing, ended.ask_elsewhere);
+            let summary = request.fetch.finish(done).expect("the request's id");
+            assert_eq!(done.missing, summary.missing);
             download.request = None;
-            if ended.have.is_empty() {
+            if summary.received.is_empty() {
                 download.not_before = now + RETRY_DELAY;
                 self.empty_replies += 1;
             }
         } else if let Message::File(frame) = message {
-            match request.fetch.take(frame, download.list.as_ref()) {
-                Took::Dropped => return,
-                Took::Bytes => {}
-                Took::Discarded(part) => panic!("{part:?} is corrupt"),
-                Took::Whole { part, pieces, .. } => match part {
+            match request.fetch.receive(frame, download.list.as_ref()) {
+                FetchProgress::Dropped => return,
+                FetchProgress::Partial => {}
+                FetchProgress::Corrupt(part) => panic!("{part:?} is corrupt"),
+                FetchProgress::Complete { part, pieces, .. } => match part {
                     Part::Chunk(index) => _ = download.missing.remove(&index),
                     Part::List => {
                         download.list =
-                            ChunkList::read(&id, download.file.size, &pieces.concat()).ok()
+                            ChunkList::parse(&id, download.file.size, &pieces.concat()).ok()
                     }
                 },
             }
@@ -132,14 +136,14 @@ impl FileClient {
     }
 
     fn check_timeouts(&self, now: u64) {
-        for request in self.downloads.iter().flat_map(|it| &it.request) {
+        for request in self.downloads.iter().flat_map(|download| &download.request) {
             assert!(
                 now < request.last_frame_at + IDLE_TIMEOUT,
                 "no frame for 5 s at {now} ms"
             );
             assert!(
                 now < request.sent_at + REQUEST_TIMEOUT,
-                "no end after 30 s at {now} ms"
+                "no file-done after 30 s at {now} ms"
             );
         }
     }

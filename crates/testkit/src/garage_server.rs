@@ -1,5 +1,5 @@
-//! Garage, an S3 server that people run: one for each program of tests, in a folder of its
-//! own, gone with the program however that ends.
+//! Runs Garage, a production S3 server. Each test process starts one instance in a temporary
+//! directory, which is cleaned up even if the process is killed.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,26 +14,26 @@ use tempfile::TempDir;
 
 use crate::services;
 
-/// The one bucket there is.
+/// The name of the only bucket.
 pub const BUCKET: &str = "backup";
-/// Who may do everything there: key id and secret, formed as Garage has them.
+/// Key id and secret with full access, in Garage's format.
 pub const OWNER: (&str, &str) = (
     "GK0123456789abcdef01234567",
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
 );
-/// As its own settings call it. Requests are signed for it.
+/// The region configured in Garage, which request signatures must use.
 pub const REGION: &str = "garage";
 
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
-/// Another program may take a port that was free a moment ago.
-const TRIES: usize = 5;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Startup is retried, because another process may take a port after it was found free.
+const START_ATTEMPTS: usize = 5;
 
-/// There once its bucket is.
-const READY: &str = "ready";
+/// A marker file that is created once the bucket exists.
+const READY_FILE: &str = "ready";
 
-/// Runs the server until whoever started it is gone and with it the pipe that is read here,
-/// then takes its folder away. Makes it a cluster of one, with the owner and the bucket.
-const KEEPER: &str = r#"
+/// Starts a single-node cluster with the owner's key and the bucket. When the test process exits
+/// and stdin closes, the script kills the server and removes its directory.
+const SUPERVISOR_SCRIPT: &str = r#"
 export GARAGE_CONFIG_FILE="$0/garage.toml"
 garage server <&- >"$0/log" 2>&1 &
 server=$!
@@ -47,7 +47,7 @@ server=$!
   garage bucket create "$3"
   garage bucket allow --read --write --owner "$3" --key "$1"
   touch "$0/ready"
-) <&- >"$0/making" 2>&1 &
+) <&- >"$0/setup.log" 2>&1 &
 while read -r line; do :; done
 kill -KILL $server $! && wait
 rm -rf "$0"
@@ -56,57 +56,58 @@ rm -rf "$0"
 /// A running server.
 pub struct Garage {
     address: SocketAddr,
-    /// Holds the pipe.
-    keeper: Child,
+    /// Runs [`SUPERVISOR_SCRIPT`] until its stdin is closed.
+    supervisor: Child,
 }
 
-/// The server of this program of tests, started when it is first asked for.
+/// Returns this process's server, starting it on first use.
 ///
 /// # Panics
-/// Where there is no Garage to start.
+/// Panics if Garage is not installed or fails to start.
 pub fn garage() -> &'static Garage {
     services::assert_declared("garage");
     SERVER.get_or_init(Garage::start)
 }
 
-/// The server, unless `./test` runs without Garage: for tests that cover other backends too.
+/// Like [`garage`], but returns `None` if `./test` runs without Garage. For tests that also cover
+/// other backends.
 pub fn garage_unless_skipped() -> Option<&'static Garage> {
     (!services::is_skipped("garage")).then(|| SERVER.get_or_init(Garage::start))
 }
 
 static SERVER: OnceLock<Garage> = OnceLock::new();
 
-/// A prefix that no other test of this program has.
+/// Returns a key prefix that is unique within this process.
 pub fn fresh_prefix() -> String {
-    static GIVEN: AtomicUsize = AtomicUsize::new(0);
-    format!("test-{}", GIVEN.fetch_add(1, Ordering::Relaxed))
+    static NEXT_ID: AtomicUsize = AtomicUsize::new(0);
+    format!("test-{}", NEXT_ID.fetch_add(1, Ordering::Relaxed))
 }
 
 impl Garage {
     fn start() -> Garage {
         let found = Command::new("garage").arg("--version").output();
         assert!(
-            found.is_ok_and(|it| it.status.success()),
+            found.is_ok_and(|output| output.status.success()),
             "`garage` is not on PATH: install it (see CONTRIBUTING.md), or run `./test`, which skips it"
         );
-        let mut said = String::new();
-        for _ in 0..TRIES {
+        let mut last_log = String::new();
+        for _ in 0..START_ATTEMPTS {
             match Garage::try_start() {
                 Ok(garage) => return garage,
-                Err(log) => said = log,
+                Err(log) => last_log = log,
             }
         }
-        panic!("Garage did not start: {said}");
+        panic!("Garage did not start: {last_log}");
     }
 
-    /// Starts one, or gives its log.
+    /// Starts a server, or returns its log on failure.
     fn try_start() -> Result<Garage, String> {
-        // The keeper takes it away.
+        // The supervisor removes the directory.
         let folder = TempDir::with_prefix("holdfast-garage-").unwrap().keep();
-        let [address, between_nodes] = free_addresses();
-        write_settings(&folder, address, between_nodes);
-        let keeper = Command::new("sh")
-            .args(["-c", KEEPER])
+        let [address, rpc_address] = free_addresses();
+        write_config(&folder, address, rpc_address);
+        let supervisor = Command::new("sh")
+            .args(["-c", SUPERVISOR_SCRIPT])
             .arg(&folder)
             .args([OWNER.0, OWNER.1, BUCKET])
             .stdin(Stdio::piped())
@@ -114,20 +115,23 @@ impl Garage {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let garage = Garage { address, keeper };
-        let begun = Instant::now();
-        while begun.elapsed() < STARTS_WITHIN {
-            if folder.join(READY).exists() {
+        let garage = Garage {
+            address,
+            supervisor,
+        };
+        let started = Instant::now();
+        while started.elapsed() < START_TIMEOUT {
+            if folder.join(READY_FILE).exists() {
                 return Ok(garage);
             }
             let log = std::fs::read_to_string(folder.join("log")).unwrap_or_default();
             if log.contains("Error") || log.contains("panicked") {
                 return Err(log);
             }
-            pause();
+            sleep_briefly();
         }
-        let made = std::fs::read_to_string(folder.join("making"));
-        Err(made.unwrap_or_default())
+        let setup_log = std::fs::read_to_string(folder.join("setup.log"));
+        Err(setup_log.unwrap_or_default())
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -141,18 +145,18 @@ impl Garage {
 
 impl Drop for Garage {
     fn drop(&mut self) {
-        drop(self.keeper.stdin.take());
-        let _ = self.keeper.wait();
+        drop(self.supervisor.stdin.take());
+        let _ = self.supervisor.wait();
     }
 }
 
-/// Two that nobody listens on.
+/// Two distinct loopback addresses that are currently free.
 fn free_addresses() -> [SocketAddr; 2] {
     let listeners = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     listeners.map(|listener| listener.local_addr().unwrap())
 }
 
-fn write_settings(folder: &Path, address: SocketAddr, between_nodes: SocketAddr) {
+fn write_config(folder: &Path, address: SocketAddr, rpc_address: SocketAddr) {
     let secret = OWNER.1;
     let folder_text = folder.to_str().unwrap();
     let settings = format!(
@@ -161,8 +165,8 @@ metadata_dir = "{folder_text}/meta"
 data_dir = "{folder_text}/data"
 db_engine = "lmdb"
 replication_factor = 1
-rpc_bind_addr = "{between_nodes}"
-rpc_public_addr = "{between_nodes}"
+rpc_bind_addr = "{rpc_address}"
+rpc_public_addr = "{rpc_address}"
 rpc_secret = "{secret}"
 
 [s3_api]
@@ -176,8 +180,8 @@ s3_region = "{REGION}"
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "the test waits, and nothing else runs"
+    reason = "blocking is harmless during test setup"
 )]
-fn pause() {
+fn sleep_briefly() {
     std::thread::sleep(Duration::from_millis(10));
 }

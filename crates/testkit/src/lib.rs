@@ -4,16 +4,16 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
 pub mod accounts;
-pub mod bad_vendor;
 pub mod cluster;
-pub mod counted_requests;
-pub mod far_link;
 pub mod file_client;
+pub mod flaky_bucket;
 pub mod garage_server;
-pub mod pen;
+pub mod metered_bucket;
 pub mod poll;
 pub mod postgres_server;
 pub mod s3_server;
 pub mod services;
 pub mod shapes;
+pub mod signer;
 pub mod tls_proxy;
+pub mod wan_proxy;

@@ -1,5 +1,5 @@
-//! An S3 server in this process, over a folder of its own: real requests, signatures,
-//! pages and uploads in parts. Gone with the test.
+//! An in-process S3 server backed by a temporary directory. It exercises real HTTP requests,
+//! signatures, pagination and multipart uploads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,69 +17,69 @@ use s3s::{Body, HttpError, HttpResponse, S3Result, s3_error};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
-/// The one bucket there is.
+/// The name of the only bucket.
 pub const BUCKET: &str = "backup";
-/// Who may do everything: key id and secret.
+/// Key id and secret with full access.
 pub const OWNER: (&str, &str) = ("owner", "the-owners-secret");
-/// Who may read, and change nothing.
+/// Key id and secret with read-only access.
 pub const READER: (&str, &str) = ("reader", "the-readers-secret");
 
-/// What S3 answers whoever asks too often.
+/// The body of S3's rate limit response.
 const SLOW_DOWN: &str = "<?xml version=\"1.0\"?><Error><Code>SlowDown</Code>\
     <Message>Please reduce your request rate.</Message></Error>";
 
 pub struct S3Server {
     folder: TempDir,
     address: SocketAddr,
-    door: Arc<Door>,
+    state: Arc<ServerState>,
 }
 
-/// What each request comes by.
-struct Door {
-    askers: Askers,
-    /// So many more are answered by asking for fewer.
+/// State shared by all connections.
+struct ServerState {
+    auth: AuthMode,
+    /// Number of upcoming requests to reject with `SlowDown`.
     throttled: AtomicUsize,
     requests: AtomicU64,
 }
 
 impl S3Server {
-    /// Starts one with an empty bucket.
+    /// Starts a server with an empty bucket.
     pub async fn start() -> S3Server {
-        S3Server::start_for(Askers::WithKeys).await
+        S3Server::start_with(AuthMode::Required).await
     }
 
-    /// As [`S3Server::start`], for whom it doesn't know: Google's own protocol for objects
-    /// is that of S3 but for how requests are signed.
-    pub async fn start_for_anyone() -> S3Server {
-        S3Server::start_for(Askers::Anyone).await
+    /// Like [`S3Server::start`], but without authentication. This can stand in for Google Cloud
+    /// Storage, whose protocol differs from S3 only in how requests are signed.
+    pub async fn start_without_auth() -> S3Server {
+        S3Server::start_with(AuthMode::Disabled).await
     }
 
-    async fn start_for(askers: Askers) -> S3Server {
+    async fn start_with(auth: AuthMode) -> S3Server {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join(BUCKET)).unwrap();
         let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path()).unwrap());
-        if askers == Askers::WithKeys {
+        if auth == AuthMode::Required {
             let mut keys = SimpleAuth::new();
             for (key_id, secret) in [OWNER, READER] {
                 keys.register(key_id.to_owned(), secret.into());
             }
             builder.set_auth(keys);
-            builder.set_access(Rules);
+            builder.set_access(AccessRules);
         }
         let s3 = builder.build();
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let door = Arc::new(Door {
-            askers,
+        let state = Arc::new(ServerState {
+            auth,
             throttled: AtomicUsize::new(0),
             requests: AtomicU64::new(0),
         });
-        tokio::spawn(accept(listener, s3, Arc::clone(&door)));
+        tokio::spawn(accept(listener, s3, Arc::clone(&state)));
         S3Server {
             folder,
             address,
-            door,
+            state,
         }
     }
 
@@ -91,39 +91,38 @@ impl S3Server {
         format!("http://{}", self.address)
     }
 
-    /// Answers so many requests from now on by asking for fewer.
+    /// Rejects the next `requests` requests with `SlowDown`.
     pub fn throttle(&self, requests: usize) {
-        self.door.throttled.store(requests, Ordering::SeqCst);
+        self.state.throttled.store(requests, Ordering::SeqCst);
     }
 
-    /// How many requests came so far.
+    /// Number of requests received so far.
     pub fn requests(&self) -> u64 {
-        self.door.requests.load(Ordering::SeqCst)
+        self.state.requests.load(Ordering::SeqCst)
     }
 
-    /// How many of those are yet to come.
-    pub fn left_to_throttle(&self) -> usize {
-        self.door.throttled.load(Ordering::SeqCst)
+    /// Number of requests still to be throttled.
+    pub fn throttled_remaining(&self) -> usize {
+        self.state.throttled.load(Ordering::SeqCst)
     }
 
-    /// Where the bucket's objects are files, each named by its key.
+    /// The directory that stores the bucket's objects, one file per key.
     pub fn bucket_folder(&self) -> std::path::PathBuf {
         self.folder.path().join(BUCKET)
     }
 }
 
-/// Whom a server answers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Askers {
-    WithKeys,
-    Anyone,
+enum AuthMode {
+    Required,
+    Disabled,
 }
 
-/// Who may do what, and where: the server below makes a bucket that isn't there.
-struct Rules;
+/// Enforces the keys' permissions. Also rejects unknown buckets, which `s3s_fs` would create.
+struct AccessRules;
 
 #[async_trait::async_trait]
-impl S3Access for Rules {
+impl S3Access for AccessRules {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         if request.s3_path().get_bucket_name() != Some(BUCKET) {
             return Err(s3_error!(
@@ -131,43 +130,45 @@ impl S3Access for Rules {
                 "The specified bucket does not exist"
             ));
         }
-        let who = request.credentials().map(|who| who.access_key.as_str());
-        let only_reads =
+        let key_id = request
+            .credentials()
+            .map(|key_id| key_id.access_key.as_str());
+        let is_read_only =
             ["GetObject", "HeadObject", "ListObjectsV2"].contains(&request.s3_op().name());
-        match who {
-            Some(who) if who == OWNER.0 || only_reads => Ok(()),
+        match key_id {
+            Some(key_id) if key_id == OWNER.0 || is_read_only => Ok(()),
             _ => Err(s3_error!(AccessDenied, "Access Denied")),
         }
     }
 }
 
-async fn accept(listener: TcpListener, s3: S3Service, door: Arc<Door>) {
+async fn accept(listener: TcpListener, s3: S3Service, state: Arc<ServerState>) {
     while let Ok((stream, _)) = listener.accept().await {
-        tokio::spawn(serve(stream, s3.clone(), Arc::clone(&door)));
+        tokio::spawn(serve(stream, s3.clone(), Arc::clone(&state)));
     }
 }
 
-async fn serve(stream: TcpStream, s3: S3Service, door: Arc<Door>) {
-    let answer = service_fn(move |mut request: Request<Incoming>| {
-        door.requests.fetch_add(1, Ordering::SeqCst);
-        if door.askers == Askers::Anyone {
+async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        state.requests.fetch_add(1, Ordering::SeqCst);
+        if state.auth == AuthMode::Disabled {
             request.headers_mut().remove(hyper::header::AUTHORIZATION);
         }
-        let one_less = |left: usize| left.checked_sub(1);
-        let throttles = door
+        let decrement = |remaining: usize| remaining.checked_sub(1);
+        let throttled = state
             .throttled
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less);
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         let s3 = s3.clone();
         async move {
-            match throttles {
+            match throttled {
                 Ok(_) => Ok::<HttpResponse, HttpError>(slow_down()),
                 Err(_) => s3.call(request.map(Body::from)).await,
             }
         }
     });
-    // An error is a client that left.
+    // An error only means that the client disconnected.
     let _ = http1::Builder::new()
-        .serve_connection(TokioIo::new(stream), answer)
+        .serve_connection(TokioIo::new(stream), service)
         .await;
 }
 

@@ -4,7 +4,8 @@ const TABLE: &str = include_str!("../../../tests/services");
 
 /// Whether `./test` runs without this service. A test that covers several backends leaves it out.
 pub fn is_skipped(service: &str) -> bool {
-    std::env::var("HOLDFAST_TEST_SKIP").is_ok_and(|all| all.split(' ').any(|it| it == service))
+    std::env::var("HOLDFAST_TEST_SKIP")
+        .is_ok_and(|services| services.split(' ').any(|name| name == service))
 }
 
 /// Checks that `./test` would skip the running test on a machine without this service.

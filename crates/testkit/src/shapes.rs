@@ -1,14 +1,14 @@
-//! Generates honest histories of a given shape.
+//! Generates valid space histories with a configurable shape.
 
 use chrono::{DateTime, SecondsFormat};
-use minca_access::{join_body, keys};
+use minca_access::{join_body, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::invite_key;
 use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 
-use crate::pen::{Draft, Pen, id_of, key, space};
+use crate::signer::{Draft, VersionSigner, key, space, version_id};
 
 /// How `createdAt` relates to the order of writing.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +17,7 @@ pub enum Clock {
     Increasing,
     Equal,
     Reversed,
-    /// Two devices take turns, and their clocks are a day apart.
+    /// Two devices alternate, and their clocks are a day apart.
     Skewed,
 }
 
@@ -62,7 +62,7 @@ impl Shape {
     /// A public space founded by `key(1)`, and its versions in dependency order.
     pub fn generate(&self) -> (Constitution, Vec<Object>) {
         let space = space(&[&key(1)], &[]);
-        let mut founder = Pen::new(key(1), &space);
+        let mut founder = VersionSigner::new(key(1), &space);
         let mut history = History {
             clock: self.clock,
             versions: Vec::new(),
@@ -74,7 +74,7 @@ impl Shape {
         let record_versions = self.records * (1 + self.edits);
         for step in 0..self.chain.max(self.writers).max(record_versions) {
             if step < self.writers {
-                let mut writer = Pen::new(key(10_000 + step as u64), &space);
+                let mut writer = VersionSigner::new(key(10_000 + step as u64), &space);
                 history.join(space.id(), &mut founder, &mut writer);
                 history.write(&mut writer, &Draft::first("own", ""), None, &body);
             }
@@ -109,11 +109,11 @@ struct History {
 }
 
 impl History {
-    fn join(&mut self, space: ContentId, founder: &mut Pen, writer: &mut Pen) {
+    fn join(&mut self, space: ContentId, founder: &mut VersionSigner, writer: &mut VersionSigner) {
         let account = writer.did.to_string();
         let secret = sha256(account.as_bytes());
         let invite = invite_key(&secret).did().to_string();
-        let key = keys::invite(&invite.as_str().into());
+        let key = record_keys::invite(&invite.as_str().into());
         let body = |open: bool| {
             Object::from([
                 ("key", Value::from(invite.as_str())),
@@ -127,7 +127,7 @@ impl History {
             ..Draft::first("", "")
         };
         let opened = self.write(founder, &change("sys.invite"), Some(&key), &body(true));
-        let assignment = keys::assign(&account.as_str().into(), &"guest".into());
+        let assignment = record_keys::assign(&account.as_str().into(), &"guest".into());
         let join = join_body(space, &writer.did, "guest", &secret);
         self.write(writer, &change("sys.assign"), Some(&assignment), &join);
         let close = Draft {
@@ -139,7 +139,7 @@ impl History {
 
     fn write(
         &mut self,
-        pen: &mut Pen,
+        pen: &mut VersionSigner,
         draft: &Draft<'_>,
         access_key: Option<&str>,
         body: &Object,
@@ -156,7 +156,7 @@ impl History {
             }
         });
         if access_key.is_some() {
-            self.head = Some(id_of(&version));
+            self.head = Some(version_id(&version));
         }
         self.versions.push(version.clone());
         version

@@ -16,23 +16,23 @@ pub struct SelfSigned {
 
 /// Generates a new key and certificate.
 pub fn self_signed() -> SelfSigned {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     SelfSigned {
-        certificate: made.cert,
-        key_pem: made.signing_key.serialize_pem(),
+        certificate: generated.cert,
+        key_pem: generated.signing_key.serialize_pem(),
     }
 }
 
 /// Forwards connections to `to`. Returns the proxy's port and certificate.
 pub async fn tls_proxy(to: SocketAddr) -> (u16, rcgen::Certificate) {
-    let made = self_signed();
-    let key = pki_types::PrivateKeyDer::from_pem_slice(made.key_pem.as_bytes()).unwrap();
+    let identity = self_signed();
+    let key = pki_types::PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).unwrap();
     let provider = Arc::new(crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.certificate.der().clone()], key)
+        .with_single_cert(vec![identity.certificate.der().clone()], key)
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -47,5 +47,5 @@ pub async fn tls_proxy(to: SocketAddr) -> (u16, rcgen::Certificate) {
             });
         }
     });
-    (port, made.certificate)
+    (port, identity.certificate)
 }

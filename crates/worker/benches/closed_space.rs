@@ -23,42 +23,51 @@ use minca_record::hash::sha256;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::item::Item;
-use minca_sync::message::{Hello, Holds, Message, Reconcile, Reconciled, RequestId, Says};
+use minca_sync::message::{
+    Hello, Holds, Message, Reconcile, ReconcileReply, Reconciled, RequestId,
+};
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
 use minca_sync::shallow::Depth;
-use store::{Holder, Lease, NewSpace, Shard, SpaceBatch, SqliteStore, Store, TakeLease};
-use testkit::pen::{key, space};
+use store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SpaceBatch, SqliteStore, Store};
+use testkit::signer::{key, space};
 
 const ITEMS: u64 = 1_000_000;
-const LACKING: u64 = 654_321;
+/// The one item that the peer lacks.
+const MISSING_ITEM: u64 = 654_321;
 const PER_COMMIT: u64 = 20_000;
 const ROUNDS: usize = 9;
 const PEERS: u64 = 1_000;
 /// If set, only session memory is measured, on the database in this folder.
-const SESSIONS_IN: &str = "HOLDFAST_BENCH_SESSIONS_IN";
-const NAME: &str = "app.note";
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+const SESSIONS_DIR_VAR: &str = "HOLDFAST_BENCH_SESSIONS_IN";
+const COLLECTION: &str = "app.note";
+const HOUR: Duration = Duration::from_secs(3_600);
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    match std::env::var_os(SESSIONS_IN) {
-        Some(folder) => runtime.block_on(sessions(Path::new(&folder))),
+    match std::env::var_os(SESSIONS_DIR_VAR) {
+        Some(folder) => runtime.block_on(measure_sessions(Path::new(&folder))),
         None => runtime.block_on(measure()),
     }
 }
 
 async fn measure() {
     let folder = tempfile::tempdir().unwrap();
-    let large = large();
+    let large = large_space();
     let wide = space(&[&key(2)], &[]);
     let store = SqliteStore::open(folder.path()).await.unwrap();
     let lease = lease(&store).await;
-    fill(&store, &lease, &large, (0..ITEMS).map(|n| row(n, NAME))).await;
+    fill(
+        &store,
+        &lease,
+        &large,
+        (0..ITEMS).map(|n| row(n, COLLECTION)),
+    )
+    .await;
     let names: Vec<String> = (0..50).map(|n| format!("app.c{n}")).collect();
     let rows = (0..100_000).map(|n| row(n, &names[n as usize % names.len()]));
     fill(&store, &lease, &wide, rows).await;
@@ -72,9 +81,12 @@ async fn measure() {
         hellos.push(host.elapsed);
         host.store.close().await;
     }
-    compare("a hello of 100000 versions in 50 collections", hellos, 5.0);
+    print_timing("a hello of 100000 versions in 50 collections", hellos, 5.0);
 
-    let peer: SortedItems = (0..ITEMS).filter(|n| *n != LACKING).map(item).collect();
+    let peer: SortedItems = (0..ITEMS)
+        .filter(|n| *n != MISSING_ITEM)
+        .map(item)
+        .collect();
     for host_initiates in [false, true] {
         let mut times = Vec::new();
         let mut read = (0, 0);
@@ -95,7 +107,7 @@ async fn measure() {
         } else {
             "answering"
         };
-        compare(
+        print_timing(
             &format!("{label}, one different of {ITEMS} items"),
             times,
             20.0,
@@ -106,36 +118,39 @@ async fn measure() {
     }
     // A fresh process, so that earlier allocations do not affect the measurement.
     let mut sessions = Command::new(std::env::current_exe().unwrap());
-    let status = sessions.env(SESSIONS_IN, folder.path()).status().unwrap();
+    let status = sessions
+        .env(SESSIONS_DIR_VAR, folder.path())
+        .status()
+        .unwrap();
     assert!(status.success());
 }
 
-fn large() -> Constitution {
+fn large_space() -> Constitution {
     space(&[&key(1)], &[])
 }
 
 /// Measures the memory of a session that waits for its peer.
-async fn sessions(folder: &Path) {
-    let mut host = Host::open(folder, &large()).await;
+async fn measure_sessions(folder: &Path) {
+    let mut host = Host::open(folder, &large_space()).await;
     host.join(1, peer_did(true)).await;
     host.receive(1, hello()).await;
-    let before = resident();
+    let before = resident_bytes();
     let dids = (3_000..).map(|n| key(n).did()).filter(|did| *did > node());
     for (peer, did) in (2..).zip(dids.take(PEERS as usize)) {
         host.join(peer, did).await;
         host.receive(peer, hello()).await;
     }
-    assert_eq!(host.outbox.len() as u64, PEERS + 1, "a session with each");
+    assert_eq!(host.outbox.len() as u64, PEERS + 1, "one session per peer");
     host.outbox.clear();
-    let each = resident().saturating_sub(before) as f64 / PEERS as f64 / 1024.0;
+    let kib_per_session = resident_bytes().saturating_sub(before) as f64 / PEERS as f64 / 1024.0;
     println!(
-        "a session under way: {each:.1} KiB, {:.2} of the bar, 64 KiB",
-        each / 64.0
+        "a session under way: {kib_per_session:.1} KiB, {:.2} of the bar, 64 KiB",
+        kib_per_session / 64.0
     );
 }
 
 /// Prints the best time, and the median, which includes noise from other processes.
-fn compare(label: &str, mut times: Vec<Duration>, bar: f64) {
+fn print_timing(label: &str, mut times: Vec<Duration>, bar: f64) {
     times.sort_unstable();
     let (best, median) = (times[0], times[times.len() / 2]);
     let ratio = best.as_secs_f64() * 1e3 / bar;
@@ -155,7 +170,7 @@ fn peer_did(host_initiates: bool) -> Did {
 fn hello() -> Message {
     Message::Hello(Hello {
         holds: Holds::All,
-        sums: [(NAME.into(), Some([7; 16]))].into(),
+        sums: [(COLLECTION.into(), Some([7; 16]))].into(),
         reply: false,
         depth: Depth::Full,
     })
@@ -190,9 +205,9 @@ fn row(number: u64, collection: &str) -> VersionRow {
 }
 
 async fn lease(store: &dyn Store) -> Lease {
-    let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
-    match taken.unwrap() {
-        TakeLease::Taken(lease) => lease,
+    let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
+    match outcome.unwrap() {
+        AcquireOutcome::Acquired(lease) => lease,
         other => panic!("{other:?}"),
     }
 }
@@ -209,18 +224,18 @@ async fn fill(
         constitution: constitution.canonical(),
         read_key: None,
     };
-    store.carry(lease, &new).await.unwrap();
+    store.host_space(lease, &new).await.unwrap();
     loop {
-        let keep: Vec<VersionRow> = rows.by_ref().take(PER_COMMIT as usize).collect();
-        if keep.is_empty() {
+        let inserts: Vec<VersionRow> = rows.by_ref().take(PER_COMMIT as usize).collect();
+        if inserts.is_empty() {
             return;
         }
         let batch = Arc::new(Batch {
-            keep,
+            inserts,
             ..Batch::default()
         });
-        let answers = store.commit(lease, &[SpaceBatch { space, batch }]).await;
-        answers.unwrap().remove(0).unwrap();
+        let results = store.commit(lease, &[SpaceBatch { space, batch }]).await;
+        results.unwrap().remove(0).unwrap();
     }
 }
 
@@ -233,7 +248,7 @@ struct Host {
     /// The reconciliation messages sent.
     outbox: Vec<Message>,
     /// The versions that the peer was found to lack.
-    found: Vec<ContentId>,
+    missing_at_peer: Vec<ContentId>,
     items_read: usize,
     runs_read: usize,
 }
@@ -243,14 +258,14 @@ impl Host {
         let store = SqliteStore::open(folder).await.unwrap();
         let space = constitution.id();
         let started = Instant::now();
-        let opened = store.open(&space).await.unwrap().unwrap();
+        let opened = store.open_space(&space).await.unwrap().unwrap();
         let judge = Judge::open(constitution.clone(), &opened.access).unwrap();
         let engine = Engine::new(
             node(),
             opened.sums,
             judge,
             None,
-            opened.terms,
+            opened.policy,
             EngineConfig::default(),
         );
         Host {
@@ -259,7 +274,7 @@ impl Host {
             space,
             engine,
             outbox: Vec::new(),
-            found: Vec::new(),
+            missing_at_peer: Vec::new(),
             items_read: 0,
             runs_read: 0,
         }
@@ -303,7 +318,7 @@ impl Host {
                             .await
                             .unwrap();
                         self.runs_read += runs.iter().map(Vec::len).sum::<usize>();
-                        events.push(Event::Runs {
+                        events.push(Event::RunsRead {
                             job,
                             runs: Ok(runs),
                         });
@@ -320,29 +335,29 @@ impl Host {
                             .await;
                         let items = items.unwrap();
                         self.items_read += items.iter().map(Vec::len).sum::<usize>();
-                        events.push(Event::Items {
+                        events.push(Event::ItemsRead {
                             job,
                             items: Ok(items),
                         });
                     }
                     Effect::Send { peer, message } => {
                         let bytes = message.len();
-                        events.push(Event::Room { peer, bytes });
+                        events.push(Event::Credit { peer, bytes });
                         sent.push(message);
                     }
                     // Sending the missing versions is not measured.
-                    Effect::Read { wanted, .. } => self.found.extend(wanted.versions),
+                    Effect::ReadRows { query, .. } => self.missing_at_peer.extend(query.versions),
                     _ => {}
                 }
             }
         }
         self.elapsed += started.elapsed();
         for message in sent {
-            let envelope = Envelope::read(Frame::Binary(&message)).unwrap().unwrap();
+            let envelope = Envelope::parse(Frame::Binary(&message)).unwrap().unwrap();
             if envelope.kind != Kind::Sync {
                 continue;
             }
-            let message = Message::read(envelope.payload).unwrap();
+            let message = Message::from_json(envelope.payload).unwrap();
             if matches!(message, Message::Reconcile(_) | Message::Reconciled(_)) {
                 self.outbox.push(message);
             }
@@ -358,26 +373,30 @@ impl Host {
                 1,
                 Message::Reconcile(Reconcile {
                     id: RequestId::from(1),
-                    collection: Some(NAME.into()),
+                    collection: Some(COLLECTION.into()),
                     message: Some(message),
                     depth: Depth::Full,
                 }),
             )
             .await;
             let Some(Message::Reconciled(Reconciled {
-                says: Says::Message(answer),
+                reply: ReconcileReply::Message(reply),
                 ..
             })) = self.outbox.pop()
             else {
-                panic!("no answer");
+                panic!("the host did not reply");
             };
-            let mut round = Initiator::new(answer, FrameLimit::SYNC).unwrap();
-            if let InitiatorStep::Done { found, next: more } = round.step(peer) {
+            let mut round = Initiator::new(reply, FrameLimit::SYNC).unwrap();
+            if let InitiatorStep::Done {
+                diff: found,
+                next: following,
+            } = round.step(peer)
+            {
                 needed.extend(found.need);
-                next = more;
+                next = following;
             }
         }
-        assert_eq!(needed, [item(LACKING).id]);
+        assert_eq!(needed, [item(MISSING_ITEM).id]);
     }
 
     /// Runs a session that the host initiates.
@@ -386,24 +405,27 @@ impl Host {
         while let Some(Message::Reconcile(reconcile)) = self.outbox.pop() {
             let message = reconcile.message.unwrap();
             let mut responder = Responder::new(message, FrameLimit::SYNC).unwrap();
-            let ResponderStep::Done(answer) = responder.step(peer) else {
-                panic!("all is in memory");
+            let ResponderStep::Done(reply) = responder.step(peer) else {
+                panic!("an in-memory item set never needs loading");
             };
             self.receive(
                 1,
                 Message::Reconciled(Reconciled {
                     id: reconcile.id,
-                    says: Says::Message(answer),
+                    reply: ReconcileReply::Message(reply),
                 }),
             )
             .await;
         }
-        assert_eq!(self.found, [ContentId::from_digest(item(LACKING).id)]);
+        assert_eq!(
+            self.missing_at_peer,
+            [ContentId::from_digest(item(MISSING_ITEM).id)]
+        );
     }
 }
 
 /// Resident set size in bytes.
-fn resident() -> usize {
+fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kilobytes = line.unwrap().trim().trim_end_matches(" kB");

@@ -14,23 +14,23 @@
 
 use std::path::Path;
 use std::time::{Duration, Instant};
-use testkit::pen;
+use testkit::signer;
 
 use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::record_key::owner_of;
-use minca_record::version::{Parts, Version};
+use minca_record::record_key::derive_owner_part;
+use minca_record::version::{Version, VersionParts};
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    Holder, Lease, NewSpace, PostgresStore, SegmentRow, Shard, SpaceBatch, SqliteStore, Store,
-    TakeLease,
+    AcquireOutcome, Holder, Lease, NewSpace, PostgresStore, SegmentRow, Shard, SpaceBatch,
+    SqliteStore, Store,
 };
-use testkit::pen::{Draft, Pen, key, space};
 use testkit::postgres_server::Server;
+use testkit::signer::{Draft, VersionSigner, key, space};
 
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_secs(3_600);
 const WRITER: [u8; 16] = [7; 16];
 /// Versions ingested in batches.
 const BATCHED: usize = 100_000;
@@ -41,9 +41,10 @@ const PUSHES: usize = 1_000_000;
 /// About one full segment.
 const PER_SEGMENT: usize = 800;
 const BODY_BYTES: usize = 300;
-const BAR: f64 = 1.8;
+/// The maximum disk bytes per input byte for batches.
+const TARGET_RATIO: f64 = 1.8;
 /// The maximum disk usage of single pushes relative to batches.
-const PUSHES_BAR: f64 = 1.3;
+const PUSHES_TARGET_RATIO: f64 = 1.3;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -55,7 +56,7 @@ async fn main() {
         template.bytes
     );
 
-    let mut each = Vec::new();
+    let mut ratios = Vec::new();
     for (name, single) in [("in batches", false), ("one by one", true)] {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(folder.path()).await.unwrap();
@@ -63,39 +64,43 @@ async fn main() {
         let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;
         let used = folder_bytes(folder.path()) - empty;
-        each.push(report("SQLite", name, used, count * template.bytes));
+        ratios.push(report("SQLite", name, used, count * template.bytes));
     }
-    compare(&each);
+    compare(&ratios);
 
-    let mut each = Vec::new();
+    let mut ratios = Vec::new();
     for (name, single) in [("in batches", false), ("one by one", true)] {
-        let server = Server::as_installed();
-        let options = PostgresOptions::new(&server.url(), 4, AN_HOUR).unwrap();
+        let server = Server::with_default_wal();
+        let options = PostgresOptions::new(&server.url(), 4, HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
         let store = PostgresStore::open(&options).await.unwrap();
         let empty = database_bytes(&server).await;
         let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;
         let used = database_bytes(&server).await - empty;
-        each.push(report("Postgres", name, used, count * template.bytes));
+        ratios.push(report("Postgres", name, used, count * template.bytes));
     }
-    compare(&each);
+    compare(&ratios);
 }
 
-fn report(store: &str, how: &str, used: usize, input: usize) -> f64 {
+fn report(store: &str, mode: &str, used: usize, input: usize) -> f64 {
     let ratio = used as f64 / input as f64;
     println!(
-        "{store}, {how}: {} MB for {} MB, {ratio:.2} bytes a byte",
+        "{store}, {mode}: {} MB for {} MB, {ratio:.2} bytes a byte",
         used / 1_000_000,
         input / 1_000_000
     );
     ratio
 }
 
-fn compare(each: &[f64]) {
+fn compare(ratios: &[f64]) {
     for (label, ratio, bar) in [
-        ("a byte in batches", each[0], BAR),
-        ("one by one, of that", each[1] / each[0], PUSHES_BAR),
+        ("a byte in batches", ratios[0], TARGET_RATIO),
+        (
+            "one by one, of that",
+            ratios[1] / ratios[0],
+            PUSHES_TARGET_RATIO,
+        ),
     ] {
         let verdict = if ratio <= bar { "met" } else { "MISSED" };
         println!("  {label}: {ratio:.2}, bar {bar}: {verdict}");
@@ -115,16 +120,16 @@ impl Template {
     fn new() -> Template {
         let space = space(&[&key(1)], &[]);
         let account = key(100);
-        let mut device = Pen::new(key(90), &space);
-        let owner = owner_of(&account.did().to_string());
-        let note = pen::note(&account, &device.did, "/");
-        let words = "x".repeat(BODY_BYTES);
-        let version = device.write_with(&Draft::first("", &words), |version| {
+        let mut device = VersionSigner::new(key(90), &space);
+        let owner = derive_owner_part(&account.did().to_string());
+        let note = signer::note(&account, &device.did, "/");
+        let body = "x".repeat(BODY_BYTES);
+        let version = device.write_with(&Draft::first("", &body), |version| {
             version.insert("key", format!("{owner}.{:09}", 0));
             version.insert("proof", note);
         });
-        let version = Version::shape(version.into()).unwrap();
-        let parts = Parts::split(&version);
+        let version = Version::from_json(version.into()).unwrap();
+        let parts = VersionParts::split(&version);
         let row = VersionRow {
             id: version.id(),
             collection: version.collection().to_owned(),
@@ -147,9 +152,9 @@ impl Template {
         }
     }
 
-    /// The versions from `from` on, each the first of its record.
+    /// A batch of `count` versions numbered from `from`, each the first of its record.
     fn batch(&self, from: usize, count: usize) -> Batch {
-        let keep: Vec<VersionRow> = (from..from + count)
+        let inserts: Vec<VersionRow> = (from..from + count)
             .map(|number| VersionRow {
                 id: ContentId::of(&number.to_be_bytes()),
                 key: format!("{}:{number:09}", self.owner),
@@ -158,7 +163,7 @@ impl Template {
             })
             .collect();
         Batch {
-            records: keep
+            records: inserts
                 .iter()
                 .map(|row| RecordRow {
                     key: row.key.clone(),
@@ -166,7 +171,7 @@ impl Template {
                     first: None,
                 })
                 .collect(),
-            keep,
+            inserts,
             ..Batch::default()
         }
     }
@@ -175,11 +180,11 @@ impl Template {
 /// Commits versions and records their segments, singly if `pushes` is set and otherwise in batches.
 /// Returns the number of versions.
 async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -> usize {
-    let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
-    let TakeLease::Taken(lease) = taken.unwrap() else {
+    let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
+    let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
         panic!("the lease is already held");
     };
-    let (spaces, each) = match pushes {
+    let (spaces, batch_size) = match pushes {
         Some(_) => (SPACES, 1),
         None => (1, PER_BATCH),
     };
@@ -192,7 +197,7 @@ async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -
             constitution: template.space.canonical(),
             read_key: None,
         };
-        store.carry(&lease, &new).await.unwrap();
+        store.host_space(&lease, &new).await.unwrap();
         store.store_writer(&lease, id, WRITER).await.unwrap();
     }
     let start = Instant::now();
@@ -203,21 +208,21 @@ async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -
             .iter()
             .map(|space| SpaceBatch {
                 space: *space,
-                batch: template.batch(round * each, each).into(),
+                batch: template.batch(round * batch_size, batch_size).into(),
             })
             .collect();
-        let answers = store.commit(&lease, &batches).await.unwrap();
-        assert!(answers.iter().all(Result::is_ok));
-        let done = (round + 1) * each;
+        let results = store.commit(&lease, &batches).await.unwrap();
+        assert!(results.iter().all(Result::is_ok));
+        let done = (round + 1) * batch_size;
         if done.is_multiple_of(PER_SEGMENT) || round + 1 == rounds {
             counter += 1;
             let first = (done - 1) / PER_SEGMENT * PER_SEGMENT;
             for id in &ids {
-                segment(store, &lease, id, counter, first..done).await;
+                record_segment(store, &lease, id, counter, first..done).await;
             }
         }
     }
-    let count = rounds * each * spaces;
+    let count = rounds * batch_size * spaces;
     println!(
         "  {:.0} versions a second",
         count as f64 / start.elapsed().as_secs_f64()
@@ -225,7 +230,7 @@ async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -
     count
 }
 
-async fn segment(
+async fn record_segment(
     store: &dyn Store,
     lease: &Lease,
     space: &ContentId,

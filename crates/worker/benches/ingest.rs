@@ -13,9 +13,9 @@ mod host;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
-use testkit::pen;
+use testkit::signer;
 
-use host::{AN_HOUR, Host};
+use host::{HOUR, Host};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use minca_record::signature::PublicKey;
@@ -24,8 +24,8 @@ use minca_sync::message::write_versions;
 use rustix::time::{ClockId, clock_gettime};
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, SqliteStore, Store};
-use testkit::pen::{Draft, Pen, id_of, key, space};
 use testkit::postgres_server::Server;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 const MESSAGES: usize = 100;
 const PER_MESSAGE: usize = 200;
@@ -34,8 +34,8 @@ const MEMBERS: u64 = 50;
 const WARM_UP: usize = 10;
 /// Makes a version 0.8 KB, excluding its note.
 const BODY_BYTES: usize = 180;
-const HOSTS_BAR: f64 = 1.7;
-const DATABASES_BAR: f64 = 0.7;
+const HOST_TARGET_RATIO: f64 = 1.7;
+const DATABASE_TARGET_RATIO: f64 = 0.7;
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -45,28 +45,32 @@ fn main() {
     runtime.block_on(measure());
 }
 
-/// The upload of a member's device that writes under a note.
-fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8>>, usize) {
+/// Builds the access changes, the messages of a member's device that writes under a note, and the
+/// total bytes of their versions.
+fn messages(
+    space: &Constitution,
+    founder: &mut VersionSigner,
+) -> (Vec<Object>, Vec<Vec<u8>>, usize) {
     let mut changes = Vec::new();
     let mut seen = Vec::new();
     for number in 0..MEMBERS {
         let change = founder.assign(&key(100 + number).did(), "guest", true, &seen);
-        seen = vec![id_of(&change)];
+        seen = vec![version_id(&change)];
         changes.push(change);
     }
     let account = key(100);
-    let mut device = Pen::new(key(90), space);
-    let note = pen::note(&account, &device.did, "/");
-    let words = "x".repeat(BODY_BYTES);
+    let mut device = VersionSigner::new(key(90), space);
+    let note = signer::note(&account, &device.did, "/");
+    let body = "x".repeat(BODY_BYTES);
     let mut bytes = 0;
-    let owner = minca_record::record_key::owner_of(&account.did().to_string());
+    let owner = minca_record::record_key::derive_owner_part(&account.did().to_string());
     let messages = (0..WARM_UP + MESSAGES)
         .map(|message| {
             let versions: Vec<Vec<u8>> = (0..PER_MESSAGE)
                 .map(|number| {
                     let draft = Draft {
                         second: (message * PER_MESSAGE + number) as u64 % 3_600,
-                        ..Draft::first("", &words)
+                        ..Draft::first("", &body)
                     };
                     let name = format!("{owner}.{message}x{number}");
                     let version = device.write_with(&draft, |version| {
@@ -89,7 +93,7 @@ fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8
 async fn measure() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut pen = Pen::new(founder, &space);
+    let mut pen = VersionSigner::new(founder, &space);
     let (changes, messages, bytes) = messages(&space, &mut pen);
     let changes: Vec<Vec<u8>> = changes.iter().map(Object::canonical).collect();
     let changes = write_sync(&pen.did, |out| {
@@ -103,27 +107,37 @@ async fn measure() {
 
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path()).await.unwrap();
-    let elapsed = ingest(&store, &space, &changes, &messages, || Duration::ZERO).await;
+    let measured = ingest(&store, &space, &changes, &messages, || Duration::ZERO).await;
     println!(
         "SQLite: {:.1?} of CPU each, {:.2} of a verify ({:.1?}), the database's with it; {:.0}/s",
-        elapsed.each,
-        elapsed.each.as_secs_f64() / elapsed.verify.as_secs_f64(),
-        elapsed.verify,
-        elapsed.per_second
+        measured.host,
+        measured.host.as_secs_f64() / measured.verify.as_secs_f64(),
+        measured.verify,
+        measured.per_second
     );
 
-    let server = Server::as_installed();
-    let options = PostgresOptions::new(&server.url(), 4, AN_HOUR).unwrap();
+    let server = Server::with_default_wal();
+    let options = PostgresOptions::new(&server.url(), 4, HOUR).unwrap();
     migrate(&options, Some(1)).await.unwrap();
     let store = PostgresStore::open(&options).await.unwrap();
-    let server_cpu = || server_cpu(server.id());
-    let elapsed = ingest(&store, &space, &changes, &messages, server_cpu).await;
+    let server_cpu = || server_cpu(server.pid());
+    let measured = ingest(&store, &space, &changes, &messages, server_cpu).await;
     println!(
         "Postgres: {:.0}/s; a verify takes {:.1?}",
-        elapsed.per_second, elapsed.verify
+        measured.per_second, measured.verify
     );
-    compare("the host", elapsed.each, elapsed.verify, HOSTS_BAR);
-    compare("Postgres", elapsed.database, elapsed.verify, DATABASES_BAR);
+    compare(
+        "the host",
+        measured.host,
+        measured.verify,
+        HOST_TARGET_RATIO,
+    );
+    compare(
+        "Postgres",
+        measured.database,
+        measured.verify,
+        DATABASE_TARGET_RATIO,
+    );
 }
 
 fn compare(label: &str, each: Duration, verify: Duration, bar: f64) {
@@ -134,7 +148,7 @@ fn compare(label: &str, each: Duration, verify: Duration, bar: f64) {
 
 struct Measurement {
     /// Host CPU time per version.
-    each: Duration,
+    host: Duration,
     /// Database CPU time per version.
     database: Duration,
     /// CPU time per plain signature verification.
@@ -148,9 +162,9 @@ async fn ingest(
     space: &Constitution,
     changes: &[u8],
     messages: &[Vec<u8>],
-    databases: impl Fn() -> Duration,
+    database_cpu: impl Fn() -> Duration,
 ) -> Measurement {
-    let lease = host::carry(store, space).await;
+    let lease = host::host_space(store, space).await;
     let mut host = Host::open(store, &lease, space.id()).await;
     host.receive(changes).await;
     let (warm_up, messages) = messages.split_at(WARM_UP);
@@ -158,28 +172,28 @@ async fn ingest(
         host.receive(message).await;
     }
     let mut baseline = Baseline::new();
-    let database = databases();
+    let database = database_cpu();
     let (mut elapsed, mut wall) = (Duration::ZERO, Duration::ZERO);
     for message in messages {
         let (before, start) = (cpu(), Instant::now());
         host.receive(message).await;
         elapsed += cpu() - before;
         wall += start.elapsed();
-        baseline.verify_some();
+        baseline.verify_batch();
     }
     let versions = MESSAGES * PER_MESSAGE;
     let before = WARM_UP * PER_MESSAGE + MEMBERS as usize;
     assert_eq!(host.stored, versions + before);
     Measurement {
-        database: (databases() - database) / versions as u32,
-        each: elapsed / versions as u32,
-        verify: baseline.each(),
+        database: (database_cpu() - database) / versions as u32,
+        host: elapsed / versions as u32,
+        verify: baseline.time_per_verify(),
         per_second: versions as f64 / wall.as_secs_f64(),
     }
 }
 
 /// The CPU time of a Postgres server and its live and exited children, at 10 ms resolution.
-fn server_cpu(first: u32) -> Duration {
+fn server_cpu(server_pid: u32) -> Duration {
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let hundredths = processes.filter_map(|process| {
         let id: u32 = process.file_name().to_str()?.parse().ok()?;
@@ -188,16 +202,16 @@ fn server_cpu(first: u32) -> Duration {
         let (_, rest) = statistics.rsplit_once(')')?;
         let numbers: Vec<u64> = rest
             .split_whitespace()
-            .map(|it| it.parse().unwrap_or_default())
+            .map(|field| field.parse().unwrap_or_default())
             .collect();
-        let [parent, own, ended] = [
+        let [parent, own, exited_children] = [
             numbers[1],
             numbers[11] + numbers[12],
             numbers[13] + numbers[14],
         ];
-        match id == first {
-            true => Some(own + ended),
-            false => (parent == u64::from(first)).then_some(own),
+        match id == server_pid {
+            true => Some(own + exited_children),
+            false => (parent == u64::from(server_pid)).then_some(own),
         }
     });
     Duration::from_millis(hundredths.sum::<u64>() * 10)
@@ -236,7 +250,7 @@ impl Baseline {
         }
     }
 
-    fn verify_some(&mut self) {
+    fn verify_batch(&mut self) {
         let before = cpu();
         for (message, signature) in &self.signed[self.count..][..Baseline::BATCH_SIZE] {
             assert!(black_box(&self.key).verify(message, signature));
@@ -245,7 +259,7 @@ impl Baseline {
         self.count += Baseline::BATCH_SIZE;
     }
 
-    fn each(&self) -> Duration {
+    fn time_per_verify(&self) -> Duration {
         self.elapsed / self.count as u32
     }
 }

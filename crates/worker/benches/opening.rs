@@ -13,15 +13,15 @@ mod host;
 
 use std::time::{Duration, Instant};
 
-use host::{AN_HOUR, Host};
+use host::{HOUR, Host};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Holds, write_hello, write_versions};
 use store::postgres::{PostgresOptions, migrate};
 use store::{Lease, PostgresStore, SqliteStore, Store};
-use testkit::pen::{Draft, Pen, id_of, key, space};
 use testkit::postgres_server::Server;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 const ROUNDS: usize = 25;
 const PER_MESSAGE: usize = 200;
@@ -31,7 +31,7 @@ struct Case {
     name: &'static str,
     members: u64,
     records: usize,
-    bar: Duration,
+    target: Duration,
 }
 
 const CASES: [Case; 3] = [
@@ -39,19 +39,19 @@ const CASES: [Case; 3] = [
         name: "20 versions",
         members: 0,
         records: 20,
-        bar: Duration::from_millis(5),
+        target: Duration::from_millis(5),
     },
     Case {
         name: "10,000 versions",
         members: 0,
         records: 10_000,
-        bar: Duration::from_millis(20),
+        target: Duration::from_millis(20),
     },
     Case {
         name: "1,600 access events",
         members: 1_600,
         records: 0,
-        bar: Duration::from_millis(50),
+        target: Duration::from_millis(50),
     },
 ];
 
@@ -61,7 +61,7 @@ async fn main() {
         let folder = tempfile::tempdir().unwrap();
         let sqlite = SqliteStore::open(folder.path()).await.unwrap();
         let server = Server::start();
-        let options = PostgresOptions::new(&server.url(), 2, AN_HOUR).unwrap();
+        let options = PostgresOptions::new(&server.url(), 2, HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
         let postgres = PostgresStore::open(&options).await.unwrap();
 
@@ -70,7 +70,7 @@ async fn main() {
         println!("opening a space of {}, median of {ROUNDS}:", case.name);
         let stores: [(&str, &dyn Store); 2] = [("SQLite", &sqlite), ("Postgres", &postgres)];
         for (name, store) in stores {
-            let lease = host::carry(store, &space).await;
+            let lease = host::host_space(store, &space).await;
             let mut host = Host::open(store, &lease, space.id()).await;
             for message in &messages {
                 host.receive(message).await;
@@ -83,11 +83,11 @@ async fn main() {
             }
             times.sort_unstable();
             let median = times[ROUNDS / 2];
-            let ratio = median.as_secs_f64() / case.bar.as_secs_f64();
+            let ratio = median.as_secs_f64() / case.target.as_secs_f64();
             let verdict = if ratio <= 1.0 { "met" } else { "MISSED" };
             println!(
                 "  {name}: {median:.2?}, {ratio:.2} of the bar, {:?}: {verdict}",
-                case.bar
+                case.target
             );
         }
     }
@@ -103,18 +103,18 @@ async fn open(store: &dyn Store, lease: &Lease, space: &Constitution) -> Duratio
     let before = host.outbox.len();
     host.receive(&hello).await;
     let elapsed = start.elapsed();
-    assert_eq!(host.outbox.len(), before + 1, "one answer");
+    assert_eq!(host.outbox.len(), before + 1, "exactly one reply");
     elapsed
 }
 
 /// The messages that populate the space.
 fn messages(case: &Case, space: &Constitution) -> Vec<Vec<u8>> {
-    let mut pen = Pen::new(key(1), space);
+    let mut pen = VersionSigner::new(key(1), space);
     let mut seen = Vec::new();
     let mut versions = Vec::with_capacity(case.records + case.members as usize);
     for number in 0..case.members {
         let change = pen.assign(&key(100 + number).did(), "guest", true, &seen);
-        seen = vec![id_of(&change)];
+        seen = vec![version_id(&change)];
         versions.push(change);
     }
     for number in 0..case.records {
@@ -128,9 +128,9 @@ fn messages(case: &Case, space: &Constitution) -> Vec<Vec<u8>> {
     let written: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
     written
         .chunks(PER_MESSAGE)
-        .map(|some| {
+        .map(|chunk| {
             write_sync(&pen.did, |out| {
-                write_versions(out, None, some.iter().map(Vec::as_slice));
+                write_versions(out, None, chunk.iter().map(Vec::as_slice));
             })
         })
         .collect()

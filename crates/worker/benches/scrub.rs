@@ -15,7 +15,9 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bucket::{Bucket, Carried, FolderStore, Pace, Progress, flush_space, prove_space};
+use bucket::{
+    Bucket, FolderStore, ScrubProgress, ScrubThrottle, SpaceMetadata, flush_space, scrub_space,
+};
 use host::Host;
 use minca_record::constitution::Constitution;
 use minca_record::signature::PublicKey;
@@ -23,21 +25,21 @@ use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
 use rustix::time::{ClockId, clock_gettime};
 use store::{SqliteStore, Store};
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space};
 
 const MESSAGES: usize = 50;
 const PER_MESSAGE: usize = 200;
 const THREADS: usize = 2;
-const PACE: Pace = Pace {
+const THROTTLE: ScrubThrottle = ScrubThrottle {
     threads: THREADS,
-    rests: 0,
+    sleep_factor: 0,
 };
 const ROUNDS: usize = 5;
 const VERIFIES: usize = 2_000;
 /// Makes a version about 0.8 KB.
 const BODY_BYTES: usize = 180;
 /// The minimum throughput relative to plain verification.
-const BAR: f64 = 0.5;
+const TARGET_RATIO: f64 = 0.5;
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
@@ -49,42 +51,52 @@ async fn main() {
         .unwrap();
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
     let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
-    fill(&store, &bucket, &space, &mut Pen::new(founder, &space)).await;
+    fill(
+        &store,
+        &bucket,
+        &space,
+        &mut VersionSigner::new(founder, &space),
+    )
+    .await;
 
     let (mut elapsed, mut wall, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     for _ in 0..ROUNDS {
         let (before, start) = (cpu(), Instant::now());
-        let progress = Progress::default();
-        let proof = prove_space(&store, &bucket, &space.id(), PACE, &progress).await;
+        let progress = ScrubProgress::default();
+        let report = scrub_space(&store, &bucket, &space.id(), THROTTLE, &progress).await;
         elapsed += cpu() - before;
         wall += start.elapsed();
-        let proof = proof.unwrap().unwrap();
-        assert_eq!(proof.versions, (MESSAGES * PER_MESSAGE) as u64);
-        assert_eq!(proof.differences, []);
+        let report = report.unwrap().unwrap();
+        assert_eq!(report.versions, (MESSAGES * PER_MESSAGE) as u64);
+        assert_eq!(report.inconsistencies, []);
         verifying += verify();
     }
     let versions = (ROUNDS * MESSAGES * PER_MESSAGE) as f64;
     let scrubbed = versions / wall.as_secs_f64();
     let verified = (ROUNDS * THREADS * VERIFIES) as f64 / verifying.as_secs_f64();
     let share = scrubbed / verified;
-    let verdict = if share >= BAR { "met" } else { "MISSED" };
+    let verdict = if share >= TARGET_RATIO {
+        "met"
+    } else {
+        "MISSED"
+    };
     println!(
         "scrubbing {} versions on SQLite and a folder, on {THREADS} threads: {scrubbed:.0}/s, {:.1?} of CPU each",
         MESSAGES * PER_MESSAGE,
         elapsed.div_f64(versions),
     );
-    println!("  {share:.2} of bare verifies ({verified:.0}/s), bar {BAR}: {verdict}");
+    println!("  {share:.2} of bare verifies ({verified:.0}/s), bar {TARGET_RATIO}: {verdict}");
 }
 
 /// Ingests versions and flushes them to the bucket.
-async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mut Pen) {
-    let lease = host::carry(store, space).await;
+async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mut VersionSigner) {
+    let lease = host::host_space(store, space).await;
     let mut host = Host::open(store, &lease, space.id()).await;
-    let words = "x".repeat(BODY_BYTES);
+    let body = "x".repeat(BODY_BYTES);
     for message in 0..MESSAGES {
         let versions = (0..PER_MESSAGE).map(|number| {
             let name = format!("{message}x{number}");
-            pen.write(&Draft::first(&name, &words)).canonical()
+            pen.write(&Draft::first(&name, &body)).canonical()
         });
         let versions: Vec<Vec<u8>> = versions.collect();
         let message = write_sync(&key(90).did(), |out| {
@@ -95,10 +107,10 @@ async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mu
     assert_eq!(host.stored, MESSAGES * PER_MESSAGE);
     let id = space.id();
     let flush = || flush_space(store, bucket, &lease, &id, [1; 16], 1, 1 << 20);
-    while flush().await.unwrap().more {}
-    let carried = store.carried(None, 1).await.unwrap();
-    let record = Carried::from(&carried[0]);
-    bucket.put_carried(&record).await.unwrap();
+    while flush().await.unwrap().has_more {}
+    let hosted = store.hosted_spaces(None, 1).await.unwrap();
+    let metadata = SpaceMetadata::from(&hosted[0]);
+    bucket.put_metadata(&metadata).await.unwrap();
 }
 
 /// Times `THREADS` threads that each verify `VERIFIES` distinct signatures.
@@ -111,14 +123,14 @@ fn verify() -> Duration {
         (message, signer.sign(&message))
     });
     let signed: Vec<_> = signed.collect();
-    let all = || {
+    let verify_all = || {
         for (message, signature) in &signed {
             assert!(black_box(&public).verify(message, signature));
         }
     };
     let start = Instant::now();
     std::thread::scope(|scope| {
-        (0..THREADS).for_each(|_| drop(scope.spawn(all)));
+        (0..THREADS).for_each(|_| drop(scope.spawn(verify_all)));
     });
     start.elapsed()
 }

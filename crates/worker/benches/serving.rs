@@ -21,7 +21,7 @@ use minca_sync::message::{RequestId, write_versions, write_want};
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
 use store::{SqliteStore, Store};
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 /// Versions per `want`.
 const PER_WANT: usize = 200;
@@ -32,8 +32,8 @@ async fn main() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path()).await.unwrap();
     let space = space(&[&key(1)], &[]);
-    let lease = host::carry(&store, &space).await;
-    let mut pen = Pen::new(key(1), &space);
+    let lease = host::host_space(&store, &space).await;
+    let mut pen = VersionSigner::new(key(1), &space);
     let mut host = Host::open(&store, &lease, space.id()).await;
     let mut measured = Vec::new();
     for length in [10, 20_000] {
@@ -46,7 +46,7 @@ async fn main() {
             write_versions(out, None, written.iter().map(Vec::as_slice));
         });
         host.receive(&message).await;
-        let ids: Vec<ContentId> = versions.iter().map(id_of).collect();
+        let ids: Vec<ContentId> = versions.iter().map(version_id).collect();
         let want = write_sync(&pen.did, |out| write_want(out, RequestId::from(1), &ids));
         host.outbox.clear();
         let started = Instant::now();
@@ -57,11 +57,11 @@ async fn main() {
         assert_eq!(host.outbox.len(), ROUNDS as usize);
         measured.push((micros, host.outbox[0].len() as f64));
     }
-    let [(small, few), (large, many)] = measured[..] else {
+    let [(small_micros, small_bytes), (large_micros, large_bytes)] = measured[..] else {
         return;
     };
-    let bytes_per_micro = (many - few) / (large - small);
-    let per_version = (small - few / bytes_per_micro) / PER_WANT as f64;
+    let bytes_per_micro = (large_bytes - small_bytes) / (large_micros - small_micros);
+    let per_version = (small_micros - small_bytes / bytes_per_micro) / PER_WANT as f64;
     println!(
         "a version served: {per_version:.1} \u{b5}s, and one more for {bytes_per_micro:.0} bytes"
     );

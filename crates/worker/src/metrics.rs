@@ -1,7 +1,7 @@
 //! Worker metrics (08 §21). No label contains a space id, a DID or an address.
 
 use bucket::DeletionLog;
-use engine::{Answer, Count};
+use engine::{Metric, Verdict};
 use instrumentation::Registry;
 use jobs::JobMetrics;
 use prometheus::{
@@ -337,41 +337,44 @@ impl WorkerMetrics {
         WorkerMetrics::register(&Registry::new()).unwrap()
     }
 
-    fn count_reason(&self, answer: Answer, reason: &str) {
-        let labels = [label(answer), reason];
+    fn count_reason(&self, verdict: Verdict, reason: &str) {
+        let labels = [verdict_label(verdict), reason];
         self.version_reasons.with_label_values(&labels).inc();
     }
 
     /// Records an engine's metric event.
-    pub(crate) fn count(&self, count: Count) {
-        match count {
-            Count::Answer(answer) => self.versions.with_label_values(&[label(answer)]).inc(),
-            Count::Refused(reason) => self.count_reason(Answer::Refused, reason),
-            Count::Later(reason) => self.count_reason(Answer::Later, reason),
-            Count::Withdrawn(reason) => self.count_reason(Answer::Withdrawn, reason),
-            Count::Acknowledged(millis) => self.ack_duration.observe(millis as f64 / 1_000.0),
-            Count::Limited(limit) => {
+    pub(crate) fn count(&self, metric: Metric) {
+        match metric {
+            Metric::Judged(verdict) => self
+                .versions
+                .with_label_values(&[verdict_label(verdict)])
+                .inc(),
+            Metric::Refused(reason) => self.count_reason(Verdict::Refused, reason),
+            Metric::Later(reason) => self.count_reason(Verdict::Later, reason),
+            Metric::Withdrawn(reason) => self.count_reason(Verdict::Withdrawn, reason),
+            Metric::AckLatency(millis) => self.ack_duration.observe(millis as f64 / 1_000.0),
+            Metric::Limited(limit) => {
                 debug_assert!(LIMITS.contains(&limit), "unlisted limit {limit}");
                 self.limit_hits.with_label_values(&[limit]).inc();
             }
-            Count::File(result) => {
+            Metric::File(result) => {
                 debug_assert!(FETCH_RESULTS.contains(&result), "unlisted result {result}");
                 self.file_fetches.with_label_values(&[result]).inc();
             }
             // The committer counts every result.
-            Count::CommitFailed => {}
-            Count::Unplaceable => self.dropped_versions.inc(),
+            Metric::CommitFailed => {}
+            Metric::Unplaceable => self.dropped_versions.inc(),
         }
     }
 }
 
-fn label(answer: Answer) -> &'static str {
-    match answer {
-        Answer::Stands => "stands",
-        Answer::Withdrawn => "withdrawn",
-        Answer::Unsettled => "unsettled",
-        Answer::Later => "later",
-        Answer::Refused => "refused",
-        Answer::Held => "duplicate",
+fn verdict_label(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Stands => "stands",
+        Verdict::Withdrawn => "withdrawn",
+        Verdict::Unsettled => "unsettled",
+        Verdict::Later => "later",
+        Verdict::Refused => "refused",
+        Verdict::Duplicate => "duplicate",
     }
 }

@@ -81,7 +81,7 @@ impl Shared {
     }
 
     /// Converts a time on the engines' clock.
-    pub(crate) fn instant_of(&self, millis: Millis) -> Instant {
+    pub(crate) fn to_instant(&self, millis: Millis) -> Instant {
         self.started + Duration::from_millis(millis)
     }
 }

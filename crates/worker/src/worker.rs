@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bucket::{Bucket, FlushPolicy};
+use clock::unix_seconds;
 use link::{LinkSender, ToFront, WorkerEnd};
 use minca_record::did::Did;
-use store::{Holder, LeaderLease, RetentionClock, Shard, Store, StoreAround, StoreError};
+use store::{Holder, InstrumentedStore, LeaderLease, RetentionClock, Shard, Store, StoreError};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant, timeout};
@@ -21,7 +22,6 @@ use crate::metrics::WorkerMetrics;
 use crate::scheduling::{AddressLimiter, CpuPool, FairSemaphore};
 use crate::shards::{LeaseManager, Leases};
 use crate::shared::Shared;
-use crate::system::unix_seconds;
 use crate::verify::NoteVerifier;
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
@@ -88,9 +88,9 @@ impl Worker {
         metrics: WorkerMetrics,
     ) -> Result<Worker, StartError> {
         let monitor = Arc::new(StoreMonitor::new(config.lease));
-        let monitored = StoreAround {
+        let monitored = InstrumentedStore {
             store: Arc::clone(&stores.spaces),
-            around: MonitorMiddleware(Arc::clone(&monitor)),
+            middleware: MonitorMiddleware(Arc::clone(&monitor)),
         };
         let store: Arc<dyn Store> = Arc::new(monitored);
         metrics.total_shards.set(store.shards().into());
@@ -104,8 +104,8 @@ impl Worker {
         let (lease_sender, leases) = watch::channel(Leases::default());
         let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
         let flush_queue = Arc::new(FlushQueue::new(FlushPolicy {
-            after: config.flush_after,
-            bytes: config.segment_bytes as u64,
+            max_age: config.flush_after,
+            max_bytes: config.segment_bytes as u64,
         }));
         let committer = Committer::start(
             &store,
@@ -189,7 +189,7 @@ impl Worker {
     }
 
     /// Whether this worker has a valid lease on `shard`.
-    pub fn holds(&self, shard: Shard) -> bool {
+    pub fn owns_shard(&self, shard: Shard) -> bool {
         self.shared.leases.borrow().lease_of(shard).is_some()
     }
 
@@ -211,9 +211,9 @@ impl Worker {
         self.shared.metrics.paused.get() == 1
     }
 
-    /// Hands the shards over to the other workers and deregisters. The last worker flushes its shards
-    /// before it releases them, unless a successor registers. Keep the link up meanwhile, so that
-    /// commits in flight are acknowledged.
+    /// Hands the shards over to the other workers and deregisters. The last worker flushes its
+    /// shards before it releases them, unless a successor registers. Keep the link up until this
+    /// returns, so that commits in flight are acknowledged.
     ///
     /// Returns whether every shard was either taken over or completely flushed.
     pub async fn stop(&self) -> bool {

@@ -1,5 +1,5 @@
-//! The replay of a space's access history: a constitution, changes and records written down in a
-//! few bytes each, replayed in every way there is and by the naive model beside it.
+//! Differential test of access history replay. Decodes a constitution, events and records from a
+//! few bytes each, then compares every replay strategy with the naive model.
 
 mod pool;
 mod space;
@@ -12,171 +12,191 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
 
 use crate::model::Model;
-use crate::model::dump::{Asked, state_object};
+use crate::model::dump::{Queries, state_object};
 
-/// Events in a history, at most: the model takes a power of their number.
-const MOST_EVENTS: usize = 60;
-/// Records judged in one.
-const MOST_RECORDS: usize = 12;
-/// Steps a replay is given at a time where it is interrupted.
-const LITTLE_FUEL: u64 = 30;
+/// Maximum number of events. The model's running time is polynomial in it.
+const MAX_EVENTS: usize = 60;
+/// Maximum number of records to judge.
+const MAX_RECORDS: usize = 12;
+/// Step budget per event in the interrupted replay.
+const STEPS_PER_EVENT: u64 = 30;
 
-/// One run.
+/// Checks one input.
 pub fn run(data: &[u8]) {
-    let Ok((case, order)) = read(&mut Unstructured::new(data)) else {
+    let Ok((case, seed)) = decode_case(&mut Unstructured::new(data)) else {
         return;
     };
-    let by_model = by_the_model(&case);
-    let whole = replayed_whole(&case);
-    let different = differences(&by_model, &whole);
+    let expected = model_outcome(&case);
+    let actual = replay_in_one_batch(&case);
+    let mismatches = differences(&expected, &actual);
     assert!(
-        different.is_empty(),
-        "not as the model has it: {different:#?}"
+        mismatches.is_empty(),
+        "replay differs from the model: {mismatches:#?}"
     );
-    let whole = whole.canonical();
-    assert_eq!(replayed_one_by_one(&case).canonical(), whole, "one by one");
-    assert_eq!(replayed_in_bits(&case).canonical(), whole, "in bits");
-    let mut forgetful = History::with_budget(&case.constitution, 0);
+    let actual = actual.canonical();
+    assert_eq!(
+        replay_incrementally(&case).canonical(),
+        actual,
+        "incremental replay"
+    );
+    assert_eq!(
+        replay_with_interruptions(&case).canonical(),
+        actual,
+        "interrupted replay"
+    );
+    let mut uncached = History::with_cache_budget(&case.constitution, 0);
     let mut shuffled = case.clone();
-    shuffle(&mut shuffled, order);
+    shuffle(&mut shuffled, seed);
     for event in &shuffled.events {
-        forgetful.add(event.clone());
+        uncached.add(event.clone());
     }
-    let came = case.outcome_in(&mut forgetful);
-    assert_eq!(came.canonical(), whole, "in another order, forgetting all");
+    let outcome = case.outcome_in(&mut uncached);
+    assert_eq!(
+        outcome.canonical(),
+        actual,
+        "shuffled replay without a cache"
+    );
 }
 
-/// A case asking about everyone, and a number to shuffle it by.
-fn read(bytes: &mut Unstructured<'_>) -> Result<(Case, u64)> {
+/// Decodes a case that queries every account and invite, and a seed for shuffling its events.
+fn decode_case(bytes: &mut Unstructured<'_>) -> Result<(Case, u64)> {
     let constitution = space::constitution(bytes)?;
-    let order = u64::from(u8::arbitrary(bytes)?);
+    let seed = u64::from(u8::arbitrary(bytes)?);
     let mut steps = steps::Steps::new(constitution.id(), u8::arbitrary(bytes)?);
     while !bytes.is_empty() {
         if u8::arbitrary(bytes)? % 6 == 5 {
-            if steps.probes.len() < MOST_RECORDS {
-                steps.record(bytes)?;
+            if steps.probes.len() < MAX_RECORDS {
+                steps.add_probe(bytes)?;
             }
-        } else if steps.events.len() < MOST_EVENTS {
-            steps.event(bytes)?;
+        } else if steps.events.len() < MAX_EVENTS {
+            steps.add_event(bytes)?;
         } else {
             break;
         }
     }
-    let asked = |names: Vec<Text>| -> Object {
+    let to_object = |names: Vec<Text>| -> Object {
         names.into_iter().map(|name| (name, Value::Null)).collect()
     };
-    let Asked { named, invites } = everyone();
+    let Queries { named, invites } = all_subjects();
     let case = Case {
         constitution,
         events: steps.events,
         probes: steps.probes,
         expect: Some(Object::from([
-            ("named", asked(named)),
-            ("knownInvites", asked(invites)),
+            ("named", to_object(named)),
+            ("knownInvites", to_object(invites)),
         ])),
     };
-    Ok((case, order))
+    Ok((case, seed))
 }
 
-fn everyone() -> Asked {
-    Asked {
+fn all_subjects() -> Queries {
+    Queries {
         named: pool::accounts().iter().map(pool::text).collect(),
         invites: pool::invites().iter().map(pool::text).collect(),
     }
 }
 
-fn by_the_model(case: &Case) -> Object {
-    let model = Model::of(&case.constitution, &case.events);
+fn model_outcome(case: &Case) -> Object {
+    let model = Model::replay(&case.constitution, &case.events);
     let mut history = History::new(&case.constitution);
     for event in &case.events {
         history.add(event.clone());
     }
-    // States asked for by name, which no verdict shows whole.
+    // Compare complete states too, because a verdict only reflects part of one.
     for probe in &case.probes {
-        let by_model = model.seen_as(&probe.seen).map(|state| state_object(&state));
-        let came = history.seen_as(&probe.seen).ok();
+        let expected = model.seen_as(&probe.seen).map(|state| state_object(&state));
+        let actual = history.seen_as(&probe.seen).ok();
         let without_due = |state: minca_access::history::State| {
             let mut object = state.to_json();
             object.remove("keyDue");
             object
         };
-        assert_eq!(by_model, came.map(without_due), "seenAs");
+        assert_eq!(expected, actual.map(without_due), "seenAs");
         let within = history.at(&probe.seen, Some(&probe.seen)).ok();
         assert_eq!(
             within,
             history.seen_as(&probe.seen).ok(),
-            "at within itself"
+            "`at` restricted to the same heads must equal `seen_as`"
         );
-        let _ = history.struck_among(&probe.seen);
+        let _ = history.struck_in_view(&probe.seen);
         let _ = history.definition_candidates(&probe.collection, &probe.seen);
         let _ = history.was_member(&probe.root, &probe.seen);
         let _ = history.is_former_member(&probe.root);
     }
     explain(&mut history);
-    model.dump(&case.probes, &everyone())
+    model.dump(&case.probes, &all_subjects())
 }
 
-/// What explains a replay fails for nothing.
+/// Checks that the diagnostic queries never panic.
 fn explain(history: &mut History) {
     for id in history.ids() {
-        let _ = history.judged_in(&id);
+        let _ = history.explain_event(&id);
         let _ = history.struck_by(&id);
         let _ = history.strikes(&id);
         let _ = history.disarmed_by(&id);
     }
 }
 
-fn replayed_whole(case: &Case) -> Object {
+fn replay_in_one_batch(case: &Case) -> Object {
     case.outcome()
 }
 
-/// Settled after each event, with a look at what it comes to now and then, and at what each
-/// placing takes.
-fn replayed_one_by_one(case: &Case) -> Object {
+/// Replays to completion after each event. Checks the cost bound of every placement, and
+/// periodically compares the outcome with a batch replay.
+fn replay_incrementally(case: &Case) -> Object {
     let mut history = History::new(&case.constitution);
     for (number, event) in case.events.iter().enumerate() {
-        let most = history.most_it_takes(event);
-        let before = history.spent();
+        let max_cost = history.max_steps_to_place(event);
+        let before = history.steps_spent();
         history.add(event.clone());
-        // One step, which is the placing.
+        // The first step places the event.
         history.advance(1);
-        let took = history.spent() - before;
-        assert!(took <= most, "{took} steps, not at most {most}: {event:?}");
+        let cost = history.steps_spent() - before;
+        assert!(
+            cost <= max_cost,
+            "{cost} steps exceed the bound of {max_cost}: {event:?}"
+        );
         history.advance(u64::MAX);
         if number % 16 == 7 {
-            let so_far = Case {
+            let prefix = Case {
                 events: case.events[..=number].to_vec(),
                 ..case.clone()
             };
-            let came = so_far.outcome_in(&mut history).canonical();
-            assert_eq!(came, so_far.outcome().canonical(), "after {}", number + 1);
+            let outcome = prefix.outcome_in(&mut history).canonical();
+            assert_eq!(
+                outcome,
+                prefix.outcome().canonical(),
+                "after {}",
+                number + 1
+            );
         }
     }
     case.outcome_in(&mut history)
 }
 
-fn replayed_in_bits(case: &Case) -> Object {
+fn replay_with_interruptions(case: &Case) -> Object {
     let mut history = History::new(&case.constitution);
     for event in &case.events {
         history.add(event.clone());
-        history.advance(LITTLE_FUEL);
+        history.advance(STEPS_PER_EVENT);
     }
     while !history.advance(1) {}
     case.outcome_in(&mut history)
 }
 
-fn shuffle(case: &mut Case, order: u64) {
-    let mut number = order;
-    for place in (1..case.events.len()).rev() {
-        number = number
+fn shuffle(case: &mut Case, seed: u64) {
+    let mut state = seed;
+    for index in (1..case.events.len()).rev() {
+        state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
         case.events
-            .swap(place, (number >> 33) as usize % (place + 1));
+            .swap(index, (state >> 33) as usize % (index + 1));
     }
 }
 
-/// The id of the event in this place: in another order than the places.
-fn id_of(place: usize, salt: u8) -> ContentId {
-    ContentId::of(&[salt, place as u8, (place >> 8) as u8])
+/// The id of the event at `index`. Hashing makes id order independent of event order.
+fn event_id(index: usize, salt: u8) -> ContentId {
+    ContentId::of(&[salt, index as u8, (index >> 8) as u8])
 }

@@ -1,13 +1,13 @@
-//! Who and what histories are made of: fixed keys, names, grants and bodies.
+//! The fixed keys, names, grants and bodies from which histories are generated.
 
 use std::sync::LazyLock;
 
 use minca_record::did::Did;
-use minca_record::json::{MESSAGE_DEPTH, Text, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Text, Value, from_slice};
 use minca_record::signing::SigningKey;
 
 const ACCOUNTS: usize = 6;
-/// Keys of an account beside its own.
+/// Device keys per account.
 const DEVICES: usize = 2;
 const INVITES: usize = 2;
 const READ_KEYS: usize = 4;
@@ -22,7 +22,7 @@ pub(super) fn accounts() -> &'static [Did] {
     &KEYS[..ACCOUNTS]
 }
 
-/// Any key of any account's; the first are the accounts' own.
+/// All account keys, followed by all device keys.
 pub(super) fn keys() -> &'static [Did] {
     &KEYS[..ACCOUNTS * (1 + DEVICES)]
 }
@@ -39,13 +39,13 @@ pub(super) fn text(did: &Did) -> Text {
     did.to_string().into()
 }
 
-/// What a body may say where an account or a role belongs, and nobody can be.
-pub(super) const NOBODY: &str = "did:key:x";
+/// A value for account fields that is not a valid DID.
+pub(super) const INVALID_DID: &str = "did:key:x";
 
 pub(super) const ROLES: [&str; 4] = ["admin", "mod", "member", "own"];
 pub(super) const COLLECTIONS: [&str; 4] = ["app.chat", "app.notes", "sys.profile", "sys.remove"];
 
-/// Grants that differ in what they ask of every argument.
+/// Grants whose policies cover each policy argument.
 pub(super) const GRANTS: [(&str, &str); 24] = [
     ("/", "[]"),
     ("/role", "[]"),
@@ -85,7 +85,7 @@ pub(super) const GRANTS: [(&str, &str); 24] = [
     ("/app/own", "[]"),
 ];
 
-/// One of [`GRANTS`] as it is written.
+/// One of [`GRANTS`], as JSON.
 pub(super) fn grant(number: usize) -> Value {
     let (cmd, pol) = GRANTS[number % GRANTS.len()];
     json(&format!(r#"{{"cmd": "{cmd}", "pol": {pol}}}"#))
@@ -98,7 +98,7 @@ const BODIES: [&str; 4] = [
     "null",
 ];
 
-/// One of a few bodies, or none.
+/// One of [`BODIES`], or `None`.
 pub(super) fn body(number: usize) -> Option<Value> {
     BODIES
         .get(number % (BODIES.len() + 1))
@@ -106,5 +106,5 @@ pub(super) fn body(number: usize) -> Option<Value> {
 }
 
 fn json(text: &str) -> Value {
-    read(text.as_bytes(), MESSAGE_DEPTH).expect("JSON")
+    from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).expect("JSON")
 }

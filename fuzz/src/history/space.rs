@@ -1,4 +1,4 @@
-//! A constitution of a few bytes.
+//! Generates a constitution from fuzzer input.
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use minca_record::constitution::Constitution;
@@ -7,7 +7,7 @@ use minca_record::json::{Object, Value};
 
 use super::pool::{ROLES, accounts, grant, read_keys};
 
-/// One that passes its check whatever the bytes.
+/// Generates a constitution that is valid for any input.
 pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution> {
     let shape = u8::arbitrary(bytes)?;
     let is_private = shape & 1 != 0;
@@ -17,26 +17,26 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
         .map(|name| role(name, bytes))
         .collect::<Result<_>>()?;
     let mut assigned = Object::new();
-    for (place, account) in accounts().iter().enumerate() {
+    for (index, account) in accounts().iter().enumerate() {
         let mask = u8::arbitrary(bytes)?;
-        // Somebody must be there where there are no founders.
-        let mask = if founders == 0 && place == 0 {
+        // Without founders, at least one account needs a role.
+        let mask = if founders == 0 && index == 0 {
             mask | 1
         } else {
             mask
         };
-        let given = ROLES[..3].iter().enumerate();
-        let given = given.filter(|(bit, _)| mask & (1 << bit) != 0);
-        let given: Vec<Value> = given.map(|(_, role)| Value::from(*role)).collect();
-        if !given.is_empty() {
-            assigned.insert(account.to_string(), given);
+        let granted = ROLES[..3].iter().enumerate();
+        let granted = granted.filter(|(bit, _)| mask & (1 << bit) != 0);
+        let granted: Vec<Value> = granted.map(|(_, role)| Value::from(*role)).collect();
+        if !granted.is_empty() {
+            assigned.insert(account.to_string(), granted);
         }
     }
     let top = match founders {
         0 => Value::from("none"),
         _ => {
             let founders = accounts()[..founders].iter();
-            let founders: Vec<Value> = founders.map(|it| it.to_string().into()).collect();
+            let founders: Vec<Value> = founders.map(|founder| founder.to_string().into()).collect();
             Value::Object(Object::from([("founders", founders)]))
         }
     };
@@ -60,7 +60,7 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
     }
     let id = ContentId::of(&object.canonical());
     object.insert("id", id.to_string());
-    Ok(Constitution::check(object.into()).expect("a good constitution"))
+    Ok(Constitution::check(object.into()).expect("a valid constitution"))
 }
 
 fn role(name: &str, bytes: &mut Unstructured<'_>) -> Result<Value> {
@@ -81,7 +81,7 @@ pub(super) fn grants(bytes: &mut Unstructured<'_>) -> Result<Vec<Value>> {
         .collect()
 }
 
-/// Roles that the role called `own` nests. Nothing keeps nests from looping.
+/// The roles nested in the role named `own`. Cycles through other roles are allowed.
 pub(super) fn nests(own: &str, bytes: &mut Unstructured<'_>) -> Result<Vec<&'static str>> {
     let mask = u8::arbitrary(bytes)?;
     let nested = ROLES.iter().enumerate();

@@ -1,19 +1,19 @@
-//! Changes and records of a few bytes each.
+//! Generates access events and record probes from fuzzer input.
 
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use minca_access::case::Probe;
-use minca_access::{Cutoff, Event, Grant, Keeper, Kind, RoleDefinition, keys};
+use minca_access::{Cutoff, Event, Grant, Keeper, Kind, RoleDefinition, record_keys};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Text, Value};
 use minca_record::policy::Policy;
 
-use super::pool::{self, COLLECTIONS, NOBODY, ROLES};
-use super::{id_of, space};
+use super::pool::{self, COLLECTIONS, INVALID_DID, ROLES};
+use super::{event_id, space};
 
-/// What was written so far.
+/// The events and probes generated so far.
 pub(super) struct Steps {
     space: ContentId,
     salt: u8,
@@ -21,13 +21,13 @@ pub(super) struct Steps {
     pub(super) probes: Vec<Probe>,
 }
 
-/// A byte, as a number to choose by.
+/// Consumes one byte as a selector.
 fn byte(bytes: &mut Unstructured<'_>) -> Result<usize> {
     Ok(usize::from(u8::arbitrary(bytes)?))
 }
 
-fn one<T: Clone>(among: &[T], bytes: &mut Unstructured<'_>) -> Result<T> {
-    Ok(among[byte(bytes)? % among.len()].clone())
+fn choose<T: Clone>(options: &[T], bytes: &mut Unstructured<'_>) -> Result<T> {
+    Ok(options[byte(bytes)? % options.len()].clone())
 }
 
 impl Steps {
@@ -40,7 +40,7 @@ impl Steps {
         }
     }
 
-    pub(super) fn event(&mut self, bytes: &mut Unstructured<'_>) -> Result<()> {
+    pub(super) fn add_event(&mut self, bytes: &mut Unstructured<'_>) -> Result<()> {
         let (root, author) = writer(bytes)?;
         let seen = self.seen(bytes)?;
         let kind = self.kind(root, bytes)?;
@@ -53,66 +53,66 @@ impl Steps {
             _ => Cutoff::default(),
         };
         self.events.push(Event {
-            id: id_of(self.events.len(), self.salt),
-            key: keys::of(&kind, &root).into(),
+            id: event_id(self.events.len(), self.salt),
+            key: record_keys::for_change(&kind, &root).into(),
             root,
             author,
             seen,
-            log_place,
+            log_position: log_place,
             cutoff,
             kind,
         });
         Ok(())
     }
 
-    pub(super) fn record(&mut self, bytes: &mut Unstructured<'_>) -> Result<()> {
+    pub(super) fn add_probe(&mut self, bytes: &mut Unstructured<'_>) -> Result<()> {
         let (root, author) = writer(bytes)?;
         let seen = self.seen(bytes)?;
-        let how = byte(bytes)?;
-        let within = match how & 1 {
+        let flags = byte(bytes)?;
+        let within = match flags & 1 {
             0 => None,
             _ => Some(self.seen(bytes)?),
         };
         self.probes.push(Probe {
-            id: id_of(self.probes.len() + (1 << 12), self.salt),
+            id: event_id(self.probes.len() + (1 << 12), self.salt),
             root,
             seen,
             author,
-            collection: one(&COLLECTIONS, bytes)?.into(),
-            place: byte(bytes)? as u64 % 4,
-            deletes: how & 2 != 0,
-            by_creator: how & 4 != 0,
-            body: pool::body(how >> 5),
+            collection: choose(&COLLECTIONS, bytes)?.into(),
+            log_position: byte(bytes)? as u64 % 4,
+            deletes: flags & 2 != 0,
+            by_creator: flags & 4 != 0,
+            body: pool::body(flags >> 5),
             within,
-            blind: how & 8 != 0,
-            stub: how & 16 != 0,
+            blind: flags & 8 != 0,
+            stub: flags & 16 != 0,
         });
         Ok(())
     }
 
-    fn id(&self, place: usize) -> ContentId {
-        id_of(place, self.salt)
+    fn id(&self, index: usize) -> ContentId {
+        event_id(index, self.salt)
     }
 
-    /// Which events a writer names: the last, some before it, all, or what isn't there.
+    /// Chooses a `seen` list: the latest event, earlier events, all events, or unknown ids.
     fn seen(&self, bytes: &mut Unstructured<'_>) -> Result<Vec<ContentId>> {
-        let all = self.events.len();
-        let back = |steps: usize| all.checked_sub(1 + steps).map(|place| self.id(place));
+        let count = self.events.len();
+        let back = |steps: usize| count.checked_sub(1 + steps).map(|index| self.id(index));
         Ok(match byte(bytes)? {
             0..80 => back(0).into_iter().collect(),
-            how @ 80..160 => back(how % 20).into_iter().collect(),
+            selector @ 80..160 => back(selector % 20).into_iter().collect(),
             160..220 => {
                 let mut seen: Vec<ContentId> = back(byte(bytes)?).into_iter().collect();
                 seen.extend(back(byte(bytes)? % 8));
                 seen
             }
-            220..228 => (0..all).map(|place| self.id(place)).collect(),
+            220..228 => (0..count).map(|index| self.id(index)).collect(),
             228..236 => Vec::new(),
             236..240 => vec![self.space],
-            // More than may be named, some again and again.
-            240..244 => (0..70).map(|step| self.id(step % (all + 1))).collect(),
-            // To come, or itself, or never.
-            244..250 => vec![self.id(all + byte(bytes)? % 4)],
+            // Too many entries, with duplicates.
+            240..244 => (0..70).map(|step| self.id(step % (count + 1))).collect(),
+            // The event itself, or a later one that may never be generated.
+            244..250 => vec![self.id(count + byte(bytes)? % 4)],
             _ => vec![self.space, ContentId::of(b"an event nobody has")],
         })
     }
@@ -122,11 +122,11 @@ impl Steps {
             let number = byte(bytes)?;
             Ok(match number {
                 0..40 => pool::text(&root),
-                255 => NOBODY.into(),
+                255 => INVALID_DID.into(),
                 _ => pool::text(&pool::accounts()[number % pool::accounts().len()]),
             })
         };
-        let role = |bytes: &mut Unstructured<'_>| one(&ROLES, bytes);
+        let role = |bytes: &mut Unstructured<'_>| choose(&ROLES, bytes);
         Ok(match byte(bytes)? % 20 {
             0..4 => Kind::Assign {
                 did: account(bytes)?,
@@ -144,27 +144,27 @@ impl Steps {
                 did: account(bytes)?,
                 role: role(bytes)?.into(),
                 assigned: !bytes.ratio(1, 16)?,
-                via_invite: Some(one(pool::invites(), bytes)?),
+                via_invite: Some(choose(pool::invites(), bytes)?),
             },
             7..9 => Kind::Remove {
                 did: account(bytes)?,
             },
             9..11 => Kind::Invite {
-                invite_key: pool::text(&one(pool::invites(), bytes)?),
+                invite_key: pool::text(&choose(pool::invites(), bytes)?),
                 role: role(bytes)?.into(),
                 open: !bytes.ratio(1, 3)?,
             },
             11..13 => Kind::Role(role_definition(bytes)?),
             13 => Kind::Revoke {
-                target: pool::text(&one(pool::keys(), bytes)?),
+                target: pool::text(&choose(pool::keys(), bytes)?),
             },
             14 => Kind::Definition {
-                name: one(&COLLECTIONS[..2], bytes)?.into(),
+                name: choose(&COLLECTIONS[..2], bytes)?.into(),
                 deleted: bytes.ratio(1, 3)?,
             },
             15 => Kind::Key {
                 key_id: format!("{:022}", byte(bytes)? % 8).into(),
-                read_key: pool::text(&one(pool::read_keys(), bytes)?),
+                read_key: pool::text(&choose(pool::read_keys(), bytes)?),
             },
             16 => match byte(bytes)? % 3 {
                 0 => Kind::Relays {
@@ -175,7 +175,7 @@ impl Steps {
                 },
                 _ => Kind::Keepers {
                     keepers: vec![Keeper {
-                        did: pool::text(&one(pool::accounts(), bytes)?),
+                        did: pool::text(&choose(pool::accounts(), bytes)?),
                         name: "a node".into(),
                     }],
                     copies: Some(2),
@@ -191,8 +191,8 @@ impl Steps {
                     "app.chat",
                 ];
                 Kind::Fork {
-                    writer: one(pool::keys(), bytes)?,
-                    collection: one(&LINES, bytes)?.into(),
+                    writer: choose(pool::keys(), bytes)?,
+                    collection: choose(&LINES, bytes)?.into(),
                     from: byte(bytes)? as u64 % 4,
                 }
             }
@@ -206,30 +206,30 @@ impl Steps {
     }
 }
 
-/// An account, and the key it signs with: its own, a device's, or now and then another account's.
+/// Chooses an account and a signing key: its own, a device's, or occasionally another account's.
 fn writer(bytes: &mut Unstructured<'_>) -> Result<(Did, Did)> {
     let number = byte(bytes)?;
     let accounts = pool::accounts();
-    let place = number % accounts.len();
+    let index = number % accounts.len();
     let author = match number / accounts.len() % 8 {
-        0..4 => place,
-        4 | 5 => place + accounts.len(),
-        6 => place + 2 * accounts.len(),
-        _ => (place + 1) % accounts.len(),
+        0..4 => index,
+        4 | 5 => index + accounts.len(),
+        6 => index + 2 * accounts.len(),
+        _ => (index + 1) % accounts.len(),
     };
-    Ok((accounts[place], pool::keys()[author]))
+    Ok((accounts[index], pool::keys()[author]))
 }
 
 fn role_definition(bytes: &mut Unstructured<'_>) -> Result<RoleDefinition> {
-    let name = one(&ROLES, bytes)?;
-    let grants = space::grants(bytes)?.into_iter().map(|written: Value| {
-        let object = written.as_object().expect("a grant");
+    let name = choose(&ROLES, bytes)?;
+    let grants = space::grants(bytes)?.into_iter().map(|json: Value| {
+        let object = json.as_object().expect("a grant");
         let cmd = object.get("cmd").and_then(Value::as_text);
-        let pol = object.get("pol").map(Policy::read);
+        let pol = object.get("pol").map(Policy::from_json);
         Grant {
             cmd: cmd.expect("a command").clone(),
-            pol: pol.expect("a policy").expect("a good policy"),
-            canonical: written.canonical(),
+            pol: pol.expect("a policy").expect("a valid policy"),
+            canonical: json.canonical(),
         }
     });
     let grants = grants.collect();
@@ -242,7 +242,7 @@ fn role_definition(bytes: &mut Unstructured<'_>) -> Result<RoleDefinition> {
     })
 }
 
-/// None, as a rule; else a line or two.
+/// Generates a cutoff with up to three lines. Most are empty.
 fn cutoff(bytes: &mut Unstructured<'_>) -> Result<Cutoff> {
     const LINES: [&str; 8] = [
         "sys.assign",
@@ -256,8 +256,8 @@ fn cutoff(bytes: &mut Unstructured<'_>) -> Result<Cutoff> {
     ];
     let mut covered: BTreeMap<Text, BTreeMap<Text, u64>> = BTreeMap::new();
     for _ in 0..byte(bytes)?.saturating_sub(128) % 4 {
-        let key = pool::text(&one(pool::keys(), bytes)?);
-        let line: Text = one(&LINES, bytes)?.into();
+        let key = pool::text(&choose(pool::keys(), bytes)?);
+        let line: Text = choose(&LINES, bytes)?.into();
         let lines = covered.entry(key).or_default();
         lines.insert(line, byte(bytes)? as u64 % 4);
     }

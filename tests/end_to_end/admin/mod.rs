@@ -1,7 +1,7 @@
-//! What an operator does about subscriptions.
+//! Tests of the `holdfast admin` commands and the admin API.
 
-mod document;
-mod known;
+mod fixture;
+mod openapi;
 mod processes;
 mod schema;
 
@@ -13,22 +13,22 @@ use serde_json::{Value, json};
 use store::NewSpace;
 
 use crate::kit::{Kit, WAIT};
-use known::{ACCOUNT, Known, SUBSCRIPTION, known};
+use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, subscribed_host};
 
-/// The commands of one operator.
+/// Runs `holdfast admin` commands against one host.
 pub struct Operator {
     folder: PathBuf,
 }
 
 impl Operator {
-    pub fn of(kit: &Kit) -> Operator {
+    pub fn new(kit: &Kit) -> Operator {
         Operator {
             folder: kit.config().data,
         }
     }
 
-    /// What a command says: on standard output, or why it failed.
-    pub async fn asks(&self, command: &[&str]) -> Result<String, String> {
+    /// Returns the command's stdout, or its stderr if it fails.
+    pub async fn run(&self, command: &[&str]) -> Result<String, String> {
         let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
         program.arg("admin").args(command);
         program.arg("--data").arg(&self.folder);
@@ -40,33 +40,33 @@ impl Operator {
         }
     }
 
-    /// The same as JSON: what stands on each line.
-    async fn reads(&self, command: &[&str]) -> Vec<Value> {
+    /// Runs the command with `--json` and parses each line of its output.
+    async fn run_json(&self, command: &[&str]) -> Vec<Value> {
         let command = [command, &["--json"]].concat();
-        let said = self.asks(&command).await.unwrap();
-        let lines = said.lines().map(serde_json::from_str);
+        let output = self.run(&command).await.unwrap();
+        let lines = output.lines().map(serde_json::from_str);
         lines.collect::<Result<_, _>>().unwrap()
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid() {
-    let Known { kit, waiting, .. } = known().await;
-    let operator = Operator::of(&kit);
-    let said = operator.asks(&["subscriptions"]).await.unwrap();
+async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
+    let SubscribedHost { kit, waiting, .. } = subscribed_host().await;
+    let operator = Operator::new(&kit);
+    let output = operator.run(&["subscriptions"]).await.unwrap();
     let paid = "  active, paid until 2096-10-02  quota 0 B\n";
-    assert_eq!(said, format!("{SUBSCRIPTION}{paid}"));
+    assert_eq!(output, format!("{SUBSCRIPTION}{paid}"));
 
     let changed = ["quota", SUBSCRIPTION, "20GB"];
-    let changed = operator.reads(&changed).await.remove(0);
+    let changed = operator.run_json(&changed).await.remove(0);
     assert_eq!(changed["quota"], json!(20_000_000_000_u64));
-    // There is room for it at once.
-    let waited = waiting.space.to_string();
-    let why = operator.reads(&["space", &waited]).await.remove(0);
-    assert_eq!(why["is_hosted"], true);
+    // The waiting space is hosted immediately.
+    let waiting_id = waiting.space.to_string();
+    let space_info = operator.run_json(&["space", &waiting_id]).await.remove(0);
+    assert_eq!(space_info["is_hosted"], true);
     let changed = ["paid-until", SUBSCRIPTION, "2100-01-31"];
-    operator.asks(&changed).await.unwrap();
-    let shown = operator.asks(&["subscription", SUBSCRIPTION]).await;
+    operator.run(&changed).await.unwrap();
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
     let shown = shown.unwrap();
     for expected in [
         "active, paid until 2100-01-31",
@@ -75,18 +75,18 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
     ] {
         assert!(shown.contains(expected), "{shown}");
     }
-    // Two at once don't undo each other.
+    // Concurrent updates do not overwrite each other.
     for gigabytes in 1..=5 {
         let (quota, day) = (format!("{gigabytes}GB"), format!("2100-02-0{gigabytes}"));
         let (quota, day) = (
             ["quota", SUBSCRIPTION, &quota],
             ["paid-until", SUBSCRIPTION, &day],
         );
-        let (one, other) = tokio::join!(operator.asks(&quota), operator.asks(&day));
+        let (one, other) = tokio::join!(operator.run(&quota), operator.run(&day));
         one.unwrap();
         other.unwrap();
         let shown = operator
-            .reads(&["subscription", SUBSCRIPTION])
+            .run_json(&["subscription", SUBSCRIPTION])
             .await
             .remove(0);
         let shown = &shown["subscription"];
@@ -97,17 +97,17 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
         );
     }
     let changed = ["quota", SUBSCRIPTION, "default"];
-    let changed = operator.reads(&changed).await.remove(0);
+    let changed = operator.run_json(&changed).await.remove(0);
     assert_eq!(changed["quota"], json!(10_u64 << 30));
     assert_eq!(changed["has_custom_quota"], false);
 
     let other = kit.host().did().to_string();
-    let refused = operator.asks(&["quota", &other, "1GB"]).await;
+    let refused = operator.run(&["quota", &other, "1GB"]).await;
     let refused = refused.unwrap_err();
     assert!(refused.contains("subscription not found"), "{refused}");
-    let calls = operator.reads(&["audit", "--last", "2"]).await;
+    let calls = operator.run_json(&["audit", "--last", "2"]).await;
     assert_eq!(calls.len(), 2);
-    for (call, (about, detail, error)) in calls.iter().zip([
+    for (call, (target, detail, error)) in calls.iter().zip([
         (
             other.as_str(),
             "1000000000",
@@ -118,31 +118,34 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
         assert_eq!(call["operation"], "quota");
         assert_eq!(
             (&call["target"], &call["detail"]),
-            (&json!(about), &json!(detail))
+            (&json!(target), &json!(detail))
         );
         assert!(
             call["ended_at"].is_u64() && call["error"] == error,
             "{call}"
         );
     }
-    // Whoever pays for the first time becomes known by it.
+    // The first payment creates the subscription.
     let paid = ["paid-until", &other, "2100-01-31"];
-    operator.asks(&paid).await.unwrap();
-    let made = operator.asks(&["subscription", &other]).await.unwrap();
-    assert!(made.contains("active, paid until 2100-01-31"), "{made}");
+    operator.run(&paid).await.unwrap();
+    let created = operator.run(&["subscription", &other]).await.unwrap();
+    assert!(
+        created.contains("active, paid until 2100-01-31"),
+        "{created}"
+    );
     kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sees_what_a_subscription_has_carried_and_shuts_its_account_out() {
-    let Known {
+async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
+    let SubscribedHost {
         kit,
         carry_space,
         carried,
         waiting,
-    } = known().await;
-    let operator = Operator::of(&kit);
-    let shown = operator.asks(&["subscription", SUBSCRIPTION]).await;
+    } = subscribed_host().await;
+    let operator = Operator::new(&kit);
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
     let shown = shown.unwrap();
     for expected in [
         format!("Account:      {ACCOUNT}\n"),
@@ -157,58 +160,58 @@ async fn an_operator_sees_what_a_subscription_has_carried_and_shuts_its_account_
     }
     let space = async |space: &NewSpace| {
         let id = space.space.to_string();
-        operator.reads(&["space", &id]).await.remove(0)
+        operator.run_json(&["space", &id]).await.remove(0)
     };
-    let asking = |is_carry_space, waits| {
-        let asking = json!({
-            "subscription": SUBSCRIPTION, "is_carry_space": is_carry_space, "is_waiting_for_quota": waits,
+    let references = |is_carry_space, is_waiting| {
+        let references = json!({
+            "subscription": SUBSCRIPTION, "is_carry_space": is_carry_space, "is_waiting_for_quota": is_waiting,
         });
-        json!([asking])
+        json!([references])
     };
-    for (of, is_held, asked) in [
-        (&carry_space, true, asking(true, false)),
-        (&carried, true, asking(false, false)),
-        (&waiting, false, asking(false, true)),
+    for (subject, is_hosted, expected_references) in [
+        (&carry_space, true, references(true, false)),
+        (&carried, true, references(false, false)),
+        (&waiting, false, references(false, true)),
     ] {
-        let why = space(of).await;
+        let space_info = space(subject).await;
         assert_eq!(
-            (&why["is_hosted"], &why["references"]),
-            (&json!(is_held), &asked)
+            (&space_info["is_hosted"], &space_info["references"]),
+            (&json!(is_hosted), &expected_references)
         );
     }
 
-    // By its subscription, whose DID isn't the account's.
+    // The account is suspended through its subscription, which has a different DID.
     let account = json!({ "kind": "account", "id": ACCOUNT });
-    let suspended = operator.reads(&["suspend", SUBSCRIPTION]).await;
+    let suspended = operator.run_json(&["suspend", SUBSCRIPTION]).await;
     assert_eq!(suspended, slice::from_ref(&account));
     assert_eq!(space(&carried).await["is_hosted"], false);
-    let shown = operator.asks(&["subscription", SUBSCRIPTION]).await;
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
     assert!(shown.unwrap().contains("The account is suspended"));
-    assert_eq!(operator.reads(&["resume", ACCOUNT]).await, [account]);
+    assert_eq!(operator.run_json(&["resume", ACCOUNT]).await, [account]);
     assert_eq!(space(&carried).await["is_hosted"], true);
     kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspended_address_is_served_nothing_until_it_is_resumed() {
-    let Known { mut kit, .. } = known().await;
+async fn a_suspended_address_is_rejected_until_it_is_resumed() {
+    let SubscribedHost { mut kit, .. } = subscribed_host().await;
     let health = async |kit: &Kit| {
         let request = b"GET /health HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-        let answer = http(kit.host().listening(), request, WAIT).await;
-        answer.unwrap().status
+        let response = http(kit.host().listening(), request, WAIT).await;
+        response.unwrap().status
     };
-    let here = json!({ "kind": "address", "id": "127.0.0.1" });
+    let address = json!({ "kind": "address", "id": "127.0.0.1" });
     for command in ["suspend", "suspend"] {
-        let done = Operator::of(&kit).reads(&[command, "127.0.0.1"]).await;
-        assert_eq!(done, slice::from_ref(&here));
+        let result = Operator::new(&kit).run_json(&[command, "127.0.0.1"]).await;
+        assert_eq!(result, slice::from_ref(&address));
         assert_eq!(health(&kit).await, 429);
     }
     kit.restart().await;
     assert_eq!(health(&kit).await, 429);
-    let operator = Operator::of(&kit);
-    assert_eq!(operator.reads(&["suspended"]).await, [here]);
-    operator.asks(&["resume", "127.0.0.1"]).await.unwrap();
+    let operator = Operator::new(&kit);
+    assert_eq!(operator.run_json(&["suspended"]).await, [address]);
+    operator.run(&["resume", "127.0.0.1"]).await.unwrap();
     assert_eq!(health(&kit).await, 200);
-    assert_eq!(operator.reads(&["suspended"]).await, [Value::Null; 0]);
+    assert_eq!(operator.run_json(&["suspended"]).await, [Value::Null; 0]);
     kit.finish().await;
 }

@@ -46,17 +46,13 @@ impl Device {
         self.replica = Replica::new(
             space.clone(),
             device,
-            old.into_holdings(),
+            old.into_store(),
             Box::new(SystemRandomness),
         );
     }
 
     pub fn versions(&self) -> BTreeSet<ContentId> {
-        self.replica
-            .holdings()
-            .versions()
-            .map(|it| it.id())
-            .collect()
+        self.replica.store().versions().map(|it| it.id()).collect()
     }
 
     /// Redials until the host either admits the device or rejects it as a reader.
@@ -67,7 +63,7 @@ impl Device {
                 Connection::open(&self.urls[0], &mut self.replica, Options::default()).await;
             self.urls.rotate_left(1);
             match opened {
-                Err(error) if !error.is_not_let_in() => {
+                Err(error) if !error.is_admission_denied() => {
                     assert!(started.elapsed() < TIMEOUT, "{error}")
                 }
                 verdict => return verdict,
@@ -93,7 +89,7 @@ impl Device {
                     connection.push(replica, version).await?;
                 }
                 connection.sync_until_level(replica, TIMEOUT).await?;
-                let has_all = |it: &Replica| wanted.iter().all(|id| it.holdings().holds(id));
+                let has_all = |it: &Replica| wanted.iter().all(|id| it.store().contains(id));
                 connection.drive(replica, TIMEOUT, has_all).await
             };
             match syncing.await {
@@ -109,7 +105,7 @@ impl Device {
         self.sync(&[], &BTreeSet::new()).await;
         let connection = self.connection.as_mut().unwrap();
         let served = connection
-            .serve_until_kept(&mut self.replica, file.named, Duration::ZERO, |_| {})
+            .serve_until_stored(&mut self.replica, file.reference, Duration::ZERO, |_| {})
             .await;
         if !matches!(served, Ok(()) | Err(ConnectionError::TimedOut { .. })) {
             self.connection = None;
@@ -122,15 +118,15 @@ impl Device {
         self.sync(&[], &BTreeSet::new()).await;
         let mut connection = self.connection.take()?;
         if connection
-            .fetch_file(&mut self.replica, file.named, None, TIMEOUT, |_| {})
+            .fetch_file(&mut self.replica, file.reference, None, TIMEOUT, |_| {})
             .await
             .is_err()
         {
-            connection.drop_silently(&mut self.replica);
+            connection.abort(&mut self.replica);
             return None;
         }
         self.connection = Some(connection);
-        let (range, mut content) = (0..content_length(file.named.size), Vec::new());
+        let (range, mut content) = (0..content_length(file.reference.size), Vec::new());
         self.replica.read_file(file, &range, &mut content).unwrap();
         Some(content)
     }
@@ -138,7 +134,7 @@ impl Device {
     /// Asks for updates on the current connection, and asserts that the host ends it.
     pub async fn assert_disconnected(&mut self) {
         let mut connection = self.connection.take().unwrap();
-        connection.say_hello(&mut self.replica);
+        connection.send_hello(&mut self.replica);
         let end = connection
             .drive(&mut self.replica, TIMEOUT, |_| false)
             .await;

@@ -208,7 +208,7 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
     .await;
 
     let host = connection.node();
-    let is_stored = |it: &Replica| it.holdings().is_stored_by(&version.id(), &host);
+    let is_stored = |it: &Replica| it.store().is_stored_by(&version.id(), &host);
     let outcome = connection.drive(&mut device, TIMEOUT, is_stored).await;
     assert!(!matches!(outcome, Err(ConnectionError::TimedOut { .. })));
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use member::files::SealedFile;
-use member::hosts::call::HostClient;
-use member::hosts::trying::Trial;
+use member::hosts::api::HostClient;
+use member::hosts::trial::Trial;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::space::Space;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::device::Device;
 use super::{TIMEOUT, until};
 use crate::files::content;
-use crate::kit::{body, found, now, texts};
+use crate::kit::{body, new_account_with_space, now, texts};
 
 /// Two chunks.
 const FILE_BYTES: usize = 270_000;
@@ -30,10 +30,10 @@ const THINK_TIME: Duration = Duration::from_millis(400);
 
 /// Creates an account with one private space and subscribes through `front`.
 pub async fn subscribe(front: &Node) -> (Account, Space) {
-    let (account, space) = found(Visibility::Private);
+    let (account, space) = new_account_with_space(Visibility::Private);
     let client = HostClient::new(&format!("http://{}", front.address()));
     let (host, url) = (client.describe().await.unwrap(), front.url());
-    let trial = Trial::begin(
+    let trial = Trial::start(
         client,
         &host,
         &url,
@@ -133,7 +133,7 @@ impl Team {
 
         laptop.sync(&[], &history.ids()).await;
         guest.sync(&[], &history.ids()).await;
-        let cutoff = cutoff::of_account(&laptop.replica, &account.did());
+        let cutoff = cutoff::for_account(&laptop.replica, &account.did());
         let removal = laptop.replica.write(access::remove(&did, cutoff), now());
         history.commit(laptop, &[removal.unwrap()]).await;
         let secret = history.write_note(phone).await;

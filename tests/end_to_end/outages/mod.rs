@@ -1,243 +1,243 @@
-//! A host on a Postgres that fails in every way there is, and a device that writes all the
-//! while: its connection stays, nothing acknowledged is lost, all is acknowledged in the end,
-//! and the log says it once.
+//! Postgres outages of every kind while a device keeps writing. The device stays connected, no
+//! acknowledged version is lost, every version is eventually acknowledged, and each outage is
+//! logged once.
 
-mod failing;
+mod fixture;
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use link::INBOUND_WINDOW;
-use member::client::Caller;
-use member::client::pushing::{self, live_push};
+use member::client::DialParams;
+use member::client::push_only::{self, live_push};
 use member::randomness::{SystemRandomness, random_bytes};
 use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
-use crate::kit::{WAIT, body, logged, now};
-use failing::{FAILS, Failing, loud};
+use crate::kit::{WAIT, body, captured_logs, now};
+use fixture::{OUTAGE_LOG, OutageFixture, logged_warnings};
 use testkit::postgres_server::Server;
 
 const PAUSED: &str = "leases could not be renewed in time";
-const END_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+const TERMINATE_HOST_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
     WHERE application_name = 'holdfast'";
-const END_HELD: &str = "SELECT pg_terminate_backend(pid) FROM pg_locks
+const TERMINATE_BLOCKED_COMMIT: &str = "SELECT pg_terminate_backend(pid) FROM pg_locks
     WHERE NOT granted AND relation = 'to_segment'::regclass";
-const END_OTHERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+const TERMINATE_OTHER_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
-const REFUSE_NO_MORE: &str = "DROP TRIGGER refuses ON spaces";
+const STOP_FAILING_COMMITS: &str = "DROP TRIGGER refuses ON spaces";
 
-/// Whether what takes long is run too, such as waiting for a lease to run out.
-fn has_time() -> bool {
+/// Whether to run slow cases, such as waiting for a lease to expire.
+fn slow_tests_enabled() -> bool {
     std::env::var_os("HOLDFAST_SLOW_TESTS").is_some()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_is_started_again_is_a_pause() {
-    let mut failing = Failing::start(&[]).await;
-    let begin = async |failing: &mut Failing| failing.server.stop();
-    let end = async |failing: &mut Failing| failing.server.start_again();
-    failing.go_through(&["Postgres"], begin, end).await;
-    failing.finish(1, &[]).await;
+async fn writes_resume_after_a_database_restart() {
+    let mut fixture = OutageFixture::start(&[]).await;
+    let begin = async |fixture: &mut OutageFixture| fixture.server.stop();
+    let end = async |fixture: &mut OutageFixture| fixture.server.start_again();
+    fixture.run_outage(&["Postgres"], begin, end).await;
+    fixture.finish(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_gone_for_longer_than_a_lease_is_a_pause() {
-    if !has_time() {
+async fn writes_resume_after_an_outage_longer_than_the_lease() {
+    if !slow_tests_enabled() {
         return;
     }
-    let mut failing = Failing::start(&[]).await;
-    let begin = async |failing: &mut Failing| failing.server.crash();
-    let end = async |failing: &mut Failing| {
-        let stored = failing.stored();
-        failing.until_logged(PAUSED, 1).await;
-        assert_eq!(failing.stored(), stored);
-        failing.server.start_again();
+    let mut fixture = OutageFixture::start(&[]).await;
+    let begin = async |fixture: &mut OutageFixture| fixture.server.crash();
+    let end = async |fixture: &mut OutageFixture| {
+        let stored = fixture.acknowledged_count();
+        fixture.until_logged(PAUSED, 1).await;
+        assert_eq!(fixture.acknowledged_count(), stored);
+        fixture.server.start_again();
     };
     let reasons = ["was lost", "was refused", "socket does not exist"];
-    failing.go_through(&reasons, begin, end).await;
-    failing.finish(1, &[PAUSED]).await;
+    fixture.run_outage(&reasons, begin, end).await;
+    fixture.finish(1, &[PAUSED]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_is_slow_is_slow_and_one_that_freezes_is_a_pause() {
-    if !has_time() {
+async fn a_slow_database_is_tolerated_and_a_frozen_one_pauses_writes() {
+    if !slow_tests_enabled() {
         return;
     }
-    let mut failing = Failing::start(&[]).await;
-    failing.proxy.delay(Duration::from_millis(30));
-    failing.write().await;
-    failing.until_all_is_stored().await;
-    failing.proxy.delay(Duration::ZERO);
-    assert_eq!(loud(), "");
+    let mut fixture = OutageFixture::start(&[]).await;
+    fixture.proxy.set_delay(Duration::from_millis(30));
+    fixture.write().await;
+    fixture.until_all_acknowledged().await;
+    fixture.proxy.set_delay(Duration::ZERO);
+    assert_eq!(logged_warnings(), "");
 
-    let begin = async |failing: &mut Failing| failing.proxy.freeze();
-    let end = async |failing: &mut Failing| {
-        failing.until_logged(PAUSED, 1).await;
-        failing.proxy.thaw();
+    let begin = async |fixture: &mut OutageFixture| fixture.proxy.freeze();
+    let end = async |fixture: &mut OutageFixture| {
+        fixture.until_logged(PAUSED, 1).await;
+        fixture.proxy.thaw();
     };
-    failing.go_through(&["answer"], begin, end).await;
-    failing.finish(1, &[PAUSED]).await;
+    fixture.run_outage(&["answer"], begin, end).await;
+    fixture.finish(1, &[PAUSED]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_is_read_only_is_a_pause() {
-    let mut failing = Failing::start(&[]).await;
-    let begin = async |failing: &mut Failing| {
+async fn writes_resume_after_the_database_was_read_only() {
+    let mut fixture = OutageFixture::start(&[]).await;
+    let begin = async |fixture: &mut OutageFixture| {
         let set = "ALTER SYSTEM SET default_transaction_read_only = on";
-        failing.run(set).await;
-        failing.run("SELECT pg_reload_conf()").await;
+        fixture.run_sql(set).await;
+        fixture.run_sql("SELECT pg_reload_conf()").await;
     };
-    let end = async |failing: &mut Failing| {
-        failing.run(END_CONNECTIONS).await;
-        failing.until_writing_fails().await;
+    let end = async |fixture: &mut OutageFixture| {
+        fixture.run_sql(TERMINATE_HOST_CONNECTIONS).await;
+        fixture.until_writing_fails().await;
         let reset = "ALTER SYSTEM RESET default_transaction_read_only";
-        failing.run(reset).await;
-        failing.run("SELECT pg_reload_conf()").await;
+        fixture.run_sql(reset).await;
+        fixture.run_sql("SELECT pg_reload_conf()").await;
     };
-    failing.go_through(&["read-only"], begin, end).await;
-    failing.finish(1, &[]).await;
+    fixture.run_outage(&["read-only"], begin, end).await;
+    fixture.finish(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_without_a_connection_left_is_a_pause() {
+async fn writes_resume_after_the_database_ran_out_of_connections() {
     let settings = ["max_connections=10", "superuser_reserved_connections=0"];
-    let mut failing = Failing::start(&settings).await;
+    let mut fixture = OutageFixture::start(&settings).await;
     let mut others = Vec::new();
-    // Until the others have all but the meddler's.
-    let begin = async |failing: &mut Failing| {
+    // Occupies every connection slot except the admin connection's.
+    let begin = async |fixture: &mut OutageFixture| {
         while others.len() < 9 {
-            failing.run(END_CONNECTIONS).await;
-            others.extend(PgConnection::connect(&failing.server.url()).await);
+            fixture.run_sql(TERMINATE_HOST_CONNECTIONS).await;
+            others.extend(PgConnection::connect(&fixture.server.url()).await);
         }
     };
-    let end = async |failing: &mut Failing| {
-        failing.until_writing_fails().await;
-        failing.run(END_OTHERS).await;
+    let end = async |fixture: &mut OutageFixture| {
+        fixture.until_writing_fails().await;
+        fixture.run_sql(TERMINATE_OTHER_CONNECTIONS).await;
     };
-    failing.go_through(&["Postgres"], begin, end).await;
-    failing.finish(1, &[]).await;
+    fixture.run_outage(&["Postgres"], begin, end).await;
+    fixture.finish(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_whose_connection_is_killed_is_made_again() {
-    let mut failing = Failing::start(&[]).await;
-    let begin = async |failing: &mut Failing| {
-        failing.hold_a_commit().await;
-        failing.run(END_HELD).await;
+async fn a_commit_is_retried_when_its_connection_is_killed() {
+    let mut fixture = OutageFixture::start(&[]).await;
+    let begin = async |fixture: &mut OutageFixture| {
+        fixture.block_a_commit().await;
+        fixture.run_sql(TERMINATE_BLOCKED_COMMIT).await;
     };
-    let end = async |failing: &mut Failing| failing.run("ROLLBACK").await;
-    failing.go_through(&["57P01"], begin, end).await;
-    failing.finish(1, &[]).await;
+    let end = async |fixture: &mut OutageFixture| fixture.run_sql("ROLLBACK").await;
+    fixture.run_outage(&["57P01"], begin, end).await;
+    fixture.finish(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_landed_and_did_not_say_so_is_acknowledged_all_the_same() {
-    let mut failing = Failing::start(&[]).await;
+async fn a_commit_whose_response_is_lost_is_still_acknowledged() {
+    let mut fixture = OutageFixture::start(&[]).await;
     for _ in 0..3 {
-        failing.proxy.lose_a_commit();
-        failing.write().await;
-        failing.until_all_is_stored().await;
-        assert!(failing.proxy.has_cut());
+        fixture.proxy.drop_next_commit_response();
+        fixture.write().await;
+        fixture.until_all_acknowledged().await;
+        assert!(fixture.proxy.take_has_cut());
     }
-    // One after the other they are one outage, unless they are slow to come.
-    let outages = logged().matches(FAILS).count();
-    failing.until_works(outages).await;
-    failing.finish(outages, &[]).await;
+    // Failures in quick succession count as one outage, so the count depends on timing.
+    let outages = captured_logs().matches(OUTAGE_LOG).count();
+    fixture.until_recovered(outages).await;
+    fixture.finish(outages, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_has_to_give_way_to_another_is_made_again() {
-    let mut failing = Failing::start(&["deadlock_timeout=1s"]).await;
-    let begin = async |failing: &mut Failing| {
-        // The host's is the one that finds the deadlock, and gives way.
-        failing.run("SET deadlock_timeout = '1h'").await;
-        failing.hold_a_commit().await;
-        failing.run("SELECT FROM spaces FOR UPDATE").await;
+async fn a_commit_is_retried_after_a_deadlock_or_serialization_failure() {
+    let mut fixture = OutageFixture::start(&["deadlock_timeout=1s"]).await;
+    let begin = async |fixture: &mut OutageFixture| {
+        // Ensures that the host's transaction detects the deadlock and is the one aborted.
+        fixture.run_sql("SET deadlock_timeout = '1h'").await;
+        fixture.block_a_commit().await;
+        fixture.run_sql("SELECT FROM spaces FOR UPDATE").await;
     };
-    let end = async |failing: &mut Failing| failing.run("ROLLBACK").await;
-    failing.go_through(&["40P01"], begin, end).await;
+    let end = async |fixture: &mut OutageFixture| fixture.run_sql("ROLLBACK").await;
+    fixture.run_outage(&["40P01"], begin, end).await;
 
-    if !has_time() {
-        return failing.finish(1, &[]).await;
+    if !slow_tests_enabled() {
+        return fixture.finish(1, &[]).await;
     }
-    // Postgres says this of no transaction of the kind the host's are, so it is made to.
-    let begin = async |failing: &mut Failing| failing.refuse_commits("40001").await;
-    let end = async |failing: &mut Failing| failing.run(REFUSE_NO_MORE).await;
-    failing.go_through(&["40001"], begin, end).await;
-    failing.finish(2, &[]).await;
+    // The host's transactions never cause a serialization failure, so one is injected.
+    let begin = async |fixture: &mut OutageFixture| fixture.fail_commits("40001").await;
+    let end = async |fixture: &mut OutageFixture| fixture.run_sql(STOP_FAILING_COMMITS).await;
+    fixture.run_outage(&["40001"], begin, end).await;
+    fixture.finish(2, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_whose_disk_is_full_is_a_pause() {
+async fn writes_resume_after_the_database_disk_was_full() {
     const FULL: &str = "Postgres' disk is full";
     let Some((server, disk)) = Server::with_small_disk() else {
-        // Who may mount nothing has Postgres say it.
-        let mut failing = Failing::start(&[]).await;
-        let begin = async |failing: &mut Failing| failing.refuse_commits("53100").await;
-        let end = async |failing: &mut Failing| failing.run(REFUSE_NO_MORE).await;
-        failing.go_through(&[FULL], begin, end).await;
-        return failing.finish(1, &[]).await;
+        // Without permission to mount, inject the error instead.
+        let mut fixture = OutageFixture::start(&[]).await;
+        let begin = async |fixture: &mut OutageFixture| fixture.fail_commits("53100").await;
+        let end = async |fixture: &mut OutageFixture| fixture.run_sql(STOP_FAILING_COMMITS).await;
+        fixture.run_outage(&[FULL], begin, end).await;
+        return fixture.finish(1, &[]).await;
     };
-    let mut failing = Failing::start_on(server).await;
+    let mut fixture = OutageFixture::start_on(server).await;
     let disk = disk.to_str().unwrap();
-    let make = format!("CREATE TABLESPACE small LOCATION '{disk}'");
-    failing.run(AssertSqlSafe(make)).await;
-    failing
-        .run("ALTER TABLE versions SET TABLESPACE small")
+    let create = format!("CREATE TABLESPACE small LOCATION '{disk}'");
+    fixture.run_sql(AssertSqlSafe(create)).await;
+    fixture
+        .run_sql("ALTER TABLE versions SET TABLESPACE small")
         .await;
-    let begin = async |failing: &mut Failing| {
-        failing.server.fill_small_disk();
-        // There is room in pages begun.
-        failing.until_writing_fails().await;
+    let begin = async |fixture: &mut OutageFixture| {
+        fixture.server.fill_small_disk();
+        // Partly filled pages still have free space.
+        fixture.until_writing_fails().await;
     };
-    let end = async |failing: &mut Failing| failing.server.make_room();
-    failing.go_through(&[FULL], begin, end).await;
-    failing.finish(1, &[]).await;
+    let end = async |fixture: &mut OutageFixture| fixture.server.free_small_disk();
+    fixture.run_outage(&[FULL], begin, end).await;
+    fixture.finish(1, &[]).await;
 }
 
-/// Postgres ends itself then, and can't start before there is room.
+/// Postgres shuts down when its WAL disk is full, and cannot start until space is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_whose_log_of_writes_has_no_room_is_a_pause() {
-    let Some(server) = Server::with_log_on_small_disk() else {
-        // Who may mount nothing can't have this happen.
+async fn writes_resume_after_the_wal_disk_was_full() {
+    let Some(server) = Server::with_wal_on_small_disk() else {
+        // Mounting needs privileges.
         return;
     };
-    let mut failing = Failing::start_on(server).await;
-    let begin = async |failing: &mut Failing| {
-        failing.server.fill_small_disk();
-        // There are files for some MiB ahead.
-        while failing.write_much().await {}
+    let mut fixture = OutageFixture::start_on(server).await;
+    let begin = async |fixture: &mut OutageFixture| {
+        fixture.server.fill_small_disk();
+        // Some MiB of WAL are preallocated.
+        while fixture.write_to_wal().await {}
     };
-    let end = async |failing: &mut Failing| {
-        let begun = Instant::now();
-        while !failing.server.has_ended() {
-            assert!(begun.elapsed() < WAIT, "{}", failing.server.log());
-            failing.write().await;
+    let end = async |fixture: &mut OutageFixture| {
+        let started = Instant::now();
+        while !fixture.server.has_exited() {
+            assert!(started.elapsed() < WAIT, "{}", fixture.server.log());
+            fixture.write().await;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        let log = failing.server.log();
+        let log = fixture.server.log();
         assert!(
             log.contains("PANIC") && log.contains("No space left on device"),
             "{log}"
         );
-        failing.server.make_room();
-        failing.server.stop();
-        failing.server.start_again();
+        fixture.server.free_small_disk();
+        fixture.server.stop();
+        fixture.server.start_again();
     };
-    failing.go_through(&["Postgres"], begin, end).await;
-    // It may have taken longer than a lease lasts.
-    let paused = logged().matches(PAUSED).count();
-    failing.finish(1, &vec![PAUSED; paused]).await;
+    fixture.run_outage(&["Postgres"], begin, end).await;
+    // The outage may have outlasted the lease.
+    let paused = captured_logs().matches(PAUSED).count();
+    fixture.finish(1, &vec![PAUSED; paused]).await;
 }
 
-/// A device that pushes far more than a host may hold of it.
+/// The device pushes far more than the host may buffer for one connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_host_takes_in_while_its_database_is_frozen_is_bounded() {
+async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
     const MESSAGES: usize = 60;
     const BYTES: usize = 100_000;
-    let mut failing = Failing::start(&[]).await;
-    let mut device = failing.kit.device(&failing.account, &failing.space, true);
+    let mut fixture = OutageFixture::start(&[]).await;
+    let mut device = fixture.kit.device(&fixture.account, &fixture.space, true);
     let did = device.device().did();
     let mut pushed = Vec::new();
     let mut messages = Vec::new();
@@ -247,19 +247,19 @@ async fn what_a_host_takes_in_while_its_database_is_frozen_is_bounded() {
         pushed.push(version.id());
         messages.push(live_push(&did, &version.canonical()));
     }
-    let id = failing.space.id().to_string();
-    let caller = Caller {
+    let id = fixture.space.id().to_string();
+    let caller = DialParams {
         space: &id,
         session: device.device().key(),
-        read_keys: failing.space.read_keys().collect(),
+        read_keys: fixture.space.read_keys().collect(),
         nonce: Nonce(random_bytes(&mut SystemRandomness).unwrap()),
         extra_roots: Vec::new(),
     };
-    let (mut pusher, mut answers) = pushing::open(&failing.kit.url(), &caller, None)
+    let (mut pusher, mut responses) = push_only::open(&fixture.kit.url(), &caller, None)
         .await
         .unwrap();
-    failing.proxy.freeze();
-    let before = failing.bytes_in().await;
+    fixture.proxy.freeze();
+    let before = fixture.bytes_in().await;
     let longest = messages.iter().map(Vec::len).max().unwrap();
     let pushing = tokio::spawn(async move {
         for message in messages {
@@ -267,17 +267,17 @@ async fn what_a_host_takes_in_while_its_database_is_frozen_is_bounded() {
         }
         pusher
     });
-    let mut taken = 0;
-    while !logged().contains(FAILS) || taken < INBOUND_WINDOW / 2 {
-        taken = failing.bytes_in().await - before;
-        // What its window holds, and a message that waits to fit in.
-        assert!(taken <= INBOUND_WINDOW + 2 * longest, "{taken}");
+    let mut received = 0;
+    while !captured_logs().contains(OUTAGE_LOG) || received < INBOUND_WINDOW / 2 {
+        received = fixture.bytes_in().await - before;
+        // The flow-control window, plus a message that is waiting for credit.
+        assert!(received <= INBOUND_WINDOW + 2 * longest, "{received}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    failing.proxy.thaw();
+    fixture.proxy.thaw();
     let mut stored = HashSet::new();
     while stored.len() < MESSAGES {
-        stored.extend(answers.stored().await.unwrap());
+        stored.extend(responses.next_stored().await.unwrap());
     }
     assert_eq!(stored, pushed.into_iter().collect());
     drop(pushing.await.unwrap());

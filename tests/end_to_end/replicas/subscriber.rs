@@ -1,51 +1,50 @@
-//! An account that subscribes at a host of several processes.
+//! A subscriber that builds raw HTTP requests, so that tests can replay them at any process.
 
-use hosting::names::SUBSCRIPTIONS_PATH;
+use hosting::constants::SUBSCRIPTIONS_PATH;
 use hosting::request::Request;
 use hosting::status::{SignedStatus, Status};
 use hosting::subscription::SubscriptionId;
-use member::hosts::own_space;
-use member::hosts::passes::{KnownSpace, bring_passes_up_to_date};
+use member::hosts::account_spaces;
+use member::hosts::passes::{KnownSpace, update_passes};
 use member::identity::Account;
-use member::raw::HttpAnswer;
+use member::raw::HttpResponse;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use minca_record::version::Version;
 
-use super::{connect, host, send};
+use super::{connect, host_did, send};
+use crate::host_process::RunningHost;
 use crate::kit::{WAIT, now};
-use crate::served::Served;
 
-/// See the module's documentation.
 pub(super) struct Subscriber {
     pub(super) account: Account,
     pub(super) id: SubscriptionId,
     pub(super) key: SigningKey,
-    /// A device in its carry space.
+    /// The account's device in its carry space.
     pub(super) carry: Replica,
 }
 
 impl Subscriber {
-    /// The call that hands over the carry space, as it is sent.
-    pub(super) fn attach(&mut self) -> Vec<u8> {
+    /// Builds a signed request that attaches the carry space.
+    pub(super) fn attach_request(&mut self) -> Vec<u8> {
         let key = self.carry.space().current_key().unwrap().clone();
-        let invite = own_space::invite_to(&mut self.carry, &key, now()).unwrap();
+        let invite = account_spaces::create_invite(&mut self.carry, &key, now()).unwrap();
         let body = [
             ("account", self.account.did().to_string()),
             ("invite", invite),
         ];
-        self.call("PUT", "/carry", &Object::from(body).canonical())
+        self.signed_request("PUT", "/carry", &Object::from(body).canonical())
     }
 
-    /// The call that takes it away, as it is sent.
-    pub(super) fn detach(&self) -> Vec<u8> {
-        self.call("DELETE", "/carry", b"")
+    /// Builds a signed request that detaches the carry space.
+    pub(super) fn detach_request(&self) -> Vec<u8> {
+        self.signed_request("DELETE", "/carry", b"")
     }
 
-    fn call(&self, method: &str, about: &str, body: &[u8]) -> Vec<u8> {
-        let target = format!("{SUBSCRIPTIONS_PATH}{}{about}", self.key.did());
+    fn signed_request(&self, method: &str, suffix: &str, body: &[u8]) -> Vec<u8> {
+        let target = format!("{SUBSCRIPTIONS_PATH}{}{suffix}", self.key.did());
         let request = Request {
             method,
             target: &target,
@@ -60,37 +59,38 @@ impl Subscriber {
         [head.as_bytes(), body].concat()
     }
 
-    /// What a process answers to a call, but for when.
-    pub(super) async fn ask(&self, served: &Served, call: &[u8]) -> Status {
-        self.read(served, &send(served, call).await)
+    /// Sends a request and returns the status in the response, with its timestamp zeroed.
+    pub(super) async fn request(&self, served: &RunningHost, call: &[u8]) -> Status {
+        self.parse_status(served, &send(served, call).await)
     }
 
-    /// How the subscription stands by the word of a process.
-    pub(super) async fn status(&self, served: &Served) -> Status {
-        self.ask(served, &self.call("GET", "", b"")).await
+    /// The subscription's status according to one process.
+    pub(super) async fn status(&self, served: &RunningHost) -> Status {
+        self.request(served, &self.signed_request("GET", "", b""))
+            .await
     }
 
-    /// The status that a process answered, but for when.
-    pub(super) fn read(&self, served: &Served, answer: &HttpAnswer) -> Status {
-        let said = String::from_utf8_lossy(&answer.body);
-        assert_eq!(answer.status, 200, "{said}");
-        let signed = SignedStatus::parse(&answer.body).unwrap();
-        let status = signed.check(&host(served), &self.id).unwrap();
+    /// Verifies the signed status in a response, and returns it with its timestamp zeroed.
+    pub(super) fn parse_status(&self, served: &RunningHost, response: &HttpResponse) -> Status {
+        let text = String::from_utf8_lossy(&response.body);
+        assert_eq!(response.status, 200, "{text}");
+        let signed = SignedStatus::parse(&response.body).unwrap();
+        let status = signed.verify(&host_did(served), &self.id).unwrap();
         Status { at: 0, ..status }
     }
 
-    /// Writes passes for spaces, which no process has yet.
-    pub(super) fn pass(&mut self, spaces: &[Space]) -> Vec<Version> {
+    /// Writes passes for `spaces` locally, without sending them.
+    pub(super) fn write_passes(&mut self, spaces: &[Space]) -> Vec<Version> {
         let known = spaces.iter().map(|space| KnownSpace {
             space: space.clone(),
-            is_left: false,
+            has_left: false,
         });
         let known: Vec<KnownSpace> = known.collect();
-        bring_passes_up_to_date(&mut self.carry, &known, now()).unwrap()
+        update_passes(&mut self.carry, &known, now()).unwrap()
     }
 
-    /// Brings what was written in the carry space to the process that has it.
-    pub(super) async fn sync_carry_space(&mut self, served: &Served) {
+    /// Syncs the carry space with one process.
+    pub(super) async fn sync_carry_space(&mut self, served: &RunningHost) {
         let mut connection = connect(served, &mut self.carry).await;
         let level = connection.sync_until_level(&mut self.carry, WAIT).await;
         level.unwrap();

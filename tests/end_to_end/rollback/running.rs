@@ -12,12 +12,12 @@ use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
 
 use super::ROLLBACKS;
-use crate::kit::{WAIT, body, found, metrics_at, now, replica};
-use crate::postgres::divide;
-use crate::served::{LOG, Served, holdfast};
+use crate::host_process::{LOG, RunningHost, holdfast};
+use crate::kit::{WAIT, body, new_account_with_space, now, replica, scrape_metrics};
+use crate::postgres::migrate_with_shards;
 
 struct Deployment {
-    host: Served,
+    host: RunningHost,
     server: Server,
     folder: TempDir,
 }
@@ -25,9 +25,9 @@ struct Deployment {
 impl Deployment {
     async fn start(flags: &[&str]) -> Deployment {
         let server = Server::start();
-        divide(&server, 4).await;
+        migrate_with_shards(&server, 4).await;
         let folder = tempfile::tempdir().unwrap();
-        let host = Served::start(
+        let host = RunningHost::start(
             folder.path(),
             &[&["--store-url", &server.url()], flags].concat(),
         );
@@ -40,9 +40,9 @@ impl Deployment {
 
     /// Hosts a new space and returns a device in it.
     async fn add_space(&self) -> Replica {
-        let (account, space) = found(Visibility::Private);
+        let (account, space) = new_account_with_space(Visibility::Private);
         let file = self.folder.path().join("space.json");
-        std::fs::write(&file, space.as_handed_around().canonical()).unwrap();
+        std::fs::write(&file, space.constitution_json().canonical()).unwrap();
         let added = holdfast(self.folder.path(), "carry add").arg(file).output();
         assert!(added.unwrap().status.success());
         let document = format!("bucket/host/carried/{}.json", space.id());
@@ -54,7 +54,7 @@ impl Deployment {
     async fn until_flushed(&self, count: usize) {
         let line = format!("minca_host_segments_written_total {count}\n");
         eventually!(
-            metrics_at(self.host.metrics_listening)
+            scrape_metrics(self.host.metrics_listening)
                 .await
                 .contains(&line)
         );
@@ -90,7 +90,7 @@ impl Deployment {
     }
 
     async fn assert_rollbacks(&self, count: u32) {
-        let metrics = metrics_at(self.host.metrics_listening).await;
+        let metrics = scrape_metrics(self.host.metrics_listening).await;
         assert!(metrics.contains(&format!("{ROLLBACKS} {count}\n")));
         let log = std::fs::read_to_string(self.folder.path().join(LOG)).unwrap();
         assert_eq!(log.contains("rollback detected"), count > 0);
@@ -111,7 +111,7 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
     deployment.resync(&mut device).await;
     deployment.assert_rollbacks(0).await;
 
-    crate::served::output_of(
+    crate::host_process::run_command(
         &mut holdfast(deployment.folder.path(), "bucket pause"),
         true,
     );
@@ -121,7 +121,7 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
         deployment.resync(&mut device).await;
         assert_eq!(deployment.versions().await, Some(2));
         deployment.assert_rollbacks(count).await;
-        let metrics = metrics_at(deployment.host.metrics_listening).await;
+        let metrics = scrape_metrics(deployment.host.metrics_listening).await;
         assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
     }
 }
@@ -158,7 +158,7 @@ async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
     deployment.host.kill();
     deployment.server.revert_to_snapshot();
     let flags = ["--store-url", &deployment.server.url()];
-    deployment.host = Served::start(deployment.folder.path(), &flags);
+    deployment.host = RunningHost::start(deployment.folder.path(), &flags);
     eventually_eq!(deployment.versions().await, Some(2));
     deployment.assert_rollbacks(1).await;
 }
@@ -171,7 +171,7 @@ async fn a_second_process_survives_a_database_outage_and_takes_over() {
     let url = format!("--store-url={}", deployment.server.url());
     let bucket = format!("--bucket-folder={}", active.join("bucket").display());
     let mut device = deployment.add_space().await;
-    let second = Served::start(folder.path(), &[&url, &bucket, "--lease-ttl=5s"]);
+    let second = RunningHost::start(folder.path(), &[&url, &bucket, "--lease-ttl=5s"]);
     deployment.server.crash();
     deployment.host.kill();
     deployment.host = second;

@@ -12,11 +12,11 @@ use sqlx::{ConnectOptions, Connection as _};
 use testkit::eventually;
 
 use super::ROLLBACKS;
-use crate::carried::{member, sweep};
-use crate::files::{Adding, content};
-use crate::kit::{Kit, body, found, now};
-use crate::restoring::lose_the_database;
-use crate::verifying::{sync, verify};
+use crate::account_hosting::{member, sweep};
+use crate::database_restore::delete_database;
+use crate::files::{FileFixture, content};
+use crate::kit::{Kit, body, new_account_with_space, now};
+use crate::verification::{sync, verify};
 
 async fn execute(kit: &Kit, statement: String) {
     let file = kit.config().data.join("holdfast.sqlite");
@@ -39,7 +39,7 @@ async fn back_up(kit: &Kit) {
 
 async fn roll_back(kit: &mut Kit) {
     kit.stop().await;
-    lose_the_database(kit);
+    delete_database(kit);
     let data = kit.config().data;
     std::fs::copy(data.join("backup"), data.join("holdfast.sqlite")).unwrap();
 }
@@ -49,7 +49,7 @@ async fn assert_consistent(kit: &mut Kit, expected: (u64, u64, u64)) {
     kit.stop().await;
     let report = verify(&kit.config(), &[]).await;
     assert!(
-        report.is_good() && report.pending_restores == 0,
+        report.is_consistent() && report.pending_restores == 0,
         "{report:?}"
     );
     assert_eq!((report.spaces, report.versions, report.files), expected);
@@ -57,53 +57,58 @@ async fn assert_consistent(kit: &mut Kit, expected: (u64, u64, u64)) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_files_and_spaces_are_recovered_each_time_a_backup_is_restored() {
-    let mut host = Adding::start(&[]).await;
-    host.add(&content(10)).await;
-    back_up(&host.kit).await;
-    let file = host.add(&content(2_000)).await;
-    host.kit.carry(&found(Visibility::Public).1).await;
+    let mut fixture = FileFixture::start(&[]).await;
+    fixture.upload(&content(10)).await;
+    back_up(&fixture.kit).await;
+    let file = fixture.upload(&content(2_000)).await;
+    fixture
+        .kit
+        .carry(&new_account_with_space(Visibility::Public).1)
+        .await;
     for _ in 0..2 {
-        roll_back(&mut host.kit).await;
-        let report = verify(&host.kit.config(), &[]).await;
-        assert!(report.rolled_back && !report.is_good());
-        host.kit.restart().await;
-        host.kit.until_restored(2).await;
+        roll_back(&mut fixture.kit).await;
+        let report = verify(&fixture.kit.config(), &[]).await;
+        assert!(report.rolled_back && !report.is_consistent());
+        fixture.kit.restart().await;
+        fixture.kit.until_restored(2).await;
         assert!(
-            host.kit
+            fixture
+                .kit
                 .metrics()
                 .await
                 .contains(&format!("{ROLLBACKS} 1\n"))
         );
-        assert_consistent(&mut host.kit, (2, 2, 2)).await;
+        assert_consistent(&mut fixture.kit, (2, 2, 2)).await;
     }
-    host.kit.restart().await;
+    fixture.kit.restart().await;
     assert!(
-        host.kit
+        fixture
+            .kit
             .metrics()
             .await
             .contains(&format!("{ROLLBACKS} 0\n"))
     );
-    assert_eq!(host.fetched(&file).await, content(2_000));
-    let warnings = host.kit.look_back().await;
+    assert_eq!(fixture.download(&file).await, content(2_000));
+    let warnings = fixture.kit.finish_with_warnings().await;
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("rollback detected"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
-    let mut host = Adding::start(&[]).await;
-    back_up(&host.kit).await;
-    host.add(&content(2_000)).await;
-    let (config, kit) = (host.kit.config(), &mut host.kit);
+    let mut fixture = FileFixture::start(&[]).await;
+    back_up(&fixture.kit).await;
+    fixture.upload(&content(2_000)).await;
+    let (config, kit) = (fixture.kit.config(), &mut fixture.kit);
     for method in ["repair", "restore", "scrub"] {
         roll_back(kit).await;
         execute(kit, "UPDATE watermark SET checkpoint = 1000".into()).await;
         let report = verify(&config, &[]).await;
-        assert!(!report.rolled_back && !report.is_good(), "{report:?}");
+        assert!(!report.rolled_back && !report.is_consistent(), "{report:?}");
         assert_eq!((report.orphaned_segments, report.orphaned_files), (0, 0));
         match method {
-            "repair" => assert!(verify(&config, &["--repair"]).await.is_good()),
-            "restore" => assert_eq!(restore::run(&config, false).await.unwrap().lost, 1),
+            "repair" => assert!(verify(&config, &["--repair"]).await.is_consistent()),
+            "restore" => assert_eq!(restore::run(&config, false).await.unwrap().scheduled, 1),
             _ => execute(kit, "UPDATE spaces SET proven = 0".into()).await,
         }
         kit.restart().await;
@@ -114,11 +119,12 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_recovery_is_resumed() {
-    let mut host = Adding::start(&[]).await;
-    back_up(&host.kit).await;
-    host.add(&content(10)).await;
-    let kit = &mut host.kit;
-    kit.carry(&found(Visibility::Public).1).await;
+    let mut fixture = FileFixture::start(&[]).await;
+    back_up(&fixture.kit).await;
+    fixture.upload(&content(10)).await;
+    let kit = &mut fixture.kit;
+    kit.carry(&new_account_with_space(Visibility::Public).1)
+        .await;
     for step in [
         "UPDATE OF to_restore ON spaces",
         "INSERT ON spaces",
@@ -140,11 +146,11 @@ async fn an_interrupted_recovery_is_resumed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_rows_neither_delete_nor_hide_objects() {
-    let mut host = Adding::start(&[]).await;
-    host.add(&content(10)).await;
-    back_up(&host.kit).await;
-    host.add(&content(20)).await;
-    let kit = &mut host.kit;
+    let mut fixture = FileFixture::start(&[]).await;
+    fixture.upload(&content(10)).await;
+    back_up(&fixture.kit).await;
+    fixture.upload(&content(20)).await;
+    let kit = &mut fixture.kit;
     for stale in [
         // The segment was compacted, and the file deleted and uploaded again.
         "UPDATE segments SET writer = zeroblob(16); UPDATE files SET writer = zeroblob(16)",
@@ -169,8 +175,8 @@ async fn stale_rows_neither_delete_nor_hide_objects() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_members_and_removed_spaces_stay_removed() {
     let mut kit = Kit::start().await;
-    let (account, space) = found(Visibility::Private);
-    let (_, removed) = found(Visibility::Public);
+    let (account, space) = new_account_with_space(Visibility::Private);
+    let (_, removed) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
     kit.carry(&removed).await;
     let guest = Account::new(&mut SystemRandomness).unwrap();
@@ -184,7 +190,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     sync(&kit, &mut device).await;
     back_up(&kit).await;
 
-    let cutoff = cutoff::of_account(&founder, &guest.did());
+    let cutoff = cutoff::for_account(&founder, &guest.did());
     founder.write(access::remove(&did, cutoff), now()).unwrap();
     founder.change_key(now()).unwrap();
     founder.create("app.note", body("later"), now()).unwrap();
@@ -192,7 +198,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     assert!(
         kit.host()
             .control()
-            .stop_carrying(removed.id())
+            .unhost_space(removed.id())
             .await
             .unwrap()
     );
@@ -200,10 +206,10 @@ async fn removed_members_and_removed_spaces_stay_removed() {
 
     kit.restart().await;
     let refused = Connection::open(&kit.url(), &mut device, Options::default()).await;
-    assert!(refused.is_err_and(|error| error.is_not_let_in()));
+    assert!(refused.is_err_and(|error| error.is_admission_denied()));
     kit.until_restored(1).await;
     sync(&kit, &mut founder).await;
-    assert_consistent(&mut kit, (1, founder.holdings().len() as u64, 0)).await;
+    assert_consistent(&mut kit, (1, founder.store().len() as u64, 0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,15 +228,20 @@ async fn a_subscription_made_after_the_backup_is_recovered() {
     kit.until_restored(3).await;
     assert!(sweep(&kit).await.ran);
     assert_eq!(
-        kit.host().control().carried(None, 9).await.unwrap().len(),
+        kit.host()
+            .control()
+            .hosted_spaces(None, 9)
+            .await
+            .unwrap()
+            .len(),
         3
     );
-    assert!(kit.look_back().await[0].contains("subscriptions=1"));
+    assert!(kit.finish_with_warnings().await[0].contains("subscriptions=1"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_checkpoint_causes_one_recovery() {
-    let mut kit = Adding::start(&[]).await.kit;
+    let mut kit = FileFixture::start(&[]).await.kit;
     kit.stop().await;
     std::fs::write(kit.bucket().join("host/checkpoint/9"), "1 damaged").unwrap();
     for count in [1, 0] {
@@ -245,10 +256,11 @@ async fn an_unreadable_checkpoint_causes_one_recovery() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_is_backed_up_together_with_its_file() {
-    let mut host = Adding::start(&["--bucket-flush-interval=300s"]).await;
-    host.add(&content(2_000)).await;
+    let mut fixture = FileFixture::start(&["--bucket-flush-interval=300s"]).await;
+    fixture.upload(&content(2_000)).await;
     eventually!(
-        host.kit
+        fixture
+            .kit
             .metrics()
             .await
             .contains("minca_host_segments_written_total 1\n")

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use front::{AddressKey, SuspendedAddresses};
 use jobs::{Job, Runner};
-use store::{HostingStore, Listener, Store, StoreError, Suspended, Topic};
+use store::{HostingStore, Listener, Store, StoreError, SuspensionTarget, Topic};
 use tokio::sync::Mutex;
 
-use super::PAGE;
+use super::PAGE_SIZE;
 
 /// Bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,11 +23,11 @@ pub struct AddressList {
 }
 
 impl AddressList {
-    /// Reads the addresses that are suspended.
+    /// Loads the suspended addresses from the database.
     ///
     /// # Errors
-    /// The store's.
-    pub async fn start(store: Arc<dyn HostingStore>) -> Result<AddressList, StoreError> {
+    /// If the query fails.
+    pub async fn load(store: Arc<dyn HostingStore>) -> Result<AddressList, StoreError> {
         let list = AddressList {
             store,
             front: SuspendedAddresses::default(),
@@ -46,12 +46,12 @@ impl AddressList {
     pub(super) async fn reload(&self) -> Result<(), StoreError> {
         let _lock = self.reload_lock.lock().await;
         let mut addresses = Vec::new();
-        let mut after: Option<Suspended> = None;
+        let mut after: Option<SuspensionTarget> = None;
         loop {
-            let page = self.store.suspended(after.as_ref(), PAGE).await?;
-            addresses.extend(page.iter().filter_map(address_of).map(AddressKey::of));
+            let page = self.store.suspensions(after.as_ref(), PAGE_SIZE).await?;
+            addresses.extend(page.iter().filter_map(as_address).map(AddressKey::of));
             after = page.last().copied();
-            if page.len() < PAGE {
+            if page.len() < PAGE_SIZE {
                 self.front.set(addresses);
                 return Ok(());
             }
@@ -80,36 +80,36 @@ impl AddressList {
     }
 }
 
-fn address_of(suspended: &Suspended) -> Option<IpAddr> {
+fn as_address(suspended: &SuspensionTarget) -> Option<IpAddr> {
     match suspended {
-        Suspended::Address(address) => Some(*address),
-        Suspended::Account(_) | Suspended::Space(_) => None,
+        SuspensionTarget::Address(address) => Some(*address),
+        SuspensionTarget::Account(_) | SuspensionTarget::Space(_) => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use store::{ClusterStore, Reasons, SqliteStore};
+    use store::{ClusterStore, SpaceRefStore, SqliteStore};
 
     use super::*;
 
     #[tokio::test]
     async fn polling_finds_changes_and_an_outage_keeps_the_list() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(SqliteStore::open(folder.path()).await.unwrap());
-        let list = AddressList::start(Arc::clone(&store) as _).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(SqliteStore::open(dir.path()).await.unwrap());
+        let list = AddressList::load(Arc::clone(&store) as _).await.unwrap();
         let front = list.front();
         let client: IpAddr = [192, 0, 2, 1].into();
-        // More than a page, so that the last one is on the second.
-        for number in 0..PAGE as u32 {
+        // Fill the first page, so that the client's address is on the second.
+        for number in 0..PAGE_SIZE as u32 {
             let address = IpAddr::from(number.to_be_bytes());
-            let suspended = Suspended::Address(address);
-            assert!(store.suspend(&suspended, true).await.unwrap());
+            let suspended = SuspensionTarget::Address(address);
+            assert!(store.set_suspended(&suspended, true).await.unwrap());
         }
-        let other = Suspended::Address(client);
-        assert!(store.suspend(&other, true).await.unwrap());
-        let until = async |is_suspended| {
-            while front.has(AddressKey::of(client)) != is_suspended {
+        let client_target = SuspensionTarget::Address(client);
+        assert!(store.set_suspended(&client_target, true).await.unwrap());
+        let wait_until = async |is_suspended| {
+            while front.contains(AddressKey::of(client)) != is_suspended {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
@@ -119,14 +119,14 @@ mod tests {
             &runner,
             store.listen(Topic::Addresses, Duration::from_millis(5)),
         );
-        until(true).await;
-        store.suspend(&other, false).await.unwrap();
-        until(false).await;
-        store.suspend(&other, true).await.unwrap();
-        until(true).await;
+        wait_until(true).await;
+        store.set_suspended(&client_target, false).await.unwrap();
+        wait_until(false).await;
+        store.set_suspended(&client_target, true).await.unwrap();
+        wait_until(true).await;
 
         store.close().await;
         testkit::eventually!(metrics.failing("suspended_addresses") == 1);
-        assert!(front.has(AddressKey::of(client)));
+        assert!(front.contains(AddressKey::of(client)));
     }
 }

@@ -9,7 +9,7 @@ use store::AuditEntry;
 use utoipa::{IntoParams, ToSchema};
 
 use super::error::AdminError;
-use super::{Admin, PAGE};
+use super::{Admin, PAGE_SIZE};
 
 /// An admin request that attempted a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -32,7 +32,7 @@ pub struct AuditView {
 
 impl From<AuditEntry> for AuditView {
     fn from(entry: AuditEntry) -> AuditView {
-        let (ended_at, error) = match entry.end {
+        let (ended_at, error) = match entry.outcome {
             Some(end) => (Some(end.at), end.error),
             None => (None, None),
         };
@@ -40,7 +40,7 @@ impl From<AuditEntry> for AuditView {
             id: entry.number,
             started_at: entry.call.at,
             operation: entry.call.call,
-            target: entry.call.about,
+            target: entry.call.subject,
             detail: entry.call.detail,
             ended_at,
             error,
@@ -50,7 +50,7 @@ impl From<AuditEntry> for AuditView {
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct AuditPage {
+pub(super) struct AuditQuery {
     /// The last entry id of the previous page.
     #[serde(default)]
     before: Option<u64>,
@@ -60,13 +60,13 @@ pub(super) struct AuditPage {
 #[utoipa::path(
     get,
     path = "/admin/audit",
-    params(AuditPage),
+    params(AuditQuery),
     responses((status = OK, body = Vec<AuditView>), AdminError)
 )]
 pub(super) async fn list_audit_entries(
     State(admin): State<Arc<Admin>>,
-    Query(page): Query<AuditPage>,
+    Query(query): Query<AuditQuery>,
 ) -> Result<Json<Vec<AuditView>>, AdminError> {
-    let calls = admin.audit.audited_calls(page.before, PAGE).await?;
-    Ok(Json(calls.into_iter().map(AuditView::from).collect()))
+    let entries = admin.audit.audit_entries(query.before, PAGE_SIZE).await?;
+    Ok(Json(entries.into_iter().map(AuditView::from).collect()))
 }

@@ -74,7 +74,9 @@ pub struct LeaseView {
 
 impl From<&ClusterSnapshot> for ClusterView {
     fn from(snapshot: &ClusterSnapshot) -> ClusterView {
-        let unowned = (0..).zip(&snapshot.shards).filter(|(_, it)| it.is_none());
+        let unowned = (0..)
+            .zip(&snapshot.shards)
+            .filter(|(_, status)| status.is_none());
         let workers = snapshot.workers.iter();
         let leases = snapshot.shards.iter().flatten().map(|status| LeaseView {
             shard: status.lease.shard.0,
@@ -85,8 +87,12 @@ impl From<&ClusterSnapshot> for ClusterView {
         ClusterView {
             shards: snapshot.shards.len(),
             unowned: unowned.map(|(shard, _)| shard).collect(),
-            leader: snapshot.leader.map(|it| it.lease.holder.to_string()),
-            workers: workers.map(|it| WorkerView::new(snapshot, it)).collect(),
+            leader: snapshot
+                .leader
+                .map(|leader| leader.lease.holder.to_string()),
+            workers: workers
+                .map(|worker| WorkerView::new(snapshot, worker))
+                .collect(),
             leases: leases.collect(),
         }
     }
@@ -151,12 +157,12 @@ async fn set_draining(
 ) -> Result<WorkerView, AdminError> {
     let store = Arc::clone(&admin.store);
     let snapshot = store.cluster_snapshot().await?;
-    let worker = find(&snapshot.workers, selector)?;
+    let worker = find_worker(&snapshot.workers, selector)?;
     let (id, view) = (worker.info.id, WorkerView::new(&snapshot, worker));
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
     let is_last = others.all(|other| other.is_draining);
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });
-    let update = admin.audited(event.about(id).detail(&view.name), async move {
+    let update = admin.audited(event.target(id).detail(&view.name), async move {
         if draining && is_last {
             return Err(AdminError::new(StatusCode::CONFLICT, LAST_WORKER));
         }
@@ -169,7 +175,10 @@ async fn set_draining(
     Ok(WorkerView { draining, ..view })
 }
 
-fn find<'a>(workers: &'a [WorkerStatus], selector: &str) -> Result<&'a WorkerStatus, AdminError> {
+fn find_worker<'a>(
+    workers: &'a [WorkerStatus],
+    selector: &str,
+) -> Result<&'a WorkerStatus, AdminError> {
     let mut matches = workers.iter().filter(|WorkerStatus { info, .. }| {
         info.name == selector
             || info.address.as_deref() == Some(selector)

@@ -7,14 +7,14 @@ mod addresses;
 mod audit;
 mod audit_writer;
 mod bucket;
-mod carried;
 mod cluster;
 mod error;
 mod openapi;
+mod operator_spaces;
 mod spaces;
 mod subscription_views;
 mod subscriptions;
-mod suspended;
+mod suspensions;
 mod sweep;
 mod token;
 
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
-use store::{AuditTrail, HostingStore, Store};
+use store::{AuditStore, HostingStore, Store};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -32,18 +32,18 @@ use error::AdminError;
 
 pub use addresses::AddressList;
 pub use audit::AuditView;
-pub use carried::{CarriedView, CarryRequest};
 pub use cluster::{ClusterView, LeaseView, WorkerView};
+pub use operator_spaces::{CarriedView, CarryRequest};
 pub use spaces::{ReferenceView, SpaceView};
 pub use subscription_views::{
     QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
-pub use suspended::{SuspendedKind, SuspendedView};
+pub use suspensions::{SuspendedKind, SuspendedView};
 pub use token::AdminToken;
 
 /// The maximum number of entries in a response.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Enough for the largest request: a constitution and a read key.
 const MAX_BODY_BYTES: usize = 2 << 20;
@@ -55,12 +55,12 @@ pub struct Admin {
     /// Subscriptions and their references to spaces.
     pub hosting: Arc<dyn HostingStore>,
     /// The audit log.
-    pub audit: Arc<dyn AuditTrail>,
+    pub audit: Arc<dyn AuditStore>,
     /// The suspended client addresses.
     pub addresses: Arc<AddressList>,
     /// `None` if hosting is disabled.
     pub service: Option<Arc<SubscriptionService>>,
-    /// The time now, in seconds since 1970.
+    /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
     /// The worker registry and the leases.
     pub store: Arc<dyn Store>,
@@ -79,25 +79,28 @@ impl Admin {
 
 /// The routes below `/admin`.
 pub fn routes(admin: Admin, token: AdminToken) -> Router {
-    let (router, document) = documented();
+    let (router, document) = router_and_document();
     router
         .layer(Extension(Arc::new(document)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .route_layer(middleware::from_fn_with_state(token, token::check))
+        .route_layer(middleware::from_fn_with_state(token, token::require_token))
         .with_state(Arc::new(admin))
 }
 
 /// The OpenAPI document that `/admin/openapi.json` serves.
 pub fn openapi_document() -> OpenApi {
-    documented().1
+    router_and_document().1
 }
 
 /// The router and its OpenAPI document.
-fn documented() -> (Router<Arc<Admin>>, OpenApi) {
-    OpenApiRouter::with_openapi(openapi::head())
-        .routes(routes!(carried::list_spaces, carried::add_space))
-        .routes(routes!(spaces::get_space, carried::remove_space))
-        .routes(routes!(carried::import_space))
+fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
+    OpenApiRouter::with_openapi(openapi::base_document())
+        .routes(routes!(
+            operator_spaces::list_spaces,
+            operator_spaces::add_space
+        ))
+        .routes(routes!(spaces::get_space, operator_spaces::remove_space))
+        .routes(routes!(operator_spaces::import_space))
         .routes(routes!(bucket::flush))
         .routes(routes!(bucket::pause_bucket, bucket::resume_bucket))
         .routes(routes!(subscriptions::list_subscriptions))
@@ -107,8 +110,8 @@ fn documented() -> (Router<Arc<Admin>>, OpenApi) {
             subscriptions::reset_quota
         ))
         .routes(routes!(subscriptions::set_paid_until))
-        .routes(routes!(suspended::list_suspensions))
-        .routes(routes!(suspended::suspend, suspended::lift_suspension))
+        .routes(routes!(suspensions::list_suspensions))
+        .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
         .routes(routes!(sweep::sweep))
         .routes(routes!(cluster::get_cluster))
         .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
@@ -125,7 +128,7 @@ mod tests {
 
     #[test]
     fn the_document_has_every_path_of_the_router() {
-        let (router, document) = documented();
+        let (router, document) = router_and_document();
         // axum exposes its paths only through `Debug`.
         let debug = format!("{router:?}");
         let routed = debug.split('"').filter(|part| part.starts_with("/admin"));

@@ -10,10 +10,10 @@ use utoipa::openapi::{
 
 use super::error::AdminError;
 
-const TOKEN: &str = "token";
+const SECURITY_SCHEME: &str = "token";
 
 /// The document's title, version and security scheme.
-pub(super) fn head() -> OpenApi {
+pub(super) fn base_document() -> OpenApi {
     let info = InfoBuilder::new()
         .title("Holdfast admin API")
         .description(Some(
@@ -23,11 +23,11 @@ pub(super) fn head() -> OpenApi {
         ))
         .version(env!("CARGO_PKG_VERSION"));
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-    let components = ComponentsBuilder::new().security_scheme(TOKEN, bearer);
+    let components = ComponentsBuilder::new().security_scheme(SECURITY_SCHEME, bearer);
     OpenApiBuilder::new()
         .info(info.build())
         .components(Some(components.build()))
-        .security(Some([SecurityRequirement::new(TOKEN, [""; 0])]))
+        .security(Some([SecurityRequirement::new(SECURITY_SCHEME, [""; 0])]))
         .build()
 }
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use hosting::reasons::Reason;
+use hosting::references::Reference;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
-use store::{WhyHeld, subscription_of};
+use store::{SpaceReferences, referencing_subscription};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::carried::parse_space;
 use super::error::AdminError;
+use super::operator_spaces::parse_space;
 
 /// A space's hosting state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -48,22 +48,25 @@ pub struct ReferenceView {
 }
 
 impl SpaceView {
-    fn of(space: &ContentId, state: WhyHeld) -> SpaceView {
-        let references = state.asked.iter().filter_map(|(reason, waits)| {
-            Some(ReferenceView {
-                subscription: subscription_of(reason, space)?.to_string(),
-                is_carry_space: matches!(reason, Reason::CarrySpace(_)),
-                is_waiting_for_quota: *waits,
-            })
-        });
+    fn new(space: &ContentId, state: SpaceReferences) -> SpaceView {
+        let references = state
+            .by_subscriptions
+            .iter()
+            .filter_map(|(reference, is_waiting)| {
+                Some(ReferenceView {
+                    subscription: referencing_subscription(reference, space)?.to_string(),
+                    is_carry_space: matches!(reference, Reference::CarrySpace(_)),
+                    is_waiting_for_quota: *is_waiting,
+                })
+            });
         SpaceView {
             space: space.to_string(),
-            is_hosted: state.is_held,
+            is_hosted: state.is_hosted,
             added_by_operator: state.by_operator,
             references: references.collect(),
             is_suspended: state.is_suspended,
             is_frozen: state.is_frozen,
-            files_paused: state.do_files_wait,
+            files_paused: state.are_files_paused,
             delete_at: state.delete_at,
         }
     }
@@ -80,8 +83,8 @@ pub(super) async fn get_space(
     Path(space): Path<String>,
 ) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
-    let state = admin.hosting.why_held(&id).await?;
+    let state = admin.hosting.references(&id).await?;
     let state =
         state.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
-    Ok(Json(SpaceView::of(&id, state)))
+    Ok(Json(SpaceView::new(&id, state)))
 }

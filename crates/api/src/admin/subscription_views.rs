@@ -1,10 +1,10 @@
 //! The admin API's representations of a subscription.
 
 use hosting::policy::Policy;
-use hosting::room::{InTheWay, Room};
+use hosting::quota::{BlockingLimit, QuotaReport};
 use hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
-use store::RoomTaken;
+use store::Usage;
 use utoipa::ToSchema;
 
 /// A subscription's summary.
@@ -29,13 +29,13 @@ pub struct SubscriptionView {
 }
 
 impl SubscriptionView {
-    pub(super) fn of(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
+    pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
         let carry = subscription.carry.as_ref();
         SubscriptionView {
             id: subscription.id.to_string(),
-            state: subscription.state(policy, now).word().to_owned(),
+            state: subscription.state(policy, now).as_str().to_owned(),
             paid_until: subscription.paid_until,
-            created_at: subscription.since,
+            created_at: subscription.created_at,
             quota: subscription.quota(policy),
             has_custom_quota: subscription.quota.is_some(),
             account: carry.map(|carry| carry.account.to_string()),
@@ -98,27 +98,27 @@ pub enum QuotaState {
 }
 
 impl UsageView {
-    pub(super) fn of(room: &Room, taken: &RoomTaken, is_suspended: bool) -> UsageView {
+    pub(super) fn new(report: &QuotaReport, usage: &Usage, is_suspended: bool) -> UsageView {
         let state = |space| {
-            let waits = room.waiting.iter().find(|(waiting, _)| *waiting == space);
-            match waits {
-                Some((_, InTheWay::Bytes)) => QuotaState::QuotaReached,
-                Some((_, InTheWay::Spaces)) => QuotaState::SpaceLimitReached,
-                None if room.frozen.contains(&space) => QuotaState::Frozen,
+            let blocked = report.waiting.iter().find(|(waiting, _)| *waiting == space);
+            match blocked {
+                Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
+                Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
+                None if report.frozen.contains(&space) => QuotaState::Frozen,
                 None => QuotaState::Hosted,
             }
         };
-        let spaces = taken.passed.iter().map(|passed| SpaceUsageView {
-            space: passed.space.to_string(),
-            bytes: passed.bytes,
-            state: state(passed.space),
+        let spaces = usage.passed.iter().map(|requested| SpaceUsageView {
+            space: requested.space.to_string(),
+            bytes: requested.bytes,
+            state: state(requested.space),
         });
         UsageView {
             is_suspended,
-            bytes: room.bytes,
-            quota: room.quota,
-            is_full: room.is_full,
-            carry_space_bytes: taken.carry_space_bytes,
+            bytes: report.bytes,
+            quota: report.quota,
+            is_full: report.is_full,
+            carry_space_bytes: usage.carry_space_bytes,
             spaces: spaces.collect(),
         }
     }

@@ -6,19 +6,19 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use hosting::policy::Policy;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
-use minca_record::json::GREATEST_WHOLE_NUMBER;
+use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{SubscriptionChange, Suspended, Written, room_of};
+use store::{SubscriptionChange, SuspensionTarget, WriteOutcome, quota_usage};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::subscription_views::{SubscriptionDetails, SubscriptionView, UsageView};
-use super::{Admin, PAGE};
+use super::{Admin, PAGE_SIZE};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct SubscriptionPage {
+pub(super) struct ListSubscriptionsQuery {
     /// The last subscription id of the previous page.
     #[serde(default)]
     after: Option<String>,
@@ -44,21 +44,24 @@ pub struct PaidUntilRequest {
 #[utoipa::path(
     get,
     path = "/admin/subscriptions",
-    params(SubscriptionPage),
+    params(ListSubscriptionsQuery),
     responses((status = OK, body = Vec<SubscriptionView>), AdminError)
 )]
 pub(super) async fn list_subscriptions(
     State(admin): State<Arc<Admin>>,
-    Query(page): Query<SubscriptionPage>,
+    Query(query): Query<ListSubscriptionsQuery>,
 ) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
     let policy = admin.service()?.policy();
-    let after = page.after.as_deref().map(parse_id).transpose()?;
-    let found = admin.hosting.subscriptions(after.as_ref(), PAGE).await?;
+    let after = query.after.as_deref().map(parse_id).transpose()?;
+    let subscriptions = admin
+        .hosting
+        .subscriptions(after.as_ref(), PAGE_SIZE)
+        .await?;
     let now = (admin.clock)();
-    let found = found.iter();
+    let subscriptions = subscriptions.iter();
     Ok(Json(
-        found
-            .map(|it| SubscriptionView::of(it, policy, now))
+        subscriptions
+            .map(|subscription| SubscriptionView::new(subscription, policy, now))
             .collect(),
     ))
 }
@@ -74,9 +77,9 @@ pub(super) async fn get_subscription(
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionDetails>, AdminError> {
     let policy = admin.service()?.policy();
-    let found = admin.find(&parse_id(&id)?).await?;
+    let found = admin.require_subscription(&parse_id(&id)?).await?;
     let usage = admin.usage(&found, policy).await?;
-    let subscription = SubscriptionView::of(&found, policy, (admin.clock)());
+    let subscription = SubscriptionView::new(&found, policy, (admin.clock)());
     Ok(Json(SubscriptionDetails {
         subscription,
         usage,
@@ -95,7 +98,7 @@ pub(super) async fn set_quota(
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
     let bytes = safe_integer(request.bytes)?;
-    admin.change_quota(&id, Some(bytes)).await
+    admin.update_quota(&id, Some(bytes)).await
 }
 
 /// Resets a subscription's quota to the host's default.
@@ -108,7 +111,7 @@ pub(super) async fn reset_quota(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
-    admin.change_quota(&id, None).await
+    admin.update_quota(&id, None).await
 }
 
 /// Extends or shortens the paid period, creating the subscription if necessary.
@@ -122,10 +125,12 @@ pub(super) async fn set_paid_until(
     Path(id): Path<String>,
     Json(request): Json<PaidUntilRequest>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
-    let at = safe_integer(request.paid_until)?;
-    let event = AuditEvent::new("paid-until").detail(at);
-    let change = move |it: &mut Subscription| it.paid_until = at;
-    admin.change(&id, event, IfMissing::Create, change).await
+    let paid_until = safe_integer(request.paid_until)?;
+    let event = AuditEvent::new("paid-until").detail(paid_until);
+    let change = move |subscription: &mut Subscription| subscription.paid_until = paid_until;
+    admin
+        .update_subscription(&id, event, IfMissing::Create, change)
+        .await
 }
 
 /// How an update treats a subscription that does not exist.
@@ -136,7 +141,7 @@ enum IfMissing {
 }
 
 impl Admin {
-    async fn find(&self, id: &SubscriptionId) -> Result<Subscription, AdminError> {
+    async fn require_subscription(&self, id: &SubscriptionId) -> Result<Subscription, AdminError> {
         let found = self.hosting.subscription(id).await?;
         found.ok_or_else(|| AdminError::not_found("subscription not found"))
     }
@@ -146,24 +151,26 @@ impl Admin {
         subscription: &Subscription,
         policy: &Policy,
     ) -> Result<Option<UsageView>, AdminError> {
-        let Some(asks_by) = subscription.asks_by() else {
+        let Some(referrer_id) = subscription.referrer_id() else {
             return Ok(None);
         };
-        let (taken, room) = room_of(&*self.hosting, policy, &asks_by).await?;
+        let (usage, report) = quota_usage(&*self.hosting, policy, &referrer_id).await?;
         let is_suspended = match (&subscription.carry, subscription.id) {
             (Some(Carry { account, .. }), _) => {
-                let account = Suspended::Account(*account);
+                let account = SuspensionTarget::Account(*account);
                 self.hosting.is_suspended(&account).await?
             }
             (None, SubscriptionId::Space(space)) => {
-                self.hosting.is_suspended(&Suspended::Space(space)).await?
+                self.hosting
+                    .is_suspended(&SuspensionTarget::Space(space))
+                    .await?
             }
             (None, SubscriptionId::Account(_)) => false,
         };
-        Ok(Some(UsageView::of(&room, &taken, is_suspended)))
+        Ok(Some(UsageView::new(&report, &usage, is_suspended)))
     }
 
-    async fn change_quota(
+    async fn update_quota(
         self: Arc<Self>,
         id: &str,
         quota: Option<u64>,
@@ -171,13 +178,13 @@ impl Admin {
         let service = Arc::clone(self.service()?);
         let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
         let event = AuditEvent::new("quota").detail(detail);
-        let change = move |it: &mut Subscription| it.quota = quota;
+        let change = move |subscription: &mut Subscription| subscription.quota = quota;
         let changed = Arc::clone(&self)
-            .change(id, event, IfMissing::Reject, change)
+            .update_subscription(id, event, IfMissing::Reject, change)
             .await?;
         let id = parse_id(id)?;
         // Applies the new quota without waiting for the leader's next scan.
-        if let Some(carry_space) = self.find(&id).await?.asks_by() {
+        if let Some(carry_space) = self.require_subscription(&id).await?.referrer_id() {
             service.apply_quota(&carry_space).await?;
         }
         service.wait_applied(&id).await?;
@@ -185,7 +192,7 @@ impl Admin {
     }
 
     /// Updates a subscription, retrying on concurrent modification.
-    async fn change(
+    async fn update_subscription(
         self: Arc<Self>,
         id: &str,
         event: AuditEvent,
@@ -195,14 +202,14 @@ impl Admin {
         let service = Arc::clone(self.service()?);
         let id = parse_id(id)?;
         let admin = Arc::clone(&self);
-        let changed = self.audited(event.about(id), async move {
+        let changed = self.audited(event.target(id), async move {
             loop {
                 let now = (admin.clock)();
                 let before = match if_missing {
-                    IfMissing::Reject => Some(admin.find(&id).await?),
+                    IfMissing::Reject => Some(admin.require_subscription(&id).await?),
                     IfMissing::Create => admin.hosting.subscription(&id).await?,
                 };
-                let replaces = before.as_ref().map(|before| before.revision);
+                let expected_revision = before.as_ref().map(|before| before.revision);
                 let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
                 let paid_until = subscription.paid_until;
                 change(&mut subscription);
@@ -212,11 +219,11 @@ impl Admin {
                     let _ = service.back_up(&id).await;
                 }
                 subscription.revision += 1;
-                let next = SubscriptionChange::new(&subscription, replaces);
-                if admin.hosting.write_subscription(&next).await? != Written::Changed {
+                let next = SubscriptionChange::new(&subscription, expected_revision);
+                if admin.hosting.write_subscription(&next).await? != WriteOutcome::Conflict {
                     // The change is committed; the leader retries a backup that is late.
                     let _ = service.back_up(&id).await;
-                    return Ok(SubscriptionView::of(&subscription, service.policy(), now));
+                    return Ok(SubscriptionView::new(&subscription, service.policy(), now));
                 }
             }
         });
@@ -226,14 +233,14 @@ impl Admin {
 
 /// Parses a subscription id. The `space:` prefix is optional.
 fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
-    let space = super::carried::parse_space(text).map(SubscriptionId::Space);
+    let space = super::operator_spaces::parse_space(text).map(SubscriptionId::Space);
     space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
 }
 
 /// Rejects numbers that clients cannot represent exactly (02 §1).
 fn safe_integer(number: u64) -> Result<u64, AdminError> {
-    if number > GREATEST_WHOLE_NUMBER {
-        let message = format!("expected a number up to {GREATEST_WHOLE_NUMBER}");
+    if number > MAX_SAFE_INTEGER {
+        let message = format!("expected a number up to {MAX_SAFE_INTEGER}");
         return Err(AdminError::invalid(message));
     }
     Ok(number)

@@ -33,8 +33,8 @@ impl AdminToken {
     }
 }
 
-/// Refuses a call without the token, before anything of its body is read.
-pub(super) async fn check(
+/// Middleware that rejects a request without the token, before its body is read.
+pub(super) async fn require_token(
     State(token): State<AdminToken>,
     request: Request,
     next: Next,
@@ -42,6 +42,6 @@ pub(super) async fn check(
     if token.matches(request.headers()) {
         return Ok(next.run(request).await);
     }
-    let why = "expected the bearer token that `holdfast admin-token` prints".to_owned();
-    Err(AdminError::new(StatusCode::UNAUTHORIZED, why))
+    let message = "expected the bearer token that `holdfast admin-token` prints".to_owned();
+    Err(AdminError::new(StatusCode::UNAUTHORIZED, message))
 }

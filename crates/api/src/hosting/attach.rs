@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use front::AddressKey;
-use hosting::attach::{AttachRefusal, Attached, Known, attach};
+use hosting::attach::{AttachContext, AttachError, Attachment, attach};
 use hosting::call::Call;
-use hosting::reasons::End;
-use hosting::replay::{Remembered, Repeat};
+use hosting::references::EndReason;
+use hosting::replay::{ReplayAction, ReplayLookup};
 use hosting::request::SignedRequest;
 use hosting::subscription::SubscriptionId;
-use store::{AcceptedRequest, NewSpace, SubscriptionChange, Suspended, Written};
+use store::{AcceptedRequest, NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
 use super::handler::Handler;
 use super::response::ApiError;
@@ -25,7 +25,7 @@ impl Handler {
         self: &Arc<Self>,
         signed: &SignedRequest,
         body: &Bytes,
-        from: AddressKey,
+        client: AddressKey,
     ) -> Result<(), ApiError> {
         let Some(request) = self.check_replay(Call::Attach, signed).await? else {
             return Ok(());
@@ -39,37 +39,40 @@ impl Handler {
             if attempt == 0 && current.is_some() {
                 self.limits.charge_change(&id).await?;
             }
-            let replaces = current.as_ref().map(|current| current.revision);
+            let expected_revision = current.as_ref().map(|current| current.revision);
             let body = body.clone();
             let attached = self.run_blocking(move |handler| {
-                let known = Known {
+                let context = AttachContext {
                     subscriber,
                     subscription: current.as_ref(),
                     policy: &handler.service.policy,
                     now: request.now,
                 };
-                attach(&body, known)
+                attach(&body, context)
             });
-            let Attached {
+            let Attachment {
                 subscription,
                 carry_space,
                 ..
             } = attached.await??;
-            let account = Suspended::Account(carry_space.reader.account());
+            let account = SuspensionTarget::Account(carry_space.reader.account());
             if self.service.store.is_suspended(&account).await? {
-                return Err(AttachRefusal::NotNamed.into());
+                return Err(AttachError::NotAllowed.into());
             }
-            if replaces.is_none() {
-                self.limits.charge_creation(from).await?;
+            if expected_revision.is_none() {
+                self.limits.charge_creation(client).await?;
                 self.limits.charge_change(&id).await?;
             }
             let change = SubscriptionChange {
                 request: Some(&request),
-                asked: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: self.service.deadline(End::Replaced.keeps_for()).await?,
-                ..SubscriptionChange::new(&subscription, replaces)
+                space: Some(&NewSpace::from(&carry_space.constitution)),
+                delete_at: self
+                    .service
+                    .deadline(EndReason::Replaced.retention_seconds())
+                    .await?,
+                ..SubscriptionChange::new(&subscription, expected_revision)
             };
-            if self.service.store.write_subscription(&change).await? != Written::Changed {
+            if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
                 return Ok(());
             }
         }
@@ -90,18 +93,22 @@ impl Handler {
             } else if attempt == 0 {
                 self.limits.charge_change(&id).await?;
             }
-            let replaces = current.as_ref().map(|current| current.revision);
-            let attached = current.and_then(|mut it| it.detach().then_some(it));
+            let expected_revision = current.as_ref().map(|current| current.revision);
+            let attached =
+                current.and_then(|mut subscription| subscription.detach().then_some(subscription));
             let Some(subscription) = attached else {
                 // Recorded so that a replay cannot undo a later attach.
                 return Ok(store.accept_request(&request).await?);
             };
             let change = SubscriptionChange {
                 request: Some(&request),
-                delete_at: self.service.deadline(End::Detached.keeps_for()).await?,
-                ..SubscriptionChange::new(&subscription, replaces)
+                delete_at: self
+                    .service
+                    .deadline(EndReason::Detached.retention_seconds())
+                    .await?,
+                ..SubscriptionChange::new(&subscription, expected_revision)
             };
-            if store.write_subscription(&change).await? != Written::Changed {
+            if store.write_subscription(&change).await? != WriteOutcome::Conflict {
                 return Ok(());
             }
         }
@@ -116,25 +123,25 @@ impl Handler {
         signed: &SignedRequest,
     ) -> Result<Option<AcceptedRequest>, ApiError> {
         let now = (self.service.clock)();
-        let remembered = self.service.store.has_accepted(&signed.replay_key, now);
-        let remembered = match remembered.await {
-            Ok(true) => Remembered::Before,
-            Ok(false) => Remembered::New,
-            Err(_) => Remembered::Unknown,
+        let lookup = self.service.store.has_accepted(&signed.replay_key, now);
+        let lookup = match lookup.await {
+            Ok(true) => ReplayLookup::Seen,
+            Ok(false) => ReplayLookup::New,
+            Err(_) => ReplayLookup::Unknown,
         };
-        let remember_until = match Repeat::of(call, signed, remembered) {
-            Repeat::Answer | Repeat::AnswerStatus => return Ok(None),
-            Repeat::Refuse(503) => return Err(ApiError::unavailable()),
-            Repeat::Refuse(status) => {
+        let expires_at = match ReplayAction::decide(call, signed, lookup) {
+            ReplayAction::Respond | ReplayAction::RespondWithStatus => return Ok(None),
+            ReplayAction::Reject(503) => return Err(ApiError::unavailable()),
+            ReplayAction::Reject(status) => {
                 let status = StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT);
                 return Err(ApiError::new(status, "duplicate request"));
             }
-            Repeat::Do { remember_until } => remember_until,
+            ReplayAction::Execute { expires_at } => expires_at,
         };
         Ok(Some(AcceptedRequest {
             key: signed.replay_key,
             now,
-            remember_until,
+            expires_at,
         }))
     }
 
@@ -163,9 +170,9 @@ impl Handler {
     }
 }
 
-impl From<AttachRefusal> for ApiError {
-    fn from(cause: AttachRefusal) -> ApiError {
-        let status = StatusCode::from_u16(cause.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), cause)
+impl From<AttachError> for ApiError {
+    fn from(error: AttachError) -> ApiError {
+        let status = StatusCode::from_u16(error.http_status());
+        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), error)
     }
 }

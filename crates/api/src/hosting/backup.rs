@@ -3,7 +3,7 @@
 //! Any process may do so without a lock: each revision has its own key and a sweep leaves a tombstone,
 //! so a late write only adds a superseded object.
 
-use bucket::{SubscriptionBackup, document_subscription};
+use bucket::{SubscriptionBackup, back_up_subscription};
 use futures::future::join_all;
 use hosting::subscription::SubscriptionId;
 use jobs::Error;
@@ -15,7 +15,7 @@ use super::restore::merge_backup;
 use super::service::{SubscriptionService, WAIT_TIMEOUT};
 
 /// Subscriptions that a flush backs up concurrently.
-const FLUSH_BATCH: usize = 8;
+const FLUSH_BATCH_SIZE: usize = 8;
 
 impl SubscriptionService {
     /// Backs up all pending subscriptions. Returns whether that succeeded, and logs the cause if not.
@@ -31,8 +31,10 @@ impl SubscriptionService {
     /// after this process's worker has stopped. Returns false after a failure, which it logs.
     pub async fn flush_if_last(&self) -> bool {
         let snapshot = self.cluster.cluster_snapshot().await;
-        let workers = snapshot.map(|it| it.workers).unwrap_or_default();
-        workers.iter().any(|it| !it.is_draining) || self.flush().await
+        let workers = snapshot
+            .map(|snapshot| snapshot.workers)
+            .unwrap_or_default();
+        workers.iter().any(|worker| !worker.is_draining) || self.flush().await
     }
 
     async fn back_up_pending(&self) -> Result<(), Error> {
@@ -40,11 +42,16 @@ impl SubscriptionService {
         loop {
             let batch = self
                 .store
-                .subscriptions_to_document(last.as_ref(), FLUSH_BATCH);
+                .subscriptions_to_back_up(last.as_ref(), FLUSH_BATCH_SIZE);
             let mut batch = batch.await?;
-            let results = join_all(batch.iter().map(|it| self.back_up(&it.id))).await;
+            let results = join_all(
+                batch
+                    .iter()
+                    .map(|subscription| self.back_up(&subscription.id)),
+            )
+            .await;
             // If the whole bucket is down, do not wait for each batch to fail in turn.
-            let is_last = batch.len() < FLUSH_BATCH || results.iter().all(Result::is_err);
+            let is_last = batch.len() < FLUSH_BATCH_SIZE || results.iter().all(Result::is_err);
             outcome = results.into_iter().fold(outcome, Result::and);
             if is_last {
                 return outcome;
@@ -68,8 +75,8 @@ impl SubscriptionService {
             };
             let mut nonce = [0; 12];
             getrandom::fill(&mut nonce)?;
-            if store.is_documented(id, row.revision).await?
-                || document_subscription(store, bucket, secret, nonce, &row).await?
+            if store.is_subscription_backed_up(id, row.revision).await?
+                || back_up_subscription(store, bucket, secret, nonce, &row).await?
             {
                 return Ok(());
             }

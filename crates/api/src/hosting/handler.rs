@@ -7,19 +7,19 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use front::AddressKey;
-use hosting::call::{Call, NoCall};
+use hosting::call::{Call, RouteError};
 use hosting::description::Description;
-use hosting::request::{self, NotSigned};
-use hosting::room::{Fullness, Room};
+use hosting::quota::{QuotaLevel, QuotaReport};
+use hosting::request::{self, RequestAuthError};
 use hosting::status::{QuotaNotice, Status};
 use hosting::subscription::{State, Subscription, SubscriptionId};
 use minca_record::signing::SigningKey;
-use store::room_of;
+use store::quota_usage;
 use tokio::sync::Semaphore;
 
 use super::Settings;
 use super::SubscriptionService;
-use super::limits::Limits;
+use super::limits::RateLimits;
 use super::response::{ApiError, public_json};
 use super::space::is_space_request;
 
@@ -32,7 +32,7 @@ const MAX_CONCURRENT_SIGNATURES: usize = 2;
 /// The state behind the hosting routes.
 pub(super) struct Handler {
     pub(super) service: Arc<SubscriptionService>,
-    pub(super) limits: Limits,
+    pub(super) limits: RateLimits,
     key: SigningKey,
     /// The host description, as JSON.
     description: String,
@@ -55,7 +55,7 @@ impl Handler {
         };
         Handler {
             description: description.to_json(),
-            limits: Limits::new(Arc::clone(&service), settings),
+            limits: RateLimits::new(Arc::clone(&service), settings),
             service,
             key,
             signatures: Semaphore::new(MAX_CONCURRENT_SIGNATURES),
@@ -65,7 +65,7 @@ impl Handler {
     /// Serves the host description.
     pub(super) fn describe(&self, method: &Method) -> Response {
         if !matches!(*method, Method::GET | Method::HEAD) {
-            return ApiError::from(NoCall::Method).into_response();
+            return ApiError::from(RouteError::MethodNotAllowed).into_response();
         }
         public_json(self.description.clone())
     }
@@ -76,37 +76,38 @@ impl Handler {
     /// many share an address.
     pub(super) async fn handle(
         self: &Arc<Self>,
-        from: AddressKey,
+        client: AddressKey,
         request: Request,
     ) -> Result<String, ApiError> {
-        self.limits.charge_request(from)?;
+        self.limits.charge_request(client)?;
         let is_read = request.method() == Method::GET;
-        let allowed = self.limits.check_failures(&from);
+        let allowed = self.limits.check_failures(&client);
         let blocked = match allowed {
             Err(error) if !is_read => return Err(error),
             allowed => allowed.err(),
         };
         let is_unsigned = is_space_request(&request);
         let result = match is_unsigned {
-            true => self.handle_space(from, request).await,
-            false => self.handle_account(from, request).await,
+            true => self.handle_space(client, request).await,
+            false => self.handle_account(client, request).await,
         };
         // Signature failures have their own limit.
-        let is_failure =
-            |it: &ApiError| it.status.is_client_error() && it.status != StatusCode::UNAUTHORIZED;
+        let is_failure = |error: &ApiError| {
+            error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
+        };
         if (is_unsigned && !is_read) || result.as_ref().is_err_and(is_failure) {
-            self.limits.record_failure(from);
+            self.limits.record_failure(client);
         }
         result.map_err(|error| blocked.unwrap_or(error))
     }
 
     async fn handle_account(
         self: &Arc<Self>,
-        from: AddressKey,
+        client: AddressKey,
         request: Request,
     ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
-        let (subscription, call) = Call::read(parts.method.as_str(), parts.uri.path())?;
+        let (subscription, call) = Call::parse(parts.method.as_str(), parts.uri.path())?;
         if matches!(call, Call::Pay | Call::Remind) {
             return Err(payments_unsupported());
         }
@@ -116,21 +117,21 @@ impl Handler {
         let authorization = authorization.map(str::to_owned);
         let target = parts.uri.path_and_query().map(ToString::to_string);
         let now = (self.service.clock)();
-        let signed = body.clone();
-        let checked = self.run_blocking(move |_| {
+        let signed_body = body.clone();
+        let verified = self.run_blocking(move |_| {
             let request = request::Request {
                 method: parts.method.as_str(),
                 target: target.as_deref().unwrap_or_default(),
-                body: &signed,
+                body: &signed_body,
             };
-            request.check(authorization.as_deref(), &subscription, now)
+            request.verify(authorization.as_deref(), &subscription, now)
         });
-        let signed = checked
+        let signed = verified
             .await?
-            .map_err(|cause| self.unauthorized(from, cause))?;
+            .map_err(|error| self.unauthorized(client, error))?;
         let id = SubscriptionId::Account(subscription);
         match call {
-            Call::Attach => self.attach(&signed, &body, from).await?,
+            Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
             Call::Status | Call::Pay | Call::Remind => return self.status(id).await,
         }
@@ -147,7 +148,7 @@ impl Handler {
         };
         let service = &*self.service;
         let (store, policy) = (&service.store, &service.policy);
-        let mut status = Status::of(
+        let mut status = Status::new(
             id,
             found.as_ref(),
             usage.as_ref(),
@@ -155,29 +156,35 @@ impl Handler {
             self.key.did(),
             (service.clock)(),
         );
-        if let Some(carry) = found.as_ref().and_then(|it| it.carry.as_ref()) {
-            let is_full = status.fullness() > Fullness::HasRoom;
-            let since = store.track_full(&carry.space, is_full, status.at).await?;
+        if let Some(carry) = found
+            .as_ref()
+            .and_then(|subscription| subscription.carry.as_ref())
+        {
+            let is_full = status.quota_level() > QuotaLevel::Under;
+            let since = store
+                .track_quota_reached(&carry.space, is_full, status.at)
+                .await?;
             status.full = since.map(|since| QuotaNotice {
                 since,
                 until: since.saturating_add(policy.grace_seconds),
             });
         }
-        // On reading this from a paid host, a client closes its carry space for good (06 §4).
+        // A client that reads this status from a paid host closes its carry space permanently (06
+        // §4).
         let is_dropped = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);
-        let revision = found.map(|it| it.revision);
+        let revision = found.map(|subscription| subscription.revision);
         match id {
             SubscriptionId::Account(_)
                 if is_dropped && !service.is_current(&id, revision).await? =>
             {
-                let cause =
+                let message =
                     "the host cannot confirm this subscription against its backup: try again later";
-                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, cause));
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
             }
             SubscriptionId::Space(space) if status.is_carrying => {
-                let hosted = store.held_as(&[space]).await?.pop().flatten();
+                let hosted = store.hosting_states(&[space]).await?.pop().flatten();
                 status.read_key = hosted.and_then(|hosted| hosted.read_key);
             }
             _ => {}
@@ -187,21 +194,21 @@ impl Handler {
     }
 
     /// An account's storage usage; `None` if it has no carry space.
-    async fn usage(&self, subscription: &Subscription) -> Result<Option<Room>, ApiError> {
+    async fn usage(&self, subscription: &Subscription) -> Result<Option<QuotaReport>, ApiError> {
         let Some(carry) = &subscription.carry else {
             return Ok(None);
         };
         let (store, policy) = (&*self.service.store, &self.service.policy);
-        let (_, usage) = room_of(store, policy, &carry.space).await?;
+        let (_, usage) = quota_usage(store, policy, &carry.space).await?;
         Ok(Some(usage))
     }
 
-    fn unauthorized(&self, from: AddressKey, cause: NotSigned) -> ApiError {
+    fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
         // A wrong clock is an honest mistake, and is detected before any verification.
-        if cause != NotSigned::Stale {
-            self.limits.record_bad_signature(from);
+        if error != RequestAuthError::Stale {
+            self.limits.record_bad_signature(client);
         }
-        ApiError::new(StatusCode::UNAUTHORIZED, cause)
+        ApiError::new(StatusCode::UNAUTHORIZED, error)
     }
 
     /// Runs CPU-bound work on a blocking thread, with bounded concurrency.
@@ -211,15 +218,15 @@ impl Handler {
     ) -> Result<T, ApiError> {
         let _permit = self.signatures.acquire().await;
         let handler = Arc::clone(self);
-        let done = tokio::task::spawn_blocking(move || work(&handler)).await;
-        done.map_err(|_| ApiError::unavailable())
+        let result = tokio::task::spawn_blocking(move || work(&handler)).await;
+        result.map_err(|_| ApiError::unavailable())
     }
 }
 
-impl From<NoCall> for ApiError {
-    fn from(cause: NoCall) -> ApiError {
-        let status = StatusCode::from_u16(cause.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), cause)
+impl From<RouteError> for ApiError {
+    fn from(error: RouteError) -> ApiError {
+        let status = StatusCode::from_u16(error.http_status());
+        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), error)
     }
 }
 
@@ -234,7 +241,7 @@ pub(super) fn payments_unsupported() -> ApiError {
 /// Buffers a body of at most `max_bytes`.
 pub(super) async fn read_body(stream: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
     body::to_bytes(stream, max_bytes).await.map_err(|_| {
-        let cause = format!("expected a body of at most {max_bytes} bytes");
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, cause)
+        let message = format!("expected a body of at most {max_bytes} bytes");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     })
 }

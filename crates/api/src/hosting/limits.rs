@@ -25,19 +25,19 @@ const MAX_KEYS: usize = 100_000;
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
 /// All limits. A method fails with 429 if its limit is exceeded.
-pub(super) struct Limits {
+pub(super) struct RateLimits {
     service: Arc<SubscriptionService>,
-    requests: Mutex<Limit<AddressKey>>,
-    failures: Mutex<Limit<AddressKey>>,
-    bad_signatures: Mutex<Limit<AddressKey>>,
-    unknown_detaches: Mutex<Limit<()>>,
+    requests: Mutex<LocalRateLimit<AddressKey>>,
+    failures: Mutex<LocalRateLimit<AddressKey>>,
+    bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
+    unknown_detaches: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
     creations: RateLimit,
 }
 
-impl Limits {
-    pub(super) fn new(service: Arc<SubscriptionService>, settings: &Settings) -> Limits {
-        Limits {
+impl RateLimits {
+    pub(super) fn new(service: Arc<SubscriptionService>, settings: &Settings) -> RateLimits {
+        RateLimits {
             service,
             requests: per_minute(settings.requests_per_minute),
             failures: per_minute(settings.failures_per_minute),
@@ -48,30 +48,30 @@ impl Limits {
         }
     }
 
-    pub(super) fn charge_request(&self, from: AddressKey) -> Result<(), ApiError> {
-        let result = self.requests.lock().take(from, Instant::now());
-        result.map_err(ApiError::too_many)
+    pub(super) fn charge_request(&self, client: AddressKey) -> Result<(), ApiError> {
+        let result = self.requests.lock().try_acquire(client, Instant::now());
+        result.map_err(ApiError::too_many_requests)
     }
 
     pub(super) fn charge_unknown_detach(&self) -> Result<(), ApiError> {
-        let result = self.unknown_detaches.lock().take((), Instant::now());
-        result.map_err(ApiError::too_many)
+        let result = self.unknown_detaches.lock().try_acquire((), Instant::now());
+        result.map_err(ApiError::too_many_requests)
     }
 
-    pub(super) fn record_failure(&self, from: AddressKey) {
-        self.failures.lock().count(from, Instant::now());
+    pub(super) fn record_failure(&self, client: AddressKey) {
+        self.failures.lock().record(client, Instant::now());
     }
 
-    pub(super) fn record_bad_signature(&self, from: AddressKey) {
-        self.bad_signatures.lock().count(from, Instant::now());
+    pub(super) fn record_bad_signature(&self, client: AddressKey) {
+        self.bad_signatures.lock().record(client, Instant::now());
     }
 
-    pub(super) fn check_failures(&self, from: &AddressKey) -> Result<(), ApiError> {
+    pub(super) fn check_failures(&self, client: &AddressKey) -> Result<(), ApiError> {
         let limits = [&self.failures, &self.bad_signatures];
         reject_if_throttled(
             limits
                 .iter()
-                .find_map(|limit| limit.lock().wait(from, Instant::now())),
+                .find_map(|limit| limit.lock().retry_after(client, Instant::now())),
         )
     }
 
@@ -82,8 +82,8 @@ impl Limits {
     }
 
     /// Counts a new subscription against the address's daily limit.
-    pub(super) async fn charge_creation(&self, from: AddressKey) -> Result<(), ApiError> {
-        self.charge_shared(self.creations, &format!("creation {}", from.address()))
+    pub(super) async fn charge_creation(&self, client: AddressKey) -> Result<(), ApiError> {
+        self.charge_shared(self.creations, &format!("creation {}", client.address()))
             .await
     }
 
@@ -95,39 +95,43 @@ impl Limits {
 }
 
 fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
-    wait.map(ApiError::too_many).map_or(Ok(()), Err)
+    wait.map(ApiError::too_many_requests).map_or(Ok(()), Err)
 }
 
-fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<Limit<K>> {
-    Mutex::new(Limit::new(count, Duration::from_secs(60), Instant::now()))
+fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<LocalRateLimit<K>> {
+    Mutex::new(LocalRateLimit::new(
+        count,
+        Duration::from_secs(60),
+        Instant::now(),
+    ))
 }
 
 /// An in-memory request limit per key, on the monotonic clock.
-struct Limit<K> {
+struct LocalRateLimit<K> {
     limiter: RateLimiter<K>,
     epoch: Instant,
 }
 
-impl<K: Eq + Hash> Limit<K> {
+impl<K: Eq + Hash> LocalRateLimit<K> {
     /// Allows each key `count` requests per `period`.
-    fn new(count: u32, period: Duration, now: Instant) -> Limit<K> {
-        Limit {
+    fn new(count: u32, period: Duration, now: Instant) -> LocalRateLimit<K> {
+        LocalRateLimit {
             limiter: RateLimiter::new(count.into(), millis(period), MAX_KEYS),
             epoch: now,
         }
     }
 
     /// Counts a request if it is allowed, and otherwise returns the time to wait.
-    fn take(&mut self, key: K, now: Instant) -> Result<(), Duration> {
-        if let Some(wait) = self.wait(&key, now) {
+    fn try_acquire(&mut self, key: K, now: Instant) -> Result<(), Duration> {
+        if let Some(wait) = self.retry_after(&key, now) {
             return Err(wait);
         }
-        self.count(key, now);
+        self.record(key, now);
         Ok(())
     }
 
     /// The time until the key's next request is allowed, if it is throttled.
-    fn wait(&self, key: &K, now: Instant) -> Option<Duration> {
+    fn retry_after(&self, key: &K, now: Instant) -> Option<Duration> {
         let wait = self
             .limiter
             .free_at(key)
@@ -136,8 +140,8 @@ impl<K: Eq + Hash> Limit<K> {
     }
 
     /// Counts a request unless the key is throttled, so that retries do not extend `Retry-After`.
-    fn count(&mut self, key: K, now: Instant) {
-        if self.wait(&key, now).is_none() {
+    fn record(&mut self, key: K, now: Instant) {
+        if self.retry_after(&key, now).is_none() {
             self.limiter.charge(key, 1, millis(now - self.epoch));
         }
     }
@@ -154,12 +158,12 @@ mod tests {
     #[test]
     fn keys_beyond_the_table_size_are_limited_and_retries_add_no_delay() {
         let (now, minute) = (Instant::now(), Duration::from_secs(60));
-        let mut limit = Limit::new(1, minute, now);
+        let mut limit = LocalRateLimit::new(1, minute, now);
         for key in 0..=MAX_KEYS {
-            assert_eq!(limit.take(key, now), Ok(()));
+            assert_eq!(limit.try_acquire(key, now), Ok(()));
         }
-        limit.count(MAX_KEYS, now);
-        assert_eq!(limit.take(MAX_KEYS, now), Err(minute));
-        assert_eq!(limit.take(MAX_KEYS, now + minute), Ok(()));
+        limit.record(MAX_KEYS, now);
+        assert_eq!(limit.try_acquire(MAX_KEYS, now), Err(minute));
+        assert_eq!(limit.try_acquire(MAX_KEYS, now + minute), Ok(()));
     }
 }

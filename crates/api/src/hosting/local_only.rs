@@ -35,23 +35,23 @@ pub fn local_only(routes: Router) -> Router {
 }
 
 async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next: Next) -> Response {
-    let Some(cause) = remote_evidence(&request) else {
+    let Some(evidence) = detect_remote_request(&request) else {
         return next.run(request).await;
     };
     let message = format!(
-        "free hosting is limited to apps on the host's own machine, and the request {cause}. Use \
+        "free hosting is limited to apps on the host's own machine, and the request {evidence}. Use \
          the address that `holdfast serve` printed. To serve other machines, set \
          `hosting.enabled = true` and either `hosting.free = true` with `hosting.accounts`, or \
          `hosting.free = false`"
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
-    // Never a signed status: clients drop a host that reports no subscription (06 §4).
+    // Never respond with a signed status: clients drop a host that reports no subscription (06 §4).
     let error = ApiError::new(StatusCode::FORBIDDEN, message);
     with_route(error.into_response(), "host")
 }
 
-/// Why the request appears to come from another machine, if it does.
-fn remote_evidence(request: &Request) -> Option<&'static str> {
+/// Returns the evidence that the request came from another machine, if there is any.
+fn detect_remote_request(request: &Request) -> Option<&'static str> {
     let headers = request.headers();
     let is_upgrade = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"upgrade");
     if headers.keys().any(is_proxy_header) {

@@ -21,7 +21,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use axum::routing::any;
 use front::AddressKey;
-use hosting::names::DESCRIPTION_PATH;
+use hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 
 use handler::Handler;
@@ -29,7 +29,7 @@ use response::{json, with_route};
 
 pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
-pub use restore::{RestoreError, RestoredSubscriptions, restore};
+pub use restore::{RestoreError, RestoreReport, restore};
 pub use service::SubscriptionService;
 
 /// The host's public description and rate limits.
@@ -72,10 +72,10 @@ async fn describe(State(handler): State<Arc<Handler>>, method: Method) -> Respon
 
 async fn handle(
     State(handler): State<Arc<Handler>>,
-    Extension(from): Extension<AddressKey>,
+    Extension(client): Extension<AddressKey>,
     request: Request,
 ) -> Response {
-    let response = match handler.handle(from, request).await {
+    let response = match handler.handle(client, request).await {
         Ok(status) => json(StatusCode::OK, status),
         Err(error) => error.into_response(),
     };

@@ -9,7 +9,7 @@ use axum::response::Response;
 use front::RouteLabel;
 use store::{ControlError, StoreError};
 
-/// An error response. The message is for people and reveals no stored data.
+/// An error response. The message is human-readable and reveals no stored data.
 #[derive(Debug)]
 pub(super) struct ApiError {
     pub(super) status: StatusCode,
@@ -27,7 +27,7 @@ impl ApiError {
         }
     }
 
-    pub(super) fn too_many(retry_after: Duration) -> ApiError {
+    pub(super) fn too_many_requests(retry_after: Duration) -> ApiError {
         ApiError {
             retry_after: Some(retry_after),
             ..ApiError::new(
@@ -83,12 +83,12 @@ pub(super) fn public_json(body: String) -> Response {
     json_response(StatusCode::OK, body, "public, max-age=300")
 }
 
-fn json_response(status: StatusCode, body: String, cache: &'static str) -> Response {
+fn json_response(status: StatusCode, body: String, cache_control: &'static str) -> Response {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static(cache));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static(cache_control));
     response
 }
 

@@ -5,14 +5,14 @@ use futures::StreamExt;
 use hosting::attach::open_carry;
 use hosting::document::BucketSecret;
 use hosting::pass::pass_key;
-use hosting::reasons::End;
+use hosting::references::EndReason;
 use hosting::subscription::{Subscription, SubscriptionId};
-use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, Written};
+use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::attach::MAX_ATTEMPTS;
 
 /// Subscriptions written to the database in one step.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Why a restore stopped. Running it again is safe.
 #[derive(Debug, thiserror::Error)]
@@ -27,11 +27,11 @@ pub enum RestoreError {
 
 /// The outcome of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RestoredSubscriptions {
+pub struct RestoreReport {
     /// Subscriptions found in the bucket.
     pub listed: u64,
     /// Subscriptions that were missing or outdated in the database.
-    pub lost: u64,
+    pub restored: u64,
     /// Backups that are unreadable, or whose carry space or pass is invalid.
     pub unreadable: u64,
 }
@@ -40,37 +40,37 @@ pub struct RestoredSubscriptions {
 /// passes are read once that space is restored. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// The store's or the bucket's.
+/// If a database or bucket operation fails.
 pub async fn restore(
     store: &dyn HostingStore,
     bucket: &Bucket,
     secret: &BucketSecret,
     now: u64,
-) -> Result<RestoredSubscriptions, RestoreError> {
-    let mut restored = RestoredSubscriptions::default();
+) -> Result<RestoreReport, RestoreError> {
+    let mut report = RestoreReport::default();
     let mut page = Vec::new();
     let mut listed = bucket.list_subscriptions(secret);
     while let Some(subscription) = listed.next().await {
         let subscription = match subscription {
             Ok(subscription) => subscription,
-            Err(BucketError::BadDocument(_)) => {
-                restored.unreadable += 1;
+            Err(BucketError::InvalidDocument(_)) => {
+                report.unreadable += 1;
                 continue;
             }
             Err(error) => return Err(error.into()),
         };
-        restored.listed += 1;
+        report.listed += 1;
         match referenced_space(store, &subscription).await? {
-            None if subscription.asks_by().is_some() => restored.unreadable += 1,
-            asked => page.push((subscription, asked)),
+            None if subscription.referrer_id().is_some() => report.unreadable += 1,
+            space => page.push((subscription, space)),
         }
-        if page.len() == PAGE {
-            restored.lost += merge_page(store, &page, now).await?;
+        if page.len() == PAGE_SIZE {
+            report.restored += merge_page(store, &page, now).await?;
             page.clear();
         }
     }
-    restored.lost += merge_page(store, &page, now).await?;
-    Ok(restored)
+    report.restored += merge_page(store, &page, now).await?;
+    Ok(report)
 }
 
 /// Returns how many rows were inserted or changed.
@@ -80,10 +80,11 @@ async fn merge_page(
     now: u64,
 ) -> Result<u64, StoreError> {
     for (backup, _) in page {
-        let is_hosted_unpaid = backup.asks_by().is_some() && backup.paid_until == 0;
+        let is_hosted_unpaid = backup.referrer_id().is_some() && backup.paid_until == 0;
         if is_hosted_unpaid && store.subscription(&backup.id).await?.is_none() {
-            // The host was free then. If it charges now, the grace period begins with the next start.
-            store.note_terms(true, now).await?;
+            // Hosting was free when this backup was written. If it is paid now, the grace period
+            // begins at the next startup.
+            store.record_billing_mode(true, now).await?;
             break;
         }
     }
@@ -111,22 +112,24 @@ pub(super) async fn merge_backup(
         let Some(merged) = backup.merge_into(&row, store).await? else {
             return Ok(false);
         };
-        let asked = referenced_space(store, &merged).await?;
+        let space = referenced_space(store, &merged).await?;
         let change = SubscriptionChange {
-            asked: asked.as_ref(),
+            space: space.as_ref(),
             is_from_bucket: true,
-            delete_at: now + End::Replaced.keeps_for(),
+            delete_at: now + EndReason::Replaced.retention_seconds(),
             ..SubscriptionChange::new(&merged, Some(row.revision))
         };
-        if store.write_subscription(&change).await? == Written::Now {
+        if store.write_subscription(&change).await? == WriteOutcome::Written {
             if let SubscriptionBackup::Present(backup) = backup {
-                store.mark_documented(id, backup.revision).await?;
+                store
+                    .mark_subscription_backed_up(id, backup.revision)
+                    .await?;
             }
             return Ok(true);
         }
     }
-    let cause = "a subscription kept changing while its backup was merged: try again";
-    Err(StoreError::Unavailable(cause.to_owned()))
+    let message = "a subscription kept changing while its backup was merged: try again";
+    Err(StoreError::Unavailable(message.to_owned()))
 }
 
 /// The space that a subscription references directly: its carry space, or the subscribing space. If
@@ -138,11 +141,14 @@ async fn referenced_space(
     let (space, constitution) = match (&subscription.carry, subscription.id) {
         (Some(carry), _) => (
             carry.space,
-            open_carry(carry).ok().map(|it| it.constitution),
+            open_carry(carry).ok().map(|opened| opened.constitution),
         ),
-        (None, SubscriptionId::Space(space)) if subscription.pass.is_some() => {
-            (space, subscription.own_pass().map(|it| it.space().clone()))
-        }
+        (None, SubscriptionId::Space(space)) if subscription.pass.is_some() => (
+            space,
+            subscription
+                .self_funded_pass()
+                .map(|pass| pass.space().clone()),
+        ),
         _ => return Ok(None),
     };
     Ok(match constitution {

@@ -17,7 +17,7 @@ use store::{
 use tokio::time::timeout;
 
 /// Rows per database query.
-pub(super) const PAGE: usize = 500;
+pub(super) const PAGE_SIZE: usize = 500;
 
 /// The fallback for lost notifications.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ impl SubscriptionService {
     ) -> Result<(), ControlError> {
         // The owner publishes this topic after applying passes.
         let mut listener = self.cluster.listen(Topic::Control, POLL_INTERVAL);
-        let pending = || self.store.changed_passes_of(carry_space, 1);
+        let pending = || self.store.changed_passes_in(carry_space, 1);
         let wait = async {
             while !pending().await?.is_empty() {
                 listener.changed().await;
@@ -96,15 +96,16 @@ impl SubscriptionService {
             .unwrap_or(Err(ControlError::Pending))
     }
 
-    /// Whether the database, which has a subscription at `revision` or not at all, is known to be no older
-    /// than the bucket. False after a rollback, during a restore, or if the bucket is unavailable.
+    /// Whether the database's copy of a subscription (at `revision`, or absent) is known to be at
+    /// least as recent as the bucket's. False after a rollback, during a restore, or if the bucket
+    /// is unavailable.
     pub(super) async fn is_current(
         &self,
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
         // A swept subscription's backup outlives its row for a moment.
-        let swept = self.store.documents_to_delete(PAGE).await?;
+        let swept = self.store.subscription_backups_to_delete(PAGE_SIZE).await?;
         let swept = swept.iter().find(|(swept, _)| swept == id);
         let revision = revision.or(swept.map(|(_, revision)| *revision));
         let backup = self.bucket.subscription_backup(id, &self.secret);

@@ -7,12 +7,12 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use front::AddressKey;
 use hosting::call::SpaceCall;
-use hosting::names::SPACES_PATH;
-use hosting::own::{Handed, Known, PassNotTaken, take_pass};
-use hosting::reasons::End;
+use hosting::constants::SPACES_PATH;
+use hosting::references::EndReason;
+use hosting::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use store::{NewSpace, SubscriptionChange, Suspended, Written};
+use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
 use super::attach::MAX_ATTEMPTS;
 use super::handler::{Handler, payments_unsupported, read_body};
@@ -27,20 +27,20 @@ pub(super) fn is_space_request(request: &Request) -> bool {
 }
 
 impl Handler {
-    /// Handles such a request and returns a signed status.
+    /// Handles a request for a space's own subscription and returns a signed status.
     pub(super) async fn handle_space(
         self: &Arc<Self>,
-        from: AddressKey,
+        client: AddressKey,
         request: Request,
     ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
-        let (space, call) = SpaceCall::read(parts.method.as_str(), parts.uri.path())?;
+        let (space, call) = SpaceCall::parse(parts.method.as_str(), parts.uri.path())?;
         let id = SubscriptionId::Space(space);
         match call {
             SpaceCall::Status => {}
-            SpaceCall::HandPass => {
+            SpaceCall::SubmitPass => {
                 let body = read_body(body, MAX_PASS_BYTES).await?;
-                self.submit_pass(space, &body, from).await?;
+                self.submit_pass(space, &body, client).await?;
             }
             SpaceCall::Pay | SpaceCall::Remind => return Err(payments_unsupported()),
         }
@@ -52,40 +52,43 @@ impl Handler {
         self: &Arc<Self>,
         space: ContentId,
         body: &Bytes,
-        from: AddressKey,
+        client: AddressKey,
     ) -> Result<(), ApiError> {
         let store = &self.service.store;
         let id = SubscriptionId::Space(space);
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
-            let replaces = current.as_ref().map(|current| current.revision);
+            let expected_revision = current.as_ref().map(|current| current.revision);
             let (body, now) = (body.clone(), (self.service.clock)());
             let validated = self.run_blocking(move |handler| {
-                let known = Known {
+                let context = SubmitPassContext {
                     space,
                     subscription: current.as_ref(),
                     policy: &handler.service.policy,
                     now,
                 };
-                take_pass(&body, &known)
+                accept_pass(&body, &context)
             });
-            let Some(Handed { subscription, pass }) = validated.await?? else {
+            let Some(AcceptedPass { subscription, pass }) = validated.await?? else {
                 // No change, but this may be the retry of a request whose backup timed out.
                 return self.back_up(&id).await;
             };
-            if store.is_suspended(&Suspended::Space(space)).await? {
-                let cause = "this host does not carry the space";
-                return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
+            if store.is_suspended(&SuspensionTarget::Space(space)).await? {
+                let message = "this host does not carry the space";
+                return Err(ApiError::new(StatusCode::FORBIDDEN, message));
             }
-            if replaces.is_none() {
-                self.limits.charge_creation(from).await?;
+            if expected_revision.is_none() {
+                self.limits.charge_creation(client).await?;
             }
             let change = SubscriptionChange {
-                asked: Some(&NewSpace::from(pass.space())),
-                delete_at: self.service.deadline(End::Replaced.keeps_for()).await?,
-                ..SubscriptionChange::new(&subscription, replaces)
+                space: Some(&NewSpace::from(pass.space())),
+                delete_at: self
+                    .service
+                    .deadline(EndReason::Replaced.retention_seconds())
+                    .await?,
+                ..SubscriptionChange::new(&subscription, expected_revision)
             };
-            if store.write_subscription(&change).await? != Written::Changed {
+            if store.write_subscription(&change).await? != WriteOutcome::Conflict {
                 return self.propagate(&id).await;
             }
         }
@@ -93,9 +96,9 @@ impl Handler {
     }
 }
 
-impl From<PassNotTaken> for ApiError {
-    fn from(cause: PassNotTaken) -> ApiError {
-        let status = StatusCode::from_u16(cause.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), cause)
+impl From<SubmitPassError> for ApiError {
+    fn from(error: SubmitPassError) -> ApiError {
+        let status = StatusCode::from_u16(error.http_status());
+        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), error)
     }
 }

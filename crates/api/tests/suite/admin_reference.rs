@@ -59,7 +59,13 @@ fn route(method: &str, path: &str, operation: &Value) -> String {
     let parameters = operation["parameters"].as_array().into_iter().flatten();
     let mut request: Vec<String> = parameters
         .filter(|parameter| parameter["in"] == "query")
-        .map(|it| format!("`?{}=`: {}", text(&it["name"]), text(&it["description"])))
+        .map(|parameter| {
+            format!(
+                "`?{}=`: {}",
+                text(&parameter["name"]),
+                text(&parameter["description"])
+            )
+        })
         .collect();
     request.extend(body(&operation["requestBody"]));
     format!(
@@ -71,7 +77,10 @@ fn route(method: &str, path: &str, operation: &Value) -> String {
 }
 
 fn type_name(schema: &Value) -> String {
-    if let Some((_, name)) = schema["$ref"].as_str().and_then(|it| it.rsplit_once('/')) {
+    if let Some((_, name)) = schema["$ref"]
+        .as_str()
+        .and_then(|path| path.rsplit_once('/'))
+    {
         return format!("[{name}](#{})", name.to_lowercase());
     }
     if let Some(alternatives) = schema["oneOf"].as_array() {

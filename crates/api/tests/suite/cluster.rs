@@ -17,7 +17,7 @@ use testkit::eventually;
 use testkit::postgres_server::Server;
 use tokio::net::TcpListener;
 
-use super::attach::{Call, DAY, attach_body, secret, status};
+use super::attach::{DAY, SignedCall, attach_body, secret, status};
 use super::{Host, NOW, assert_error, key, settings};
 
 struct Cluster {
@@ -38,19 +38,19 @@ impl Cluster {
         }
     }
 
-    async fn add(&self, settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
+    async fn add_host(&self, settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
-        Host::follower(store, Arc::clone(&self.folder), settings, policy, clock).await
+        Host::start_follower(store, Arc::clone(&self.folder), settings, policy, clock).await
     }
 
     /// Sends one request to an admin API in `host`'s process, and returns the status code.
-    async fn admin(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
+    async fn admin_request(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
         let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
         let admin = Admin {
             control: Control::new(store.clone()),
             hosting: store.clone(),
             audit: store.clone(),
-            addresses: Arc::new(AddressList::start(store.clone()).await.unwrap()),
+            addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
             service: Some(Arc::clone(&host.service)),
             clock: now,
             store,
@@ -83,13 +83,13 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
         failures_per_minute: 6_000,
         ..settings()
     };
-    let add = || cluster.add(&settings, Policy::free(None), || NOW);
-    let hosts = [add().await, add().await];
-    hosts[0].lead().await;
+    let add_host = || cluster.add_host(&settings, Policy::free(None), || NOW);
+    let hosts = [add_host().await, add_host().await];
+    hosts[0].become_leader().await;
     let body = attach_body(&key("account"), None);
     let subscriber = |n| identity_key(&[n; 32]);
-    let attach = |n, at| Call::new("PUT", &subscriber(n), body.clone(), at);
-    let count_accepted = async |calls: Vec<Call>| {
+    let attach = |n, at| SignedCall::new("PUT", &subscriber(n), body.clone(), at);
+    let count_accepted = async |calls: Vec<SignedCall>| {
         let requests = calls.iter().zip(hosts.iter().cycle());
         let mut responses = join_all(requests.map(|(call, host)| call.send(host))).await;
         responses.retain(|response| response.status != 200);
@@ -110,7 +110,7 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
     );
 
     drop(hosts);
-    let host = add().await;
+    let host = add_host().await;
     for n in [1, 12] {
         assert_error(&attach(n, NOW + 20).send(&host).await, 429);
     }
@@ -118,9 +118,9 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
     let mut seed = 0_u64;
     eventually!({
         seed += 1;
-        let stranger = identity_key(&seed.to_be_bytes().repeat(4));
+        let unknown_key = identity_key(&seed.to_be_bytes().repeat(4));
         let calls: Vec<_> = (0..20)
-            .map(|n| Call::new("DELETE", &stranger, Vec::new(), NOW + n))
+            .map(|n| SignedCall::new("DELETE", &unknown_key, Vec::new(), NOW + n))
             .collect();
         let responses = join_all(calls.iter().map(|call| call.send(&host))).await;
         responses.iter().any(|response| response.status == 429)
@@ -133,16 +133,16 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
 #[tokio::test]
 async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect_anywhere() {
     let (cluster, settings) = (Cluster::start().await, settings());
-    let add = || cluster.add(&settings, Policy::free(None), || NOW);
-    let (follower, leader) = (add().await, add().await);
+    let add_host = || cluster.add_host(&settings, Policy::free(None), || NOW);
+    let (follower, leader) = (add_host().await, add_host().await);
     let subscriber = key("subscription");
-    let attach = Call::new("PUT", &subscriber, attach_body(&key("account"), None), NOW);
+    let attach = SignedCall::new("PUT", &subscriber, attach_body(&key("account"), None), NOW);
     assert_eq!(status(&attach.send(&follower).await)["carrying"], true);
-    assert_eq!(follower.backup(), follower.row().await);
-    leader.lead().await;
+    assert_eq!(follower.backup(), follower.subscription_row().await);
+    leader.become_leader().await;
 
-    let revision = leader.row().await.unwrap().revision;
-    let detach = Call::new("DELETE", &subscriber, Vec::new(), NOW);
+    let revision = leader.subscription_row().await.unwrap().revision;
+    let detach = SignedCall::new("DELETE", &subscriber, Vec::new(), NOW);
     for call in [&detach, &attach] {
         for response in join_all([call.send(&follower), call.send(&leader)]).await {
             assert_eq!(status(&response)["carrying"], false);
@@ -154,8 +154,8 @@ async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect
 #[tokio::test]
 async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() {
     let (cluster, settings) = (Cluster::start().await, settings());
-    let add = || cluster.add(&settings, Policy::paid(), now);
-    let (old, new) = (add().await, add().await);
+    let add_host = || cluster.add_host(&settings, Policy::paid(), now);
+    let (old, new) = (add_host().await, add_host().await);
     let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
     let insert = SubscriptionChange::new(&lapsed, None);
     // Starts the retention clock before there is a subscription from 1970.
@@ -171,7 +171,7 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     };
     eventually!(failing() == [1; 3]);
     assert_eq!(
-        (old.row().await, old.backup()),
+        (old.subscription_row().await, old.backup()),
         (Some(lapsed.clone()), None)
     );
     old.leadership.send_replace(None);
@@ -182,18 +182,18 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     // The hourly sweep runs at the start of a term, in a former leader too.
     new.store.write_subscription(&insert).await.unwrap();
     new.leadership.send_replace(Some(current));
-    eventually!(new.row().await.is_none());
+    eventually!(new.subscription_row().await.is_none());
     new.jobs.stop().await;
     new.store.release_leases(&[*current.lease()]).await.unwrap();
     new.store.write_subscription(&insert).await.unwrap();
-    old.lead().await;
-    eventually!(old.row().await.is_none());
+    old.become_leader().await;
+    eventually!(old.subscription_row().await.is_none());
 }
 
 #[tokio::test]
 async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
     let cluster = Cluster::start().await;
-    let host = cluster.add(&settings(), Policy::paid(), now).await;
+    let host = cluster.add_host(&settings(), Policy::paid(), now).await;
     let (bucket, secret) = (host.bucket().await, secret());
     let backups = || bucket.list_subscriptions(&secret).count();
     let subscribe = async |n| {
@@ -202,14 +202,20 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
         host.store.write_subscription(&change).await.unwrap();
     };
     join_all((0..10).map(&subscribe)).await;
-    // A file where a folder has to be.
+    // A file in place of the directory makes the backup fail.
     let obstacle = cluster.folder.path().join("bucket/host/revisions");
     std::fs::create_dir_all(obstacle.parent().unwrap()).unwrap();
     std::fs::write(&obstacle, b"").unwrap();
-    assert_eq!(cluster.admin(&host, "POST /admin/flush", "").await, 503);
+    assert_eq!(
+        cluster.admin_request(&host, "POST /admin/flush", "").await,
+        503
+    );
     assert!(!host.service.flush_if_last().await);
     std::fs::remove_file(&obstacle).unwrap();
-    assert_eq!(cluster.admin(&host, "POST /admin/flush", "").await, 204);
+    assert_eq!(
+        cluster.admin_request(&host, "POST /admin/flush", "").await,
+        204
+    );
     assert_eq!(backups().await, 10);
 
     subscribe(10).await;
@@ -234,14 +240,17 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
 #[tokio::test]
 async fn a_late_backup_does_not_undo_a_shortened_paid_period() {
     let cluster = Cluster::start().await;
-    let host = cluster.add(&settings(), Policy::paid(), now).await;
+    let host = cluster.add_host(&settings(), Policy::paid(), now).await;
     let id = SubscriptionId::Account(key("subscription").did());
     let route = format!("PUT /admin/subscriptions/{id}/paid-until");
-    for at in [NOW + DAY, NOW] {
+    for paid_until in [NOW + DAY, NOW] {
         // A slow writer records a superseded revision.
-        host.store.mark_documented(&id, 0).await.unwrap();
-        let body = format!(r#"{{"paid_until":{at}}}"#);
-        assert_eq!(cluster.admin(&host, &route, &body).await, 200);
-        assert_eq!(host.backup().unwrap().paid_until, at);
+        host.store
+            .mark_subscription_backed_up(&id, 0)
+            .await
+            .unwrap();
+        let body = format!(r#"{{"paid_until":{paid_until}}}"#);
+        assert_eq!(cluster.admin_request(&host, &route, &body).await, 200);
+        assert_eq!(host.backup().unwrap().paid_until, paid_until);
     }
 }

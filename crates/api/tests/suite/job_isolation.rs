@@ -9,9 +9,9 @@ use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use jobs::JobMetrics;
 use minca_record::content_id::ContentId;
-use store::{ClusterStore, SqliteStore, SubscriptionChange, Subscriptions, Topic};
-use testkit::bad_vendor::{BadVendor, PutFault};
+use store::{ClusterStore, SqliteStore, SubscriptionChange, SubscriptionStore, Topic};
 use testkit::eventually;
+use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use tokio::sync::watch;
 
 fn now() -> u64 {
@@ -27,7 +27,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
             .unwrap(),
     );
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
-    let objects = BadVendor::without_faults(Arc::new(objects.unwrap()));
+    let objects = FlakyBucket::without_faults(Arc::new(objects.unwrap()));
     let retention = Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, now));
     retention.read().await.unwrap();
     let subscribe = async |space, paid_until| {
@@ -42,10 +42,13 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     };
     let [lapsed, stuck, healthy] = [1, 2, 3].map(|number| ContentId::of(&[number]));
     let (lapsed, revision) = subscribe(lapsed, 2).await;
-    store.mark_documented(&lapsed, revision).await.unwrap();
+    store
+        .mark_subscription_backed_up(&lapsed, revision)
+        .await
+        .unwrap();
     // The sweep reads this backup to confirm the lapse.
     let name = hosting::document::document_name(&lapsed);
-    objects.hold_up(name.rsplit('/').next().unwrap(), 0);
+    objects.block_reads(name.rsplit('/').next().unwrap(), 0);
     let (stuck, stuck_revision) = subscribe(stuck, now() + 86_400).await;
     let name = hosting::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
@@ -53,7 +56,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
         Arc::clone(&store) as _,
         Arc::clone(&store) as _,
         Bucket::new(Arc::new(objects.clone()), "").unwrap(),
-        BucketSecret::of_host(&[1; 32]),
+        BucketSecret::from_host_seed(&[1; 32]),
         Policy::paid(),
         now,
     ));
@@ -64,10 +67,20 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
 
     let (healthy, revision) = subscribe(healthy, now() + 86_400).await;
     store.notify(Topic::Subscriptions).await.unwrap();
-    eventually!(store.is_documented(&healthy, revision).await.unwrap());
+    eventually!(
+        store
+            .is_subscription_backed_up(&healthy, revision)
+            .await
+            .unwrap()
+    );
     assert!(store.subscription(&lapsed).await.unwrap().is_some());
-    objects.let_go();
-    eventually!(store.is_documented(&stuck, stuck_revision).await.unwrap());
+    objects.release();
+    eventually!(
+        store
+            .is_subscription_backed_up(&stuck, stuck_revision)
+            .await
+            .unwrap()
+    );
     eventually!(store.subscription(&lapsed).await.unwrap().is_none());
     jobs.stop().await;
 }

@@ -19,19 +19,19 @@ use hosting::policy::Policy;
 use hosting::request::Request;
 use hosting::subscription::{Subscription, SubscriptionId};
 use jobs::JobMetrics;
-use member::raw::{HttpAnswer, http};
+use member::raw::{HttpResponse, http};
 use minca_record::base64url;
 use minca_record::derive::identity_key;
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
 use store::{
-    Holder, HostingStore, LeaderLease, Shard, SqliteStore, Store, SubscriptionChange, Written,
+    Holder, HostingStore, LeaderLease, Shard, SqliteStore, Store, SubscriptionChange, WriteOutcome,
 };
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// The vectors' own time, in seconds since 1970.
+/// The time used by the test vectors, in seconds since 1970.
 const NOW: u64 = 1_790_422_901;
 
 fn vectors() -> Value {
@@ -93,17 +93,17 @@ struct Host {
 
 impl Host {
     async fn start(settings: &Settings) -> Host {
-        Host::with(settings, Policy::paid(), || NOW).await
+        Host::start_with(settings, Policy::paid(), || NOW).await
     }
 
-    async fn with(settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
+    async fn start_with(settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
         let retention = store::RetentionClock::new(Arc::clone(&store) as _, clock);
         retention.read().await.unwrap();
-        let host = Host::follower(store, Arc::new(folder), settings, policy, clock).await;
-        host.lead().await;
+        let host = Host::start_follower(store, Arc::new(folder), settings, policy, clock).await;
+        host.become_leader().await;
         // These jobs run at the start of a term, and would race with a test's own sweep or scan.
         for job in ["sweep", "quota"] {
             testkit::eventually!(host.metrics.runs(job, "ok") > 0);
@@ -111,12 +111,12 @@ impl Host {
         host
     }
 
-    async fn lead(&self) {
+    async fn become_leader(&self) {
         self.leadership
             .send_replace(Some(acquire_leadership(&*self.store).await));
     }
 
-    async fn follower(
+    async fn start_follower(
         store: Arc<dyn Database>,
         folder: Arc<TempDir>,
         settings: &Settings,
@@ -144,7 +144,7 @@ impl Host {
         };
         let (front_end, worker_end) = link::pair();
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
-        let identity = HostIdentity::of(key("host"));
+        let identity = HostIdentity::new(key("host"));
         let listeners = vec![front::tcp(listener)];
         Host {
             address,
@@ -169,13 +169,14 @@ impl Host {
         &self,
         method: &str,
         target: &str,
-        signed: Option<&str>,
+        authorization: Option<&str>,
         body: &[u8],
-    ) -> HttpAnswer {
-        let signed = signed.map(|signed| format!("Authorization: {signed}\r\n"));
+    ) -> HttpResponse {
+        let authorization =
+            authorization.map(|authorization| format!("Authorization: {authorization}\r\n"));
         let mut request = format!(
             "{method} {target} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n{}Content-Length: {}\r\n\r\n",
-            signed.unwrap_or_default(),
+            authorization.unwrap_or_default(),
             body.len(),
         )
         .into_bytes();
@@ -184,20 +185,26 @@ impl Host {
         response.unwrap()
     }
 
-    /// Requests the status of `about`'s subscription, signed by `by` at `at`.
-    async fn status(&self, about: &SigningKey, by: &SigningKey, at: u64) -> HttpAnswer {
-        let target = format!("/host/subscriptions/{}", about.did());
+    /// Requests the status of `subscriber`'s subscription, signed by `signer` at time `signed_at`.
+    async fn status(
+        &self,
+        subscriber: &SigningKey,
+        signer: &SigningKey,
+        signed_at: u64,
+    ) -> HttpResponse {
+        let target = format!("/host/subscriptions/{}", subscriber.did());
         let request = Request {
             method: "GET",
             target: &target,
             body: b"",
         };
-        let signed = request.authorize(by, at);
-        self.request("GET", &target, Some(&signed), b"").await
+        let authorization = request.authorize(signer, signed_at);
+        self.request("GET", &target, Some(&authorization), b"")
+            .await
     }
 }
 
-fn body(response: &HttpAnswer) -> Value {
+fn body(response: &HttpResponse) -> Value {
     serde_json::from_slice(&response.body).unwrap()
 }
 
@@ -206,7 +213,7 @@ fn text(value: &Value) -> &str {
 }
 
 /// Asserts an uncacheable error response with a message and CORS headers.
-fn assert_error(response: &HttpAnswer, status: u16) {
+fn assert_error(response: &HttpResponse, status: u16) {
     assert_eq!(response.status, status);
     assert!(!text(&body(response)["error"]).is_empty());
     assert_eq!(response.header("cache-control"), Some("no-store"));
@@ -221,20 +228,20 @@ fn assert_error(response: &HttpAnswer, status: u16) {
 async fn responses_match_the_test_vectors() {
     let host = Host::start(&settings()).await;
     let vectors = vectors();
-    let mut answered = 0;
+    let mut status_reads = 0;
     for case in vectors["signed_requests"].as_array().unwrap() {
         let (method, path) = (text(&case["method"]), text(&case["path"]));
-        let (signed, sent) = (text(&case["authorization"]), text(&case["body"]));
+        let (authorization, request_body) = (text(&case["authorization"]), text(&case["body"]));
         let response = host
-            .request(method, path, Some(signed), sent.as_bytes())
+            .request(method, path, Some(authorization), request_body.as_bytes())
             .await;
         if method == "GET" {
             assert_eq!(response.status, 200, "{}", case["name"]);
             assert_eq!(response.header("cache-control"), Some("no-store"));
-            // Signed by the host at the same time, so the same byte for byte.
+            // The key and the timestamp match the vector's, so the response is byte-identical.
             let expected = &vectors["signed_statuses"]["unknown subscription"];
             assert_eq!(&body(&response), expected, "{}", case["name"]);
-            answered += 1;
+            status_reads += 1;
         } else {
             // Payments and reminders are unsupported, and the subscription is unpaid.
             let expected = match (method, path.ends_with("/carry")) {
@@ -244,11 +251,11 @@ async fn responses_match_the_test_vectors() {
             };
             match expected {
                 200 => assert_eq!(response.status, 200),
-                refused => assert_error(&response, refused),
+                error_status => assert_error(&response, error_status),
             }
         }
     }
-    assert_eq!(answered, 3);
+    assert_eq!(status_reads, 3);
 }
 
 #[tokio::test]
@@ -266,7 +273,7 @@ async fn subscription_states_match_the_test_vectors() {
             ..Policy::paid()
         };
         CLOCK.store(number("now"), Ordering::Relaxed);
-        let host = Host::with(&settings(), policy, || CLOCK.load(Ordering::Relaxed)).await;
+        let host = Host::start_with(&settings(), policy, || CLOCK.load(Ordering::Relaxed)).await;
         let subscription = Subscription {
             paid_until: number("paidUntil"),
             ..Subscription::new(SubscriptionId::Account(subscriber.did()), 0)
@@ -275,7 +282,7 @@ async fn subscription_states_match_the_test_vectors() {
             .store
             .write_subscription(&SubscriptionChange::new(&subscription, None))
             .await;
-        assert_eq!(created.unwrap(), Written::Now);
+        assert_eq!(created.unwrap(), WriteOutcome::Written);
         let response = host.status(&subscriber, &subscriber, number("now")).await;
         let payload: Value = serde_json::from_str(text(&body(&response)["payload"])).unwrap();
         assert_eq!(payload["state"], case["state"], "{}", case["name"]);
@@ -321,36 +328,46 @@ async fn the_description_is_public_and_lists_only_supported_features() {
 #[tokio::test]
 async fn unsigned_stale_or_altered_requests_are_rejected() {
     let host = Host::start(&settings()).await;
-    let (own, other) = (key("subscription"), key("other"));
-    for at in [NOW - 300, NOW + 300] {
-        assert_eq!(host.status(&own, &own, at).await.status, 200);
+    let (subscriber, other) = (key("subscription"), key("other"));
+    for signed_at in [NOW - 300, NOW + 300] {
+        assert_eq!(
+            host.status(&subscriber, &subscriber, signed_at)
+                .await
+                .status,
+            200
+        );
     }
-    for at in [NOW - 301, NOW + 301] {
-        assert_error(&host.status(&own, &own, at).await, 401);
+    for signed_at in [NOW - 301, NOW + 301] {
+        assert_error(&host.status(&subscriber, &subscriber, signed_at).await, 401);
     }
-    assert_error(&host.status(&own, &other, NOW).await, 401);
-    let target = format!("/host/subscriptions/{}", own.did());
+    assert_error(&host.status(&subscriber, &other, NOW).await, 401);
+    let target = format!("/host/subscriptions/{}", subscriber.did());
     assert_error(&host.request("GET", &target, None, b"").await, 401);
     let request = Request {
         method: "GET",
         target: &target,
         body: b"{}",
     };
-    let signed = request.authorize(&own, NOW);
-    let request = async |target: &str, sent| host.request("GET", target, Some(&signed), sent).await;
+    let authorization = request.authorize(&subscriber, NOW);
+    let request = async |target: &str, request_body| {
+        host.request("GET", target, Some(&authorization), request_body)
+            .await
+    };
     assert_eq!(request(&target, b"{}".as_slice()).await.status, 200);
     assert_error(&request(&target, b"{ }").await, 401);
     assert_error(&request(&target, b"").await, 401);
     // A different encoding of the same subscription id.
-    let spelled = target.replace(':', "%3A");
-    assert_error(&request(&spelled, b"{}").await, 401);
+    let percent_encoded = target.replace(':', "%3A");
+    assert_error(&request(&percent_encoded, b"{}").await, 401);
     assert_error(&request(&format!("{target}?"), b"{}").await, 401);
     assert_error(
         &request("/host/subscriptions/did:key:zDn", b"{}").await,
         404,
     );
     assert_error(
-        &host.request("DELETE", &target, Some(&signed), b"{}").await,
+        &host
+            .request("DELETE", &target, Some(&authorization), b"{}")
+            .await,
         405,
     );
 }
@@ -358,17 +375,19 @@ async fn unsigned_stale_or_altered_requests_are_rejected() {
 #[tokio::test]
 async fn the_body_size_is_limited() {
     let host = Host::start(&settings()).await;
-    let own = key("subscription");
-    let target = format!("/host/subscriptions/{}", own.did());
+    let subscriber = key("subscription");
+    let target = format!("/host/subscriptions/{}", subscriber.did());
     for (length, status) in [(64 << 10, 200), ((64 << 10) + 1, 413)] {
-        let sent = vec![b' '; length];
+        let request_body = vec![b' '; length];
         let request = Request {
             method: "GET",
             target: &target,
-            body: &sent,
+            body: &request_body,
         };
-        let signed = request.authorize(&own, NOW);
-        let response = host.request("GET", &target, Some(&signed), &sent).await;
+        let authorization = request.authorize(&subscriber, NOW);
+        let response = host
+            .request("GET", &target, Some(&authorization), &request_body)
+            .await;
         assert_eq!(response.status, status, "{length}");
     }
 }
@@ -381,12 +400,12 @@ async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
         bad_signatures_per_minute: 2,
         ..settings()
     };
-    let assert_throttled = |response: &HttpAnswer| {
+    let assert_throttled = |response: &HttpResponse| {
         assert_error(response, 429);
         let seconds: u64 = response.header("retry-after").unwrap().parse().unwrap();
         assert!((1..=60).contains(&seconds), "{seconds}");
     };
-    let (own, other) = (key("subscription"), key("other"));
+    let (subscriber, other) = (key("subscription"), key("other"));
     let host = Host::start(&settings).await;
     let get = async |host: &Host, path: &str| host.request("GET", path, None, b"").await;
     let space = format!(
@@ -399,22 +418,22 @@ async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
     };
     for _ in 0..5 {
         assert_eq!(get(&host, &space).await.status, 200);
-        assert_error(&host.status(&own, &own, NOW - 301).await, 401);
+        assert_error(&host.status(&subscriber, &subscriber, NOW - 301).await, 401);
     }
     for _ in 0..2 {
-        assert_error(&host.status(&other, &own, NOW).await, 401);
+        assert_error(&host.status(&other, &subscriber, NOW).await, 401);
     }
-    assert_throttled(&host.status(&other, &own, NOW).await);
+    assert_throttled(&host.status(&other, &subscriber, NOW).await);
     assert_throttled(&submit_pass(&host).await);
-    // Fourteen of the twenty calls are used.
+    // Fourteen of the twenty allowed requests have been used.
     for _ in 0..6 {
-        assert_eq!(host.status(&own, &own, NOW).await.status, 200);
+        assert_eq!(host.status(&subscriber, &subscriber, NOW).await.status, 200);
     }
-    // The quota refills while the test runs.
-    let mut response = host.status(&own, &own, NOW).await;
+    // The rate limit refills while the test runs.
+    let mut response = host.status(&subscriber, &subscriber, NOW).await;
     for _ in 0..20 {
         if response.status == 200 {
-            response = host.status(&own, &own, NOW).await;
+            response = host.status(&subscriber, &subscriber, NOW).await;
         }
     }
     assert_throttled(&response);

@@ -4,20 +4,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::hosting::restore;
-use hosting::document::{BucketSecret, document_name, read};
+use hosting::document::{BucketSecret, decode, document_name};
 use hosting::pass::pass_body;
 use hosting::policy::Policy;
 use hosting::subscription::{JsonText, Subscription, SubscriptionId};
-use member::raw::HttpAnswer;
+use member::raw::HttpResponse;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
 use minca_record::file_name::encode_file_name;
-use minca_record::json::{self, MESSAGE_DEPTH};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 use serde_json::{Value, json};
 use store::{
-    Holder, LostSpace, NewSpace, Reasons, Shard, SqliteStore, SubscriptionChange, Subscriptions,
-    Suspended, TakeLease, Written,
+    AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, SpaceRefStore, SqliteStore,
+    SubscriptionChange, SubscriptionStore, SuspensionTarget, WriteOutcome,
 };
 
 use super::attach::{DAY, secret, status};
@@ -26,7 +26,7 @@ use super::{Host, NOW, assert_error, key, settings, text, vectors};
 /// One of the vectors' spaces.
 fn space(name: &str) -> Constitution {
     let space = vectors()["spaces"][name]["space"].to_string();
-    Constitution::check(json::read(space.as_bytes(), MESSAGE_DEPTH).unwrap()).unwrap()
+    Constitution::check(json::from_slice(space.as_bytes(), MAX_MESSAGE_DEPTH).unwrap()).unwrap()
 }
 
 /// A key of the vectors' private space.
@@ -41,7 +41,7 @@ fn pass(space: &Constitution, key: Option<&SpaceKey>) -> Vec<u8> {
 }
 
 impl Host {
-    async fn submit_pass(&self, space: &Constitution, body: &[u8]) -> HttpAnswer {
+    async fn submit_pass(&self, space: &Constitution, body: &[u8]) -> HttpResponse {
         let target = format!("/host/spaces/{}/pass", space.id());
         self.request("PUT", &target, None, body).await
     }
@@ -61,17 +61,17 @@ impl Host {
         paid.revision += 1;
         let change = SubscriptionChange::new(&paid, replaces);
         let written = self.store.write_subscription(&change).await;
-        assert_eq!(written.unwrap(), Written::Now);
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
     }
 
-    async fn is_held(&self, space: &Constitution) -> bool {
-        let why = self.store.why_held(&space.id()).await.unwrap();
-        why.is_some_and(|why| why.is_held)
+    async fn is_hosted(&self, space: &Constitution) -> bool {
+        let references = self.store.references(&space.id()).await.unwrap();
+        references.is_some_and(|references| references.is_hosted)
     }
 }
 
 #[tokio::test]
-async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
+async fn a_space_is_hosted_with_its_own_pass_once_paid() {
     let host = Host::start(&settings()).await;
     let club = space("private");
     let (first, later) = (space_key("key"), space_key("later_key"));
@@ -84,11 +84,12 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
         &host.submit_pass(&club, &pass(&club, Some(&first))).await,
         402,
     );
-    assert!(!host.is_held(&club).await);
+    assert!(!host.is_hosted(&club).await);
 
     host.pay(&club, NOW - DAY).await;
     assert_eq!(host.space_status(&club).await["state"], "grace");
-    // Clients send their current key. The host goes by the history, which it does not have yet.
+    // Clients send their current key. The host derives the read key from the history, which it does
+    // not have yet.
     let payload = status(&host.submit_pass(&club, &pass(&club, Some(&later))).await);
     let read_key = |key: &SpaceKey| json!(key.read_key().did().to_string());
     assert_eq!(payload["subscription"], format!("space:{}", club.id()));
@@ -97,16 +98,18 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
         (&json!(true), &json!(1))
     );
     assert_eq!(payload["readKey"], read_key(&first));
-    assert!(host.is_held(&club).await);
+    assert!(host.is_hosted(&club).await);
 
     // The encrypted backup precedes the response.
     let id = SubscriptionId::Space(club.id());
     let row = host.store.subscription(&id).await.unwrap();
     let name = document_name(&id);
     let names = name.split('/').map(encode_file_name);
-    let file = names.fold(host.folder.path().join("bucket"), |at, name| at.join(name));
+    let file = names.fold(host.folder.path().join("bucket"), |path, name| {
+        path.join(name)
+    });
     let document = std::fs::read(file).unwrap();
-    assert_eq!(read(&name, &document, &secret()).ok(), row);
+    assert_eq!(decode(&name, &document, &secret()).ok(), row);
     let seed = base64url::encode(&later.read_seed());
     assert!(!String::from_utf8(document).unwrap().contains(&seed));
 
@@ -118,17 +121,17 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
 
 #[tokio::test]
 async fn a_rejected_pass_creates_no_subscription() {
-    let host = Host::with(&settings(), Policy::free(None), || NOW).await;
+    let host = Host::start_with(&settings(), Policy::free(None), || NOW).await;
     let (club, private) = (space("public"), space("private"));
-    let others = pass(&private, Some(&space_key("key")));
-    for bad in [&b"{}"[..], b"not JSON", &others] {
-        assert_error(&host.submit_pass(&club, bad).await, 400);
+    let other_spaces_pass = pass(&private, Some(&space_key("key")));
+    for invalid_body in [&b"{}"[..], b"not JSON", &other_spaces_pass] {
+        assert_error(&host.submit_pass(&club, invalid_body).await, 400);
     }
-    let target = Suspended::Space(club.id());
-    host.store.suspend(&target, true).await.unwrap();
+    let target = SuspensionTarget::Space(club.id());
+    host.store.set_suspended(&target, true).await.unwrap();
     assert_error(&host.submit_pass(&club, &pass(&club, None)).await, 403);
     assert_eq!(host.space_status(&club).await["state"], "none");
-    host.store.suspend(&target, false).await.unwrap();
+    host.store.set_suspended(&target, false).await.unwrap();
 
     // A valid constitution can be large.
     let mut long = pass(&club, None);
@@ -150,8 +153,8 @@ async fn a_rejected_pass_creates_no_subscription() {
     ] {
         assert_error(&host.request(method, &target, None, b"{}").await, expected);
     }
-    let for_named = Policy::free(Some([key("account").did()].into()));
-    let host = Host::with(&settings(), for_named, || NOW).await;
+    let with_allowlist = Policy::free(Some([key("account").did()].into()));
+    let host = Host::start_with(&settings(), with_allowlist, || NOW).await;
     assert_error(&host.submit_pass(&club, &pass(&club, None)).await, 403);
     assert_eq!(host.space_status(&club).await["state"], "none");
 }
@@ -163,7 +166,7 @@ async fn a_lapsed_space_subscription_is_swept() {
     let now = now.unwrap().as_secs();
     CLOCK.store(now, Ordering::Relaxed);
     let clock = || CLOCK.load(Ordering::Relaxed);
-    let host = Host::with(&settings(), Policy::paid(), clock).await;
+    let host = Host::start_with(&settings(), Policy::paid(), clock).await;
     let club = space("public");
     host.pay(&club, now - 30 * DAY + 60).await;
     let payload = status(&host.submit_pass(&club, &pass(&club, None)).await);
@@ -172,7 +175,7 @@ async fn a_lapsed_space_subscription_is_swept() {
         (&json!("grace"), &json!(true))
     );
     assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 0);
-    assert!(host.is_held(&club).await);
+    assert!(host.is_hosted(&club).await);
     host.pay(&club, now - 30 * DAY - 1).await;
     let lapsed = host.space_status(&club).await;
     assert_eq!(
@@ -180,61 +183,70 @@ async fn a_lapsed_space_subscription_is_swept() {
         (&json!("lapsed"), &json!(false))
     );
     assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 1);
-    assert!(!host.is_held(&club).await);
+    assert!(!host.is_hosted(&club).await);
     assert_eq!(host.space_status(&club).await["state"], "none");
 }
 
 #[tokio::test]
 async fn a_space_subscription_is_restored_from_the_bucket() {
-    let host = Host::with(&settings(), Policy::free(None), || NOW).await;
+    let host = Host::start_with(&settings(), Policy::free(None), || NOW).await;
     let club = space("private");
     let key = space_key("key");
     status(&host.submit_pass(&club, &pass(&club, Some(&key))).await);
     let folder = tempfile::tempdir().unwrap();
-    let new = SqliteStore::open(folder.path()).await.unwrap();
-    let restored = restore(&new, &host.bucket().await, &secret(), NOW).await;
+    let empty_store = SqliteStore::open(folder.path()).await.unwrap();
+    let restored = restore(&empty_store, &host.bucket().await, &secret(), NOW).await;
     let restored = restored.unwrap();
-    assert_eq!((restored.lost, restored.unreadable), (1, 0));
-    let held = new.held_as(&[club.id()]).await.unwrap();
-    assert_eq!(held[0].unwrap().read_key, Some(key.read_key().did()));
-    // It was free, so there is a grace period if it isn't any more.
-    assert_eq!(new.note_terms(false, NOW + 5).await.unwrap(), NOW + 5);
+    assert_eq!((restored.restored, restored.unreadable), (1, 0));
+    let hosted = empty_store.hosting_states(&[club.id()]).await.unwrap();
+    assert_eq!(hosted[0].unwrap().read_key, Some(key.read_key().did()));
+    // The subscription was free, so it gets a grace period if the host starts charging.
+    assert_eq!(
+        empty_store
+            .record_billing_mode(false, NOW + 5)
+            .await
+            .unwrap(),
+        NOW + 5
+    );
 }
 
 #[tokio::test]
 async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     let clock = || UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let host = Host::with(&settings(), Policy::free(None), clock).await;
+    let host = Host::start_with(&settings(), Policy::free(None), clock).await;
     // Only this test's sweeps run.
     host.jobs.stop().await;
     let (club, current) = (space("private"), space_key("later_key").read_key().did());
-    let lost = LostSpace {
+    let backed_up = BackedUpSpace {
         space: NewSpace {
             read_key: Some(current),
             ..NewSpace::from(&club)
         },
         revision: 1,
-        written: 1,
+        last_written_at: 1,
         by_operator: false,
     };
     let lease = host
         .store
-        .take_lease(Shard(0), Holder([1; 16]), Duration::from_secs(600));
-    let TakeLease::Taken(lease) = lease.await.unwrap() else {
+        .acquire_lease(Shard(0), Holder([1; 16]), Duration::from_secs(600));
+    let AcquireOutcome::Acquired(lease) = lease.await.unwrap() else {
         panic!("expected a free lease");
     };
-    host.store.carry_lost(&lease, &[lost], false).await.unwrap();
+    host.store
+        .schedule_restores(&lease, &[backed_up], false)
+        .await
+        .unwrap();
     host.store.mark_restored(&lease, &club.id()).await.unwrap();
     let subscription = Subscription {
         pass: JsonText::parse(r#"{"v":3}"#),
         ..Subscription::new(SubscriptionId::Space(club.id()), NOW)
     };
-    for (sealed_with, unreadable) in [(BucketSecret::of_host(&[9; 32]), 1), (secret(), 0)] {
-        host.put_document(&subscription, &sealed_with).await;
+    for (sealed_with, unreadable) in [(BucketSecret::from_host_seed(&[9; 32]), 1), (secret(), 0)] {
+        host.put_backup(&subscription, &sealed_with).await;
         let restored = restore(&*host.store, &host.bucket().await, &secret(), NOW).await;
         assert_eq!(restored.unwrap().unreadable, unreadable);
         assert!(host.service.sweep().await.unwrap().ran);
-        assert!(host.is_held(&club).await);
+        assert!(host.is_hosted(&club).await);
     }
     assert_eq!(
         host.space_status(&club).await["readKey"],

@@ -1,6 +1,8 @@
-//! Files in an archive: each chunk list comes before its file, so that chunks are checked as they
-//! are read. They are checked as they are written, too: damage that is found only where a space
-//! arrives may be found after its old host is gone.
+//! Exports files to an archive and imports them from one.
+//!
+//! Each chunk list precedes its file, so an import can verify chunks while streaming. An export
+//! verifies them too: corruption first noticed at the destination may be noticed after the old host
+//! is gone.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -9,144 +11,146 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
-use minca_record::files::{CHUNK, ChunkList, FileId, NamedFile, chunk_len};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_len};
 use tar::Entry;
 
 use super::ArchiveError;
-use super::write::{ArchiveWriter, header};
-use crate::bucket::{Bucket, READS};
+use super::write::{ArchiveWriter, tar_header};
+use crate::bucket::{Bucket, READ_ATTEMPTS};
 use crate::error::BucketError;
-use crate::files::{FILE_PART, FilePlace, STRETCH};
+use crate::files::{FILE_PART_BYTES, FileLocation, SCAN_RANGE_BYTES};
 use crate::keys::{self, WriterId};
 
-/// A tar's files begin at multiples of this.
-const BLOCK: u64 = 512;
+/// Tar entries are padded to a multiple of this size.
+const TAR_BLOCK_BYTES: u64 = 512;
 
-/// What was written of a space's files.
+/// The result of exporting one space's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ArchivedFiles {
-    /// Files written, each chunk as it should be.
+pub struct FileExportStats {
+    /// Files exported with every chunk intact.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of the intact files.
     pub bytes: u64,
-    /// Files of which something is damaged or gone in the bucket. What is written of them is left out
-    /// by whoever takes it in.
-    pub damaged: u64,
-    /// Files that versions name and the bucket hasn't: on their way from devices yet, or lost.
+    /// Files that are corrupt or partly missing in the bucket. An import skips whatever was written
+    /// of them.
+    pub corrupt: u64,
+    /// Referenced files that are not in the bucket, because they are lost or not yet uploaded.
     pub missing: u64,
 }
 
 impl<W: Write> ArchiveWriter<W> {
-    /// Whether any version of the space added last names a file.
-    pub fn names_files(&self) -> bool {
-        !self.named.is_empty()
+    /// Whether any version of the most recently added space references a file.
+    pub fn has_file_references(&self) -> bool {
+        !self.referenced_files.is_empty()
     }
 
-    /// Adds the files of the space added last, as the same store writer: those that its versions
-    /// name and the bucket has. A stretch of one is in memory at a time.
+    /// Adds the files of the most recently added space, under the same store writer. Includes only
+    /// files that its versions reference and the bucket contains. Buffers one byte range at a time.
     ///
     /// # Errors
-    /// [`ArchiveError`]. What there is then is not to be gone on with.
+    /// [`ArchiveError`]. The partial archive must be discarded.
     pub async fn add_files(
         &mut self,
         bucket: &Bucket,
         space: &ContentId,
         writer: WriterId,
-    ) -> Result<ArchivedFiles, ArchiveError> {
-        let named = std::mem::take(&mut self.named);
-        // Versions may name an id with several sizes, of which one is the file's.
-        let mut lacking: BTreeSet<FileId> = named.iter().map(|file| file.id).collect();
-        let mut damaged = BTreeSet::new();
+    ) -> Result<FileExportStats, ArchiveError> {
+        let referenced = std::mem::take(&mut self.referenced_files);
+        // Versions may reference one id with different sizes, of which only one is correct.
+        let mut missing: BTreeSet<FileId> = referenced.iter().map(|file| file.id).collect();
+        let mut corrupt = BTreeSet::new();
         let mut entries = 0;
-        let mut written = ArchivedFiles::default();
+        let mut stats = FileExportStats::default();
         for listed in bucket.list_files(space).await? {
-            let (id, size) = (listed.place.file, listed.size);
-            // Of a file on its way there may be the chunk list alone.
-            if size == 0 || !lacking.contains(&id) {
+            let (id, size) = (listed.location.file, listed.size);
+            // A file that is being uploaded may have only its chunk list so far.
+            if size == 0 || !missing.contains(&id) {
                 continue;
             }
-            let list = match bucket.chunk_list(&listed.place, size).await? {
+            let list = match bucket.chunk_list(&listed.location, size).await? {
                 Some(list) => Some(list),
-                // The file may be whole all the same.
-                None => bucket.made_list(&listed.place, size).await?,
+                // The file itself may still be intact.
+                None => bucket.compute_chunk_list(&listed.location, size).await?,
             };
             let Some(list) = list else {
-                damaged.insert(id);
+                corrupt.insert(id);
                 continue;
             };
-            if !named.contains(&NamedFile { id, size }) {
+            if !referenced.contains(&FileRef { id, size }) {
                 continue;
             }
-            let place = FilePlace {
+            let location = FileLocation {
                 writer,
-                ..listed.place
+                ..listed.location
             };
-            self.file(&keys::chunk_list(&place), list.as_bytes())?;
+            self.append_entry(&keys::chunk_list(&location), list.as_bytes())?;
             entries += 1;
-            let key = keys::file(&place);
-            if self.copy(bucket, &listed.place, &key, &list).await? {
-                lacking.remove(&id);
-                damaged.remove(&id);
-                written.files += 1;
-                written.bytes += size;
+            let key = keys::file(&location);
+            if self
+                .copy_file(bucket, &listed.location, &key, &list)
+                .await?
+            {
+                missing.remove(&id);
+                corrupt.remove(&id);
+                stats.files += 1;
+                stats.bytes += size;
             } else {
-                damaged.insert(id);
+                corrupt.insert(id);
             }
         }
-        written.damaged = damaged.len() as u64;
-        written.missing = lacking.difference(&damaged).count() as u64;
-        self.count_files(entries);
-        Ok(written)
+        stats.corrupt = corrupt.len() as u64;
+        stats.missing = missing.difference(&corrupt).count() as u64;
+        self.set_file_count(entries);
+        Ok(stats)
     }
 
-    /// Copies a file as it is, and says whether it is whole. Its size is written before its bytes are
-    /// read, so what turns out to be damaged can't be left out any more.
-    async fn copy(
+    /// Copies a file verbatim and returns whether it is intact. The tar header is written before
+    /// the content is read, so a corrupt file cannot be omitted afterwards.
+    async fn copy_file(
         &mut self,
         bucket: &Bucket,
-        from: &FilePlace,
+        source: &FileLocation,
         key: &str,
         list: &ChunkList,
     ) -> Result<bool, ArchiveError> {
         let size = list.size();
-        let mut header = header(size, self.now);
+        let mut header = tar_header(size, self.now);
         header.set_path(key)?;
         header.set_cksum();
         self.tar.get_mut().write_all(header.as_bytes())?;
-        let mut is_whole = true;
-        for start in (0..size).step_by(STRETCH as usize) {
-            let range = start..size.min(start + STRETCH);
-            let (bytes, is_good) = stretch(bucket, from, list, range).await?;
-            is_whole &= is_good;
+        let mut is_intact = true;
+        for start in (0..size).step_by(SCAN_RANGE_BYTES as usize) {
+            let range = start..size.min(start + SCAN_RANGE_BYTES);
+            let (bytes, is_valid) = read_verified_range(bucket, source, list, range).await?;
+            is_intact &= is_valid;
             self.tar.get_mut().write_all(&bytes)?;
         }
-        let padding = size.next_multiple_of(BLOCK) - size;
+        let padding = size.next_multiple_of(TAR_BLOCK_BYTES) - size;
         std::io::copy(&mut std::io::repeat(0).take(padding), self.tar.get_mut())?;
-        Ok(is_whole)
+        Ok(is_intact)
     }
 }
 
-/// Bytes of a file from where a chunk begins, and whether they are what its list says, which they
-/// aren't where they come otherwise however often they are read. Zeros are in the place of what the
-/// bucket hasn't.
-async fn stretch(
+/// Reads a chunk-aligned range of a file, retrying on a mismatch, and returns whether it matches
+/// the chunk list. Missing bytes are zero-filled.
+async fn read_verified_range(
     bucket: &Bucket,
-    place: &FilePlace,
+    location: &FileLocation,
     list: &ChunkList,
     range: Range<u64>,
 ) -> Result<(Vec<u8>, bool), BucketError> {
     let length = (range.end - range.start) as usize;
     let mut bytes = Vec::new();
-    for _ in 0..READS {
-        let Some(mut pieces) = bucket.read_file(place, range.clone()).await? else {
+    for _ in 0..READ_ATTEMPTS {
+        let Some(mut pieces) = bucket.read_file(location, range.clone()).await? else {
             break;
         };
         bytes = Vec::with_capacity(length);
         while let Some(piece) = pieces.try_next().await? {
             bytes.extend_from_slice(&piece);
         }
-        let mut chunks = (range.start / CHUNK..).zip(bytes.chunks(CHUNK as usize));
-        if bytes.len() == length && chunks.all(|(index, chunk)| list.is_chunk(index, chunk)) {
+        let mut chunks = (range.start / CHUNK_SIZE..).zip(bytes.chunks(CHUNK_SIZE as usize));
+        if bytes.len() == length && chunks.all(|(index, chunk)| list.matches_chunk(index, chunk)) {
             return Ok((bytes, true));
         }
     }
@@ -154,84 +158,83 @@ async fn stretch(
     Ok((bytes, false))
 }
 
-/// Puts a file of an archive in the bucket, with its chunk list, which came before it. False where
-/// they don't fit, and then it isn't there.
-pub(super) async fn put_file(
+/// Uploads a file from an archive together with its chunk list. Returns false, and stores nothing,
+/// if the two do not match.
+pub(super) async fn import_file(
     bucket: &Bucket,
-    place: &FilePlace,
+    location: &FileLocation,
     list: &[u8],
     entry: &mut Entry<'_, impl Read>,
 ) -> Result<bool, ArchiveError> {
-    let Ok(list) = ChunkList::read(&place.file, entry.size(), list) else {
+    let Ok(list) = ChunkList::parse(&location.file, entry.size(), list) else {
         return Ok(false);
     };
-    let mut parts = Parts {
+    let mut parts = PartReader {
         entry,
         list: &list,
-        next: 0,
+        next_chunk: 0,
     };
-    if list.size() <= FILE_PART {
-        let Some(part) = parts.next()? else {
+    if list.size() <= FILE_PART_BYTES {
+        let Some(part) = parts.next_part()? else {
             return Ok(false);
         };
-        bucket.put_file(place, part).await?;
+        bucket.put_file(location, part).await?;
     } else {
-        let upload = bucket.begin_file(place).await?;
-        match put_parts(bucket, place, &upload, &mut parts).await {
+        let upload = bucket.begin_upload(location).await?;
+        match put_parts(bucket, location, &upload, &mut parts).await {
             Ok(true) => {}
-            not_put => {
-                // What stands in its way stood in the parts' way too, and that is told.
-                let _ = bucket.give_up_file(place, &upload).await;
-                return not_put;
+            failure => {
+                // Best effort: report the original failure, which likely affects the abort too.
+                let _ = bucket.abort_upload(location, &upload).await;
+                return failure;
             }
         }
     }
-    bucket.put_chunk_list(place, &list).await?;
+    bucket.put_chunk_list(location, &list).await?;
     Ok(true)
 }
 
 async fn put_parts(
     bucket: &Bucket,
-    place: &FilePlace,
+    location: &FileLocation,
     upload: &str,
-    parts: &mut Parts<'_, '_, impl Read>,
+    parts: &mut PartReader<'_, '_, impl Read>,
 ) -> Result<bool, ArchiveError> {
     let mut tags = Vec::new();
-    for index in 0..parts.list.size().div_ceil(FILE_PART) {
-        let Some(part) = parts.next()? else {
+    for index in 0..parts.list.size().div_ceil(FILE_PART_BYTES) {
+        let Some(part) = parts.next_part()? else {
             return Ok(false);
         };
-        let index = u32::try_from(index).map_err(|_| BucketError::NoUpload)?;
-        let put = bucket.put_file_part(place, upload, index, part);
+        let index = u32::try_from(index).map_err(|_| BucketError::UploadNotFound)?;
+        let put = bucket.upload_part(location, upload, index, part);
         tags.push(put.await?);
     }
-    bucket.complete_file(place, upload, tags).await?;
+    bucket.complete_upload(location, upload, tags).await?;
     Ok(true)
 }
 
-/// A file as it is read, a part at a time.
-struct Parts<'a, 'entry, R: Read> {
+/// Splits an archived file into upload parts, verifying each chunk.
+struct PartReader<'a, 'entry, R: Read> {
     entry: &'a mut Entry<'entry, R>,
     list: &'a ChunkList,
-    /// The index of the next chunk.
-    next: u64,
+    next_chunk: u64,
 }
 
-impl<R: Read> Parts<'_, '_, R> {
-    /// The next part's chunks; `None` where one isn't what the list says.
-    fn next(&mut self) -> Result<Option<Vec<Bytes>>, ArchiveError> {
+impl<R: Read> PartReader<'_, '_, R> {
+    /// Reads the chunks of the next part. Returns `None` if one does not match the chunk list.
+    fn next_part(&mut self) -> Result<Option<Vec<Bytes>>, ArchiveError> {
         let mut part = Vec::new();
-        while (part.len() as u64) < FILE_PART / CHUNK {
-            let Some(length) = chunk_len(self.list.size(), self.next) else {
+        while (part.len() as u64) < FILE_PART_BYTES / CHUNK_SIZE {
+            let Some(length) = chunk_len(self.list.size(), self.next_chunk) else {
                 break;
             };
             let mut chunk = Vec::new();
             self.entry.by_ref().take(length).read_to_end(&mut chunk)?;
-            if !self.list.is_chunk(self.next, &chunk) {
+            if !self.list.matches_chunk(self.next_chunk, &chunk) {
                 return Ok(None);
             }
             part.push(Bytes::from(chunk));
-            self.next += 1;
+            self.next_chunk += 1;
         }
         Ok(Some(part))
     }

@@ -1,12 +1,13 @@
-//! Spaces in a tar: the layout of a bucket (05 §16.2, 08 §14.1), so that unpacked it is one, and
-//! beside each space's segments its constitution as it is handed around.
+//! Tar archives for exporting and importing spaces. An archive follows the bucket layout (05 §16.2,
+//! 08 §14.1), so it is a valid bucket once unpacked. It also has each space's constitution, in its
+//! shareable form, next to the segments.
 //!
 //! ```text
 //! <space>/space.json                      the constitution with its id
 //! <space>/<store writer>/000001-….seg     all versions, in the order they were written
-//! files/<space>/<store writer>/<id>.list, then <id>: each file that versions name
+//! files/<space>/<store writer>/<id>.list, then <id>: each referenced file
 //! host/carried/<space>.json, host/writers/<space>/<store writer>.json
-//! export.json                             last: what there is, or it was cut short
+//! export.json                             the manifest; written last to detect truncation
 //! ```
 
 mod files;
@@ -22,30 +23,30 @@ use store::StoreError;
 use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 
-pub use files::ArchivedFiles;
-pub use read::{Archive, ArchivedSpace, Taken};
-pub use write::{ArchiveWriter, Archived};
+pub use files::FileExportStats;
+pub use read::{ArchiveReader, ArchivedSpace, ImportStats};
+pub use write::{ArchiveWriter, ExportStats};
 
-/// The last file's format.
-const END_FORMAT: u64 = 1;
+/// Format version of `export.json`.
+const MANIFEST_FORMAT: u64 = 1;
 
-/// Why spaces could not be written into an archive, or taken out of it. None names any.
+/// An export or import failure. Messages never identify a space.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The file can't be read or written, or is no tar.
+    /// The file cannot be read or written, or is not a tar archive.
     #[error("archive I/O failed: {0}")]
     Io(#[from] std::io::Error),
-    /// Something in it isn't as in an archive of spaces.
-    #[error("invalid archive entry {place}: expected {expected}")]
-    Entry {
-        /// Its place in the archive, from 1.
-        place: u64,
-        /// What was expected there.
+    /// An entry does not follow the archive format.
+    #[error("invalid archive entry {index}: expected {expected}")]
+    InvalidEntry {
+        /// The entry's one-based position in the archive.
+        index: u64,
+        /// A description of the expected entry.
         expected: &'static str,
     },
-    /// The end is missing, or part of what it lists.
+    /// The manifest, or something that it lists, is missing.
     #[error("the archive is incomplete: {0}; copy or export it again")]
-    NotWhole(&'static str),
+    Incomplete(&'static str),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -54,45 +55,44 @@ pub enum ArchiveError {
     Bucket(#[from] BucketError),
 }
 
-/// What an entry of an archive is, by its path. No path is used for anything else.
+/// The parsed path of an archive entry. Raw paths are untrusted and have no other use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
-    /// What is in the archive.
-    End,
-    /// A space's constitution.
-    Space(ContentId),
-    /// One of its segments.
+enum EntryPath {
+    /// The list of the archive's contents.
+    Manifest,
+    Constitution(ContentId),
     Segment(ContentId, SegmentName),
-    /// The chunk list of a file of its, which comes next.
+    /// The chunk list of the file in the next entry.
     ChunkList(ContentId, FileId),
-    /// A file of its.
     File(ContentId, FileId),
-    /// A record of the host that wrote it, which is nobody else's.
-    OfItsHost,
+    /// A document private to the exporting host. Imports ignore it.
+    HostDocument,
 }
 
-impl Place {
-    fn of(path: &[u8]) -> Option<Place> {
+impl EntryPath {
+    fn parse(path: &[u8]) -> Option<EntryPath> {
         let path = std::str::from_utf8(path).ok()?;
-        // As where a bucket's folder was packed again.
+        // Repacking a bucket folder with `tar` adds this prefix.
         let path = path.strip_prefix("./").unwrap_or(path);
         let parts: Vec<&str> = path.split('/').collect();
         match parts[..] {
-            [keys::EXPORT] => Some(Place::End),
-            [keys::HOST, _, ..] => Some(Place::OfItsHost),
-            [space, keys::SPACE] => Some(Place::Space(ContentId::parse(space).ok()?)),
+            [keys::ARCHIVE_MANIFEST] => Some(EntryPath::Manifest),
+            [keys::HOST, _, ..] => Some(EntryPath::HostDocument),
+            [space, keys::ARCHIVE_CONSTITUTION] => {
+                Some(EntryPath::Constitution(ContentId::parse(space).ok()?))
+            }
             [keys::FILES, space, writer, name] => {
                 let _: WriterId = hex::decode_exact(writer)?;
                 let space = ContentId::parse(space).ok()?;
-                match name.strip_suffix(keys::LIST) {
-                    Some(id) => Some(Place::ChunkList(space, FileId::parse(id)?)),
-                    None => Some(Place::File(space, FileId::parse(name)?)),
+                match name.strip_suffix(keys::CHUNK_LIST_SUFFIX) {
+                    Some(id) => Some(EntryPath::ChunkList(space, FileId::parse(id)?)),
+                    None => Some(EntryPath::File(space, FileId::parse(name)?)),
                 }
             }
             [space, writer, name] => {
                 let _: WriterId = hex::decode_exact(writer)?;
                 let space = ContentId::parse(space).ok()?;
-                Some(Place::Segment(space, SegmentName::parse(name)?))
+                Some(EntryPath::Segment(space, SegmentName::parse(name)?))
             }
             _ => None,
         }
@@ -104,25 +104,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_in_a_bucket_has_a_place() {
+    fn only_paths_in_the_bucket_layout_parse() {
         let space = ContentId::of(b"a space");
         let writer = "ab".repeat(16);
-        let name = SegmentName::of(1, b"bytes");
+        let name = SegmentName::new(1, b"bytes");
         let segment = format!("{space}/{writer}/{name}");
-        assert_eq!(Place::of(b"export.json"), Some(Place::End));
-        let of_space = format!("./{space}/space.json");
-        assert_eq!(Place::of(of_space.as_bytes()), Some(Place::Space(space)));
-        let expected = Some(Place::Segment(space, name.clone()));
-        assert_eq!(Place::of(segment.as_bytes()), expected);
-        assert_eq!(Place::of(b"host/carried/some.json"), Some(Place::OfItsHost));
+        assert_eq!(EntryPath::parse(b"export.json"), Some(EntryPath::Manifest));
+        let constitution_path = format!("./{space}/space.json");
+        assert_eq!(
+            EntryPath::parse(constitution_path.as_bytes()),
+            Some(EntryPath::Constitution(space))
+        );
+        let expected = Some(EntryPath::Segment(space, name.clone()));
+        assert_eq!(EntryPath::parse(segment.as_bytes()), expected);
+        assert_eq!(
+            EntryPath::parse(b"host/carried/some.json"),
+            Some(EntryPath::HostDocument)
+        );
         let id = "cd".repeat(32);
         let file = format!("files/{space}/{writer}/{id}");
-        let read = FileId::parse(&id).unwrap();
-        let expected = Some(Place::File(space, read));
-        assert_eq!(Place::of(file.as_bytes()), expected);
-        let expected = Some(Place::ChunkList(space, read));
-        assert_eq!(Place::of(format!("{file}.list").as_bytes()), expected);
-        for odd in [
+        let file_id = FileId::parse(&id).unwrap();
+        let expected = Some(EntryPath::File(space, file_id));
+        assert_eq!(EntryPath::parse(file.as_bytes()), expected);
+        let expected = Some(EntryPath::ChunkList(space, file_id));
+        assert_eq!(
+            EntryPath::parse(format!("{file}.list").as_bytes()),
+            expected
+        );
+        for invalid in [
             "",
             "/",
             "host",
@@ -140,8 +149,8 @@ mod tests {
             &format!("files/{space}/{writer}/{name}"),
             &format!("files/{space}/{writer}/../{id}"),
         ] {
-            assert_eq!(Place::of(odd.as_bytes()), None, "{odd}");
+            assert_eq!(EntryPath::parse(invalid.as_bytes()), None, "{invalid}");
         }
-        assert_eq!(Place::of(b"\xff/space.json"), None);
+        assert_eq!(EntryPath::parse(b"\xff/space.json"), None);
     }
 }

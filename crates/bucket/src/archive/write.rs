@@ -1,157 +1,156 @@
-//! Writing spaces into an archive.
+//! Exports spaces to an archive.
 
 use std::collections::BTreeSet;
 use std::io::Write;
 
 use engine::rows::StoredVersion;
 use futures::{Stream, StreamExt};
-use minca_record::files::{NamedFile, named_files};
+use minca_record::files::{FileRef, file_refs};
 use minca_record::json::{self, Object, Value};
 use minca_record::segment::SegmentName;
 use minca_record::version::Version;
-use store::{CarriedSpace, StoreError};
+use store::{HostedSpace, StoreError};
 use tar::{Builder, Header};
 
-use super::{ArchiveError, END_FORMAT};
-use crate::bucket::{whole, writer_document};
-use crate::carried::Carried;
+use super::{ArchiveError, MANIFEST_FORMAT};
+use crate::bucket::{encode_writer_marker, json_number};
 use crate::keys::{self, WriterId};
 use crate::segmenter::{DEFAULT_SEGMENT_BYTES, PackedSegment, Segmenter};
+use crate::space_metadata::SpaceMetadata;
 
-/// Whoever unpacks a file may read and write it, and all others read it.
-const MODE: u32 = 0o644;
+/// Permissions of unpacked files.
+const FILE_MODE: u32 = 0o644;
 
-/// What was written of a space.
+/// The result of exporting one space's versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Archived {
-    /// Versions, whole and stubs.
+pub struct ExportStats {
+    /// Versions written, including stubs.
     pub versions: u64,
-    /// Segments they are in.
+    /// Segments written.
     pub segments: u64,
-    /// Bytes of these.
+    /// Total size of the segments.
     pub bytes: u64,
 }
 
-/// Writes spaces into an archive, one after the other; a segment at a time is in memory. One
-/// that isn't [finished](ArchiveWriter::finish) is known not to be whole.
+/// Writes spaces to an archive in sequence, buffering one segment at a time. Until
+/// [`finish`](ArchiveWriter::finish) writes the manifest, readers reject the archive as incomplete.
 pub struct ArchiveWriter<W: Write> {
     pub(super) tar: Builder<W>,
-    /// In seconds since 1970.
+    /// Unix seconds.
     pub(super) now: u64,
-    /// The files that versions of the space added last name.
-    pub(super) named: BTreeSet<NamedFile>,
+    /// The files referenced by the most recently added space.
+    pub(super) referenced_files: BTreeSet<FileRef>,
     spaces: Vec<Object>,
 }
 
 impl<W: Write> ArchiveWriter<W> {
-    /// An archive with nothing in it yet. `now` is in seconds since 1970.
+    /// Starts an empty archive. `now` is in Unix seconds.
     pub fn new(out: W, now: u64) -> ArchiveWriter<W> {
         ArchiveWriter {
             tar: Builder::new(out),
             now,
-            named: BTreeSet::new(),
+            referenced_files: BTreeSet::new(),
             spaces: Vec::new(),
         }
     }
 
-    /// Adds a space with all its versions, as a store writer of its own: `writer` is 16 random
-    /// bytes.
+    /// Adds a space with all its versions under a new store writer. `writer` is 16 random bytes.
     ///
     /// # Errors
-    /// [`ArchiveError`]. What there is then is not to be gone on with.
-    pub async fn add(
+    /// [`ArchiveError`]. The partial archive must be discarded.
+    pub async fn add_space(
         &mut self,
-        row: &CarriedSpace,
+        row: &HostedSpace,
         writer: WriterId,
         mut versions: impl Stream<Item = Result<StoredVersion, StoreError>> + Unpin,
-    ) -> Result<Archived, ArchiveError> {
-        let (space, record) = (&row.space, Carried::from(row));
-        let constitution = Value::Object(record.handed_around()?).canonical();
-        self.file(&keys::space_file(space), &constitution)?;
-        self.file(&keys::carried(space), &record.to_document()?)?;
-        let mark = keys::writer_record(space, &writer);
-        self.file(&mark, &writer_document(self.now))?;
+    ) -> Result<ExportStats, ArchiveError> {
+        let (space, metadata) = (&row.space, SpaceMetadata::from(row));
+        let constitution = Value::Object(metadata.constitution_with_id()?).canonical();
+        self.append_entry(&keys::archive_constitution(space), &constitution)?;
+        self.append_entry(&keys::space_metadata(space), &metadata.encode()?)?;
+        let marker_key = keys::writer_marker(space, &writer);
+        self.append_entry(&marker_key, &encode_writer_marker(self.now))?;
 
-        let mut archived = Archived::default();
-        self.named.clear();
+        let mut stats = ExportStats::default();
+        self.referenced_files.clear();
         let mut segmenter = Segmenter::new(DEFAULT_SEGMENT_BYTES);
         while let Some(version) = versions.next().await {
             let version = version?;
-            self.named.extend(files_of(&version));
+            self.referenced_files.extend(referenced_files(&version));
             if let Some(full) = segmenter.push(&version) {
-                self.segment(row, &writer, full, &mut archived)?;
+                self.append_segment(row, &writer, full, &mut stats)?;
             }
         }
         if let Some(last) = segmenter.finish() {
-            self.segment(row, &writer, last, &mut archived)?;
+            self.append_segment(row, &writer, last, &mut stats)?;
         }
-        let mut listed = Object::new();
-        listed.insert("id", space.to_string());
-        listed.insert("segments", whole(archived.segments));
-        listed.insert("versions", whole(archived.versions));
-        self.spaces.push(listed);
-        Ok(archived)
+        let mut manifest_entry = Object::new();
+        manifest_entry.insert("id", space.to_string());
+        manifest_entry.insert("segments", json_number(stats.segments));
+        manifest_entry.insert("versions", json_number(stats.versions));
+        self.spaces.push(manifest_entry);
+        Ok(stats)
     }
 
-    /// Ends the archive.
+    /// Writes the manifest and returns the flushed output.
     ///
     /// # Errors
     /// [`ArchiveError::Io`].
     pub fn finish(mut self) -> Result<W, ArchiveError> {
-        let mut end = Object::new();
-        end.insert("v", whole(END_FORMAT));
+        let mut manifest = Object::new();
+        manifest.insert("v", json_number(MANIFEST_FORMAT));
         let spaces = std::mem::take(&mut self.spaces).into_iter();
-        end.insert("spaces", spaces.map(Value::from).collect::<Vec<_>>());
-        self.file(keys::EXPORT, &end.canonical())?;
+        manifest.insert("spaces", spaces.map(Value::from).collect::<Vec<_>>());
+        self.append_entry(keys::ARCHIVE_MANIFEST, &manifest.canonical())?;
         let mut out = self.tar.into_inner()?;
         out.flush()?;
         Ok(out)
     }
 
-    fn segment(
+    fn append_segment(
         &mut self,
-        row: &CarriedSpace,
+        row: &HostedSpace,
         writer: &WriterId,
         segment: PackedSegment,
-        archived: &mut Archived,
+        stats: &mut ExportStats,
     ) -> Result<(), ArchiveError> {
-        archived.segments += 1;
-        archived.versions += segment.versions.len() as u64;
-        archived.bytes += segment.bytes.len() as u64;
-        let name = SegmentName::of(archived.segments, &segment.bytes).to_string();
-        self.file(&keys::segment(&row.space, writer, &name), &segment.bytes)
+        stats.segments += 1;
+        stats.versions += segment.versions.len() as u64;
+        stats.bytes += segment.bytes.len() as u64;
+        let name = SegmentName::new(stats.segments, &segment.bytes).to_string();
+        self.append_entry(&keys::segment(&row.space, writer, &name), &segment.bytes)
     }
 
-    /// Notes how many files there are of the space added last.
-    pub(super) fn count_files(&mut self, files: u64) {
-        if let Some(listed) = self.spaces.last_mut() {
-            listed.insert("files", whole(files));
+    /// Records the file count of the most recently added space in the manifest.
+    pub(super) fn set_file_count(&mut self, files: u64) {
+        if let Some(manifest_entry) = self.spaces.last_mut() {
+            manifest_entry.insert("files", json_number(files));
         }
     }
 
-    pub(super) fn file(&mut self, key: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
-        let mut header = header(bytes.len() as u64, self.now);
+    pub(super) fn append_entry(&mut self, key: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
+        let mut header = tar_header(bytes.len() as u64, self.now);
         Ok(self.tar.append_data(&mut header, key, bytes)?)
     }
 }
 
-/// Of a file of so many bytes, written `now`, in seconds since 1970; without its name.
-pub(super) fn header(size: u64, now: u64) -> Header {
-    // Its names have room for ours, which a reader need no extension for.
+/// A tar header without a path. `now` is the modification time in Unix seconds.
+pub(super) fn tar_header(size: u64, now: u64) -> Header {
+    // Our paths fit in ustar headers, so readers need no tar extensions.
     let mut header = Header::new_ustar();
     header.set_size(size);
-    header.set_mode(MODE);
+    header.set_mode(FILE_MODE);
     header.set_mtime(now);
     header
 }
 
-/// The files that a version names, if it is whole.
-fn files_of(stored: &StoredVersion) -> Vec<NamedFile> {
-    // Most name none, and aren't read for that.
+/// The files that a version references. A stub has none.
+fn referenced_files(stored: &StoredVersion) -> Vec<FileRef> {
+    // Fast path: most versions reference no files and need not be parsed.
     if stored.body.is_none() || memchr::memmem::find(&stored.envelope, b"\"files\"").is_none() {
         return Vec::new();
     }
-    let read = json::read(&stored.envelope, json::MESSAGE_DEPTH).ok();
-    let version = read.and_then(|value| Version::shape(value).ok());
-    version.as_ref().map(named_files).unwrap_or_default()
+    let parsed = json::from_slice(&stored.envelope, json::MAX_MESSAGE_DEPTH).ok();
+    let version = parsed.and_then(|value| Version::from_json(value).ok());
+    version.as_ref().map(file_refs).unwrap_or_default()
 }

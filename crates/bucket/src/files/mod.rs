@@ -1,12 +1,12 @@
-//! Files (05 §16.6): each an object under the prefix of the store writer that put it, its chunk
-//! list beside it.
+//! File storage (05 §16.6). Each file is one object under its store writer's prefix, next to its
+//! chunk list.
 //!
-//! A file of one part is put in one piece; of a larger one each part is in the bucket for good
-//! once it was put, whoever goes on.
+//! A single-part file is written with one request. Larger files use a multipart upload, whose parts
+//! are durable once written, so that any process can resume it.
 
-mod dropping;
-mod finding;
-mod reading;
+mod adoption;
+mod gc;
+mod read;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -14,37 +14,37 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
-use minca_record::files::{ChunkList, FileId, NamedFile};
+use minca_record::files::{ChunkList, FileId, FileRef};
 use minca_record::hex;
 use object_store::PutPayload;
-use store::KeptFile;
+use store::StoredFile;
 
 use crate::bucket::Bucket;
 use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 
-pub use dropping::delete_dropped_files;
-pub use engine::rows::FILE_PART;
-pub use finding::adopt_files;
-pub(crate) use finding::{ids_to_fetch, not_noted, writers_with_files};
-pub(crate) use reading::{MOST_LIST_BYTES, STRETCH};
+pub use adoption::adopt_files;
+pub(crate) use adoption::{pending_file_ids, unrecorded_files, writers_with_files};
+pub use engine::rows::FILE_PART_BYTES;
+pub use gc::delete_dropped_files;
+pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
 
-/// Where a file is in the bucket.
+/// The location of a file in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FilePlace {
-    /// The space it is of.
+pub struct FileLocation {
+    /// The space that the file belongs to.
     pub space: ContentId,
-    /// The store writer that put it.
+    /// The store writer that uploaded it.
     pub writer: [u8; 16],
-    /// Its id.
+    /// The file's id.
     pub file: FileId,
 }
 
-impl FilePlace {
-    /// Where a file is that the store knows to be whole.
-    pub fn of(space: &ContentId, file: &KeptFile) -> FilePlace {
-        FilePlace {
+impl FileLocation {
+    /// The location of a stored file.
+    pub fn from_stored(space: &ContentId, file: &StoredFile) -> FileLocation {
+        FileLocation {
             space: *space,
             writer: file.writer,
             file: file.named.id,
@@ -52,56 +52,60 @@ impl FilePlace {
     }
 }
 
-/// What a listing has of a file.
+/// A file found in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedFile {
-    /// Where it is.
-    pub place: FilePlace,
-    /// How many bytes there are of it; 0 where only its chunk list is there.
+    /// The file's location.
+    pub location: FileLocation,
+    /// Size in bytes, or 0 if only the chunk list exists.
     pub size: u64,
-    /// Whether its chunk list is there.
+    /// Whether the chunk list exists.
     pub has_list: bool,
 }
 
 impl ListedFile {
-    /// The file as it is if it is whole.
-    pub(crate) fn as_kept(&self) -> KeptFile {
-        let (id, size) = (self.place.file, self.size);
-        KeptFile {
-            named: NamedFile { id, size },
-            writer: self.place.writer,
+    /// The store's representation of this file, assuming that it is complete.
+    pub(crate) fn to_stored(self) -> StoredFile {
+        let (id, size) = (self.location.file, self.size);
+        StoredFile {
+            named: FileRef { id, size },
+            writer: self.location.writer,
         }
     }
 }
 
 impl Bucket {
-    /// Puts a file of at most one part ([`FILE_PART`]).
+    /// Uploads a file of at most one part ([`FILE_PART_BYTES`] bytes).
     ///
     /// # Errors
     /// [`BucketError`].
-    pub async fn put_file(&self, place: &FilePlace, bytes: Vec<Bytes>) -> Result<(), BucketError> {
-        let path = self.path(&keys::file(place));
+    pub async fn put_file(
+        &self,
+        location: &FileLocation,
+        bytes: Vec<Bytes>,
+    ) -> Result<(), BucketError> {
+        let path = self.path(&keys::file(location));
         let payload = PutPayload::from_iter(bytes);
         let put = self.store().put_opts(&path, payload, Default::default());
         put.await
             .map(drop)
-            .map_err(|error| BucketError::of(error, &path))
+            .map_err(|error| BucketError::from_request(error, &path))
     }
 
-    /// Puts a file's chunk list beside it.
+    /// Writes a file's chunk list next to the file.
     ///
     /// # Errors
     /// [`BucketError`].
     pub async fn put_chunk_list(
         &self,
-        place: &FilePlace,
+        location: &FileLocation,
         list: &ChunkList,
     ) -> Result<(), BucketError> {
         let bytes = Bytes::copy_from_slice(list.as_bytes());
-        self.put(&keys::chunk_list(place), bytes).await
+        self.put(&keys::chunk_list(location), bytes).await
     }
 
-    /// All files of a space, by store writer and id.
+    /// Lists a space's files, sorted by store writer and id.
     ///
     /// # Errors
     /// [`BucketError`].
@@ -114,7 +118,7 @@ impl Bucket {
             let parts = object.location.prefix_match(&prefix);
             let Some(found) = parts.and_then(|parts| {
                 let parts: Vec<_> = parts.collect();
-                read_key(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+                parse_file_key(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())
             }) else {
                 continue;
             };
@@ -127,7 +131,7 @@ impl Bucket {
         }
         let files = files.into_iter();
         let files = files.map(|((writer, file), (size, has_list))| ListedFile {
-            place: FilePlace {
+            location: FileLocation {
                 space: *space,
                 writer,
                 file,
@@ -138,27 +142,27 @@ impl Bucket {
         Ok(files.collect())
     }
 
-    /// Deletes files with their chunk lists, many in one request where the vendor can. What
-    /// isn't there is no error.
+    /// Deletes files and their chunk lists, in bulk if the provider supports it. Ignores missing
+    /// objects.
     ///
     /// # Errors
-    /// [`BucketError`]. Some may be deleted then.
-    pub async fn delete_files(&self, places: &[FilePlace]) -> Result<(), BucketError> {
-        let objects = places
+    /// [`BucketError`]. Some files may already have been deleted.
+    pub async fn delete_files(&self, locations: &[FileLocation]) -> Result<(), BucketError> {
+        let objects = locations
             .iter()
-            .flat_map(|place| [keys::file(place), keys::chunk_list(place)]);
+            .flat_map(|location| [keys::file(location), keys::chunk_list(location)]);
         self.delete_all(objects, keys::FILES).await?;
-        self.deletions().record(DeletionKind::File, places.len());
+        self.deletions().record(DeletionKind::File, locations.len());
         Ok(())
     }
 }
 
-/// Whose file an object below a space's files is, and whether it is the chunk list of one.
-fn read_key(parts: &[&str]) -> Option<(WriterId, FileId, bool)> {
+/// Parses a key below a space's file prefix into `(writer, file id, is chunk list)`.
+fn parse_file_key(parts: &[&str]) -> Option<(WriterId, FileId, bool)> {
     let [writer, name] = parts else {
         return None;
     };
-    let id = name.strip_suffix(keys::LIST);
+    let id = name.strip_suffix(keys::CHUNK_LIST_SUFFIX);
     let file = FileId::parse(id.unwrap_or(name))?;
     Some((hex::decode_exact(writer)?, file, id.is_some()))
 }

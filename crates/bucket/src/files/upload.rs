@@ -1,89 +1,95 @@
-//! Putting a file in parts, over several processes where it has to be.
+//! Multipart file uploads that another process can resume.
 
 use bytes::Bytes;
 use object_store::PutPayload;
 use object_store::multipart::PartId;
 
-use super::FilePlace;
+use super::FileLocation;
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::keys;
 
 impl Bucket {
-    /// Begins to put a file in parts. Gives the upload's name, by which any process goes on with
-    /// it or gives it up; a vendor without such names gives an empty one.
+    /// Starts a multipart upload. Returns its id, which any process can use to resume or abort it.
+    /// The id is empty if the provider has no upload ids.
     ///
     /// # Errors
     /// [`BucketError`].
-    pub async fn begin_file(&self, place: &FilePlace) -> Result<String, BucketError> {
-        let path = self.path(&keys::file(place));
-        let begun = self.store().create_multipart(&path).await;
-        begun.map_err(|error| BucketError::of(error, &path))
+    pub async fn begin_upload(&self, location: &FileLocation) -> Result<String, BucketError> {
+        let path = self.path(&keys::file(location));
+        let result = self.store().create_multipart(&path).await;
+        result.map_err(|error| BucketError::from_request(error, &path))
     }
 
-    /// Puts the part at `index`, from 0: [`FILE_PART`](super::FILE_PART) bytes, but for the
-    /// last. It is in the bucket for good once this returns, under the tag it gives. One that was
-    /// put before may be put again; the tag given last is then the part's.
+    /// Uploads the part at the zero-based `index` and returns its tag. Every part but the last must
+    /// have [`FILE_PART_BYTES`](super::FILE_PART) bytes. The part is durable on return. If it is uploaded
+    /// again, the latest tag applies.
     ///
     /// # Errors
-    /// [`BucketError`]; [`BucketError::NoUpload`] where the file is to be begun anew.
-    pub async fn put_file_part(
+    /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
+    pub async fn upload_part(
         &self,
-        place: &FilePlace,
-        upload: &str,
+        location: &FileLocation,
+        upload_id: &str,
         index: u32,
         bytes: Vec<Bytes>,
     ) -> Result<String, BucketError> {
-        let (path, upload) = (self.path(&keys::file(place)), upload.to_owned());
+        let (path, upload_id) = (self.path(&keys::file(location)), upload_id.to_owned());
         let bytes = PutPayload::from_iter(bytes);
-        let put = self.store().put_part(&path, &upload, index as usize, bytes);
+        let put = self
+            .store()
+            .put_part(&path, &upload_id, index as usize, bytes);
         match put.await {
             Ok(part) => Ok(part.content_id),
-            Err(error) => Err(BucketError::of_upload(error, &path)),
+            Err(error) => Err(BucketError::from_upload(error, &path)),
         }
     }
 
-    /// Makes the file of its parts, by their tags in order. May be called again after it failed,
-    /// whether it took effect or not.
+    /// Assembles the file from its parts, given their tags in order. Safe to retry after a failure,
+    /// whether or not the failed call took effect.
     ///
     /// # Errors
-    /// [`BucketError`]; [`BucketError::NoUpload`] where the file is to be begun anew.
-    pub async fn complete_file(
+    /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
+    pub async fn complete_upload(
         &self,
-        place: &FilePlace,
-        upload: &str,
+        location: &FileLocation,
+        upload_id: &str,
         parts: Vec<String>,
     ) -> Result<(), BucketError> {
-        let (path, upload) = (self.path(&keys::file(place)), upload.to_owned());
+        let (path, upload_id) = (self.path(&keys::file(location)), upload_id.to_owned());
         let parts = parts.into_iter().map(|content_id| PartId { content_id });
         let completed = self
             .store()
-            .complete_multipart(&path, &upload, parts.collect());
+            .complete_multipart(&path, &upload_id, parts.collect());
         let Err(error) = completed.await else {
             return Ok(());
         };
-        // Vendors differ in what they say of an upload that was completed before. What tells is
-        // whether the file is there, and not another's remains: that costs reading it, and is rare.
-        match self.is_whole(place).await {
+        // Providers differ in how they report an already completed upload. Verify the object
+        // instead, since it could be stale data. This reads the whole file, but is rare.
+        match self.is_file_intact(location).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(BucketError::of_upload(error, &path)),
+            Ok(false) => Err(BucketError::from_upload(error, &path)),
             Err(error) => Err(error),
         }
     }
 
-    /// Gives up an upload and what was put of it. One that isn't there any more is no error.
+    /// Aborts an upload and discards its parts. Succeeds if the upload no longer exists.
     ///
     /// # Errors
     /// [`BucketError`].
-    pub async fn give_up_file(&self, place: &FilePlace, upload: &str) -> Result<(), BucketError> {
-        let path = self.path(&keys::file(place));
-        let given_up = self
+    pub async fn abort_upload(
+        &self,
+        location: &FileLocation,
+        upload_id: &str,
+    ) -> Result<(), BucketError> {
+        let path = self.path(&keys::file(location));
+        let result = self
             .store()
-            .abort_multipart(&path, &upload.to_owned())
+            .abort_multipart(&path, &upload_id.to_owned())
             .await;
-        match given_up.map_err(|error| BucketError::of_upload(error, &path)) {
-            Err(BucketError::NoUpload) => Ok(()),
-            given_up => given_up,
+        match result.map_err(|error| BucketError::from_upload(error, &path)) {
+            Err(BucketError::UploadNotFound) => Ok(()),
+            result => result,
         }
     }
 }

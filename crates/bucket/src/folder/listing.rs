@@ -1,4 +1,4 @@
-//! Listing a folder's objects in the order of their keys.
+//! Lists the objects in a folder in key order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,20 +11,20 @@ use super::metadata::object_meta;
 use super::names::{MAX_PARTS, key_part};
 use super::staging::Folder;
 
-/// A walk over all objects under a prefix, a page at a time.
+/// A paginated depth-first walk over the objects under a prefix.
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// The open directories from the prefix down to where the walk is.
+    /// The stack of open directories, from the prefix to the current position.
     levels: Vec<Level>,
 }
 
 #[derive(Debug)]
 struct Level {
     directory: Directory,
-    left: VecDeque<Child>,
+    remaining: VecDeque<Child>,
 }
 
-/// A name in a directory that stands for a part of a key.
+/// A directory entry whose name decodes to a key part.
 #[derive(Debug)]
 struct Child {
     name: Vec<u8>,
@@ -49,18 +49,18 @@ impl Walk {
         Ok(Self { levels })
     }
 
-    /// The next objects, `limit` unless fewer are left.
-    pub(super) fn page(&mut self, limit: usize) -> io::Result<Vec<ObjectMeta>> {
+    /// Returns up to `limit` more objects.
+    pub(super) fn next_page(&mut self, limit: usize) -> io::Result<Vec<ObjectMeta>> {
         let mut page = Vec::new();
         while page.len() < limit {
             let Some(level) = self.levels.last_mut() else {
                 break;
             };
-            let Some(child) = level.left.pop_front() else {
+            let Some(child) = level.remaining.pop_front() else {
                 self.levels.pop();
                 continue;
             };
-            // Either may be gone by now, and is then left out.
+            // Entries deleted since the directory was read are skipped.
             if child.is_directory {
                 if child.key.parts_count() >= MAX_PARTS {
                     continue;
@@ -83,12 +83,15 @@ impl Walk {
 
 impl Level {
     fn new(directory: Directory, key: &Path) -> io::Result<Self> {
-        let left = children(&directory, key)?.into();
-        Ok(Self { directory, left })
+        let remaining = children(&directory, key)?.into();
+        Ok(Self {
+            directory,
+            remaining,
+        })
     }
 }
 
-/// The objects right under a prefix, and the prefixes that more are under.
+/// Lists the objects and common prefixes directly under `prefix`.
 pub(super) fn list_one_level(
     folder: &Folder,
     prefix: &Path,
@@ -99,7 +102,7 @@ pub(super) fn list_one_level(
     if let Some(directory) = open(&folder.root, names)? {
         for child in children(&directory, prefix)? {
             if child.is_directory {
-                if holds_an_object(&directory, &child)? {
+                if contains_object(&directory, &child)? {
                     common_prefixes.push(child.key);
                 }
             } else if let Some(stat) = directory.file_stat(&child.name)? {
@@ -107,7 +110,7 @@ pub(super) fn list_one_level(
             }
         }
     }
-    // Unlike a listing's, this order is that of the prefixes without their `/`.
+    // Unlike objects, prefixes sort without their trailing `/`.
     common_prefixes.sort();
     Ok(ListResult {
         common_prefixes,
@@ -116,8 +119,8 @@ pub(super) fn list_one_level(
     })
 }
 
-/// Whether a directory, or one in it, has a file: a crash may leave empty ones.
-fn holds_an_object(parent: &Directory, child: &Child) -> io::Result<bool> {
+/// Whether a directory tree contains a file. A crash can leave empty directories.
+fn contains_object(parent: &Directory, child: &Child) -> io::Result<bool> {
     let Some(directory) = parent.child(&child.name)? else {
         return Ok(false);
     };
@@ -125,7 +128,7 @@ fn holds_an_object(parent: &Directory, child: &Child) -> io::Result<bool> {
     let mut walk = Walk {
         levels: vec![level],
     };
-    Ok(!walk.page(1)?.is_empty())
+    Ok(!walk.next_page(1)?.is_empty())
 }
 
 fn open(root: &Directory, names: &[String]) -> io::Result<Option<Directory>> {
@@ -139,23 +142,22 @@ fn open(root: &Directory, names: &[String]) -> io::Result<Option<Directory>> {
     Ok(current)
 }
 
-/// A directory's children in the order of the keys under them: a directory sorts
-/// as the part and the `/` that follows it.
+/// A directory's children in key order. A subdirectory sorts as its key part followed by `/`.
 fn children(directory: &Directory, key: &Path) -> io::Result<Vec<Child>> {
     let mut children: Vec<(Vec<u8>, Child)> = Vec::new();
     for entry in directory.entries()? {
         let Some(part) = key_part(&entry.name) else {
             continue;
         };
-        let Some(key) = key_under(key, &part) else {
+        let Some(key) = child_key(key, &part) else {
             continue;
         };
-        let mut order = part.into_bytes();
+        let mut sort_key = part.into_bytes();
         if entry.is_directory {
-            order.push(b'/');
+            sort_key.push(b'/');
         }
         children.push((
-            order,
+            sort_key,
             Child {
                 name: entry.name,
                 key,
@@ -167,8 +169,8 @@ fn children(directory: &Directory, key: &Path) -> io::Result<Vec<Child>> {
     Ok(children.into_iter().map(|(_, child)| child).collect())
 }
 
-/// The key one part further down; `None` where no key has such a part.
-fn key_under(key: &Path, part: &str) -> Option<Path> {
+/// Appends `part` to `key`. Returns `None` if it is not a valid key part.
+fn child_key(key: &Path, part: &str) -> Option<Path> {
     PathPart::parse(part).ok()?;
     if key.is_root() {
         return Path::parse(part).ok();

@@ -1,4 +1,4 @@
-//! Where in the folder a key's object is.
+//! Maps an object key to its directories and file name.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use object_store::path::Path;
 use super::directory::Directory;
 use super::names::{KeyError, MAX_PARTS, file_name};
 
-/// A key as file names: directories, then the file (05 §14.1).
+/// A key encoded as directory names and a file name (05 §14.1).
 #[derive(Clone, Debug)]
 pub(super) struct Location {
     directories: Vec<String>,
@@ -15,7 +15,7 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn of(key: &Path) -> Result<Self, KeyError> {
+    pub(super) fn from_key(key: &Path) -> Result<Self, KeyError> {
         let mut directories = file_names(key)?;
         let file = directories.pop().ok_or(KeyError::Empty)?;
         Ok(Self { directories, file })
@@ -25,8 +25,8 @@ impl Location {
         self.file.as_bytes()
     }
 
-    /// Opens the directories on the way from the root, the last one holding the
-    /// file; `None` if one isn't there.
+    /// Opens each directory from the root down to the file's parent. Returns `None` if one is
+    /// missing.
     pub(super) fn open_directories(&self, root: &Directory) -> io::Result<Option<Vec<Directory>>> {
         let mut opened: Vec<Directory> = Vec::with_capacity(self.directories.len());
         for name in &self.directories {
@@ -38,21 +38,20 @@ impl Location {
         Ok(Some(opened))
     }
 
-    /// As [`Location::open_directories`], making what is missing.
-    pub(super) fn make_directories(&self, root: &Directory) -> io::Result<Vec<Directory>> {
+    /// Like [`Location::open_directories`], but creates missing directories.
+    pub(super) fn create_directories(&self, root: &Directory) -> io::Result<Vec<Directory>> {
         let mut opened: Vec<Directory> = Vec::with_capacity(self.directories.len());
         for name in &self.directories {
             let child = opened
                 .last()
                 .unwrap_or(root)
-                .child_or_new(name.as_bytes())?;
+                .ensure_child(name.as_bytes())?;
             opened.push(child);
         }
         Ok(opened)
     }
 
-    /// Removes the file, and the directories that are empty without it. Nothing
-    /// there to remove is no error.
+    /// Removes the file and any ancestors that become empty. Succeeds if the file does not exist.
     pub(super) fn remove(&self, root: &Directory) -> io::Result<()> {
         let Some(opened) = self.open_directories(root)? else {
             return Ok(());
@@ -78,7 +77,7 @@ impl Location {
     }
 }
 
-/// The file names of a prefix's parts; none for the root.
+/// Encodes each part of a key or prefix as a file name. Empty for the root.
 pub(super) fn file_names(key: &Path) -> Result<Vec<String>, KeyError> {
     if key.parts_count() > MAX_PARTS {
         return Err(KeyError::TooDeep);

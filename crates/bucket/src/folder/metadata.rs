@@ -1,4 +1,4 @@
-//! What is told of an object: its size, when it was written, and a tag of its content.
+//! Derives object metadata (size, modification time and ETag) from a file's `stat`.
 
 use chrono::{DateTime, Utc};
 use object_store::ObjectMeta;
@@ -15,7 +15,7 @@ pub(super) fn object_meta(location: Path, stat: &Stat) -> ObjectMeta {
     }
 }
 
-/// Changes with every replacement: a new file has another inode, time or size.
+/// Changes whenever the object is replaced, because the inode, time or size differs.
 pub(super) fn e_tag(stat: &Stat) -> String {
     format!(
         "\"{:x}-{:x}-{:x}-{:x}\"",
@@ -32,6 +32,6 @@ fn size(stat: &Stat) -> u64 {
 
 fn last_modified(stat: &Stat) -> DateTime<Utc> {
     let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
-    // A time no calendar has is somebody's joke on a file of theirs.
+    // A foreign file may have an out-of-range timestamp.
     DateTime::from_timestamp(stat.st_mtime, nanoseconds).unwrap_or(DateTime::UNIX_EPOCH)
 }

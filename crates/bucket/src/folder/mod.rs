@@ -1,19 +1,19 @@
-//! A folder as an object store, laid out as 05 §14 has it.
+//! An object store backed by a local folder, with the layout of 05 §14.
 //!
-//! Every `/`-separated part of a key is a directory and the last one the file,
-//! each spelled as §14.2 says, so other programs that follow part 05 can share
-//! the folder. A key can't be an object and the beginning of another's at once.
+//! The last `/`-separated part of a key is the file and the others are directories. Names are
+//! encoded as in §14.2, so other implementations of part 05 can share the folder. A key cannot be
+//! both an object and a prefix of another key.
 
 mod directory;
 mod listing;
 mod location;
 mod metadata;
 mod names;
-mod parts;
-mod reading;
+mod read;
+mod resumable_upload;
 mod staging;
 mod upload;
-mod writing;
+mod write;
 
 use std::fs::File;
 use std::io;
@@ -32,35 +32,35 @@ use object_store::{
 use listing::Walk;
 use location::{Location, file_names};
 pub use names::KeyError;
-use staging::{Folder, Publish, Staged};
+use staging::{Folder, PublishMode, StagedFile};
 use upload::FolderUpload;
 
-/// What object_store's own errors call this kind of store.
-const STORE: &str = "folder";
+/// The store name in `object_store` errors.
+const STORE_NAME: &str = "folder";
 
-/// Objects found in one go on the blocking threads.
-const LIST_PAGE: usize = 1_000;
+/// Objects listed per blocking task.
+const LIST_PAGE_SIZE: usize = 1_000;
 
-/// Deletes under way at once in one [`ObjectStore::delete_stream`].
-const DELETES_AT_ONCE: usize = 8;
+/// Concurrency limit of one [`ObjectStore::delete_stream`] call.
+const CONCURRENT_DELETES: usize = 8;
 
-/// Why a folder could not be opened.
+/// A failure to open a folder.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenFolderError {
-    /// The writer's name would not do as a file name.
+    /// The writer name is not usable as a file name.
     #[error("expected a writer name of 1 to 64 characters of a-z, 0-9 and -")]
     WriterName,
-    /// The folder, or what this writer left unfinished in it, could not be reached.
+    /// The folder or this writer's staging directory is inaccessible.
     #[error("cannot open the folder: {cause}: {0}", cause = crate::diagnosis::diagnose_folder(.0))]
     Io(#[from] io::Error),
 }
 
 /// An [`ObjectStore`] over a folder (05 §14).
 ///
-/// A file is written aside under a name ending in `.tmp`, synced, moved into
-/// place, and its directory synced, so an object that was put survives a crash
-/// and one that was being put is not seen. Links are neither followed nor listed.
-/// Listings are in the order of keys. Deleting what isn't there succeeds, as in S3.
+/// Each object is written to a `.tmp` file, synced and renamed into place, and then its directory
+/// is synced. A completed write therefore survives a crash, and a partial one is never visible.
+/// Symbolic links are neither followed nor listed. Listings are in key order. Deleting a missing
+/// object succeeds, as in S3.
 ///
 /// Conditional updates and attributes are not supported.
 #[derive(Clone, Debug)]
@@ -69,20 +69,21 @@ pub struct FolderStore {
 }
 
 impl FolderStore {
-    /// Opens a folder, making it if it is missing, and removes what `writer` left
-    /// unfinished in it when it last ended: all but uploads in parts that have a name
-    /// ([`MultipartStore`](object_store::multipart::MultipartStore)), which any writer goes on with.
-    /// No two programs (or two stores in one)
-    /// may have the folder open under one writer's name at the same time.
+    /// Opens a folder, creating it if necessary, and removes the temporary files that `writer` left
+    /// behind. Resumable uploads ([`MultipartStore`](object_store::multipart::MultipartStore)) are
+    /// kept, because any writer can continue them.
+    ///
+    /// Only one store at a time, across all processes, may open the folder with a given writer
+    /// name.
     pub async fn open(
         path: impl Into<PathBuf>,
         writer: &str,
     ) -> std::result::Result<Self, OpenFolderError> {
-        let fits = matches!(writer.len(), 1..=64)
+        let is_valid = matches!(writer.len(), 1..=64)
             && writer
                 .bytes()
                 .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-        if !fits {
+        if !is_valid {
             return Err(OpenFolderError::WriterName);
         }
         let (path, writer) = (path.into(), writer.to_owned());
@@ -93,17 +94,17 @@ impl FolderStore {
         })
     }
 
-    /// Leaves the folder as if this writer had never had it open, but for its objects: for
-    /// a writer whose name isn't used again. Nothing can be put after.
+    /// Removes this writer's staging directory and keeps its objects. Use it if the writer name
+    /// will not be reused. Later writes fail.
     pub async fn retire(self) {
-        // Fails only with the runtime, and then the name is left.
+        // Fails only if the runtime shuts down, which leaves the directory behind.
         let _ = tokio::task::spawn_blocking(move || self.folder.retire()).await;
     }
 }
 
 impl std::fmt::Display for FolderStore {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(STORE)
+        formatter.write_str(STORE_NAME)
     }
 }
 
@@ -116,8 +117,8 @@ impl ObjectStore for FolderStore {
         options: PutOptions,
     ) -> Result<PutResult> {
         let publish = match options.mode {
-            PutMode::Overwrite => Publish::Replace,
-            PutMode::Create => Publish::OnlyNew,
+            PutMode::Overwrite => PublishMode::Replace,
+            PutMode::Create => PublishMode::CreateNew,
             PutMode::Update(_) => return Err(unsupported("a conditional update")),
         };
         if !options.attributes.is_empty() {
@@ -126,9 +127,9 @@ impl ObjectStore for FolderStore {
         let location = locate(key)?;
         let folder = Arc::clone(&self.folder);
         blocking(key, move || {
-            let staged = Staged::create(folder)?;
+            let staged = StagedFile::create(folder)?;
             staged.write_at(&payload, 0)?;
-            put_in_place(&staged, &location, publish)
+            publish_staged(&staged, &location, publish)
         })
         .await
     }
@@ -143,12 +144,12 @@ impl ObjectStore for FolderStore {
         }
         let location = locate(key)?;
         let folder = Arc::clone(&self.folder);
-        let staged = blocking(key, move || Staged::create(folder)).await?;
+        let staged = blocking(key, move || StagedFile::create(folder)).await?;
         Ok(Box::new(FolderUpload::new(key.clone(), location, staged)))
     }
 
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
-        reading::get(&self.folder, key, options).await
+        read::get(&self.folder, key, options).await
     }
 
     fn delete_stream(
@@ -165,14 +166,14 @@ impl ObjectStore for FolderStore {
                 Ok(key)
             }
         })
-        .buffered(DELETES_AT_ONCE)
+        .buffered(CONCURRENT_DELETES)
         .boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let folder = Arc::clone(&self.folder);
         let prefix = prefix.cloned().unwrap_or_default();
-        let pages = stream::try_unfold(Listing::Start, move |state| {
+        let pages = stream::try_unfold(ListingState::Start, move |state| {
             next_page(Arc::clone(&folder), prefix.clone(), state)
         });
         pages
@@ -186,7 +187,7 @@ impl ObjectStore for FolderStore {
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let prefix = prefix.cloned().unwrap_or_default();
-        let names = file_names(&prefix).map_err(refused)?;
+        let names = file_names(&prefix).map_err(invalid_key)?;
         let folder = Arc::clone(&self.folder);
         let key = prefix.clone();
         blocking(&key, move || {
@@ -197,25 +198,25 @@ impl ObjectStore for FolderStore {
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
         let publish = match options.mode {
-            CopyMode::Overwrite => Publish::Replace,
-            CopyMode::Create => Publish::OnlyNew,
+            CopyMode::Overwrite => PublishMode::Replace,
+            CopyMode::Create => PublishMode::CreateNew,
         };
         let (source, target) = (locate(from)?, locate(to)?);
         let folder = Arc::clone(&self.folder);
-        let opened = blocking(from, move || reading::open(&folder, &source)).await?;
+        let opened = blocking(from, move || read::open(&folder, &source)).await?;
         let folder = Arc::clone(&self.folder);
         blocking(to, move || {
-            let staged = Staged::create(folder)?;
+            let staged = StagedFile::create(folder)?;
             io::copy(&mut &opened, &mut staged.file())?;
-            put_in_place(&staged, &target, publish)
+            publish_staged(&staged, &target, publish)
         })
         .await?;
         Ok(())
     }
 }
 
-/// How far a listing is.
-enum Listing {
+/// The state of a paginated listing.
+enum ListingState {
     Start,
     Walking(Walk),
 }
@@ -223,22 +224,26 @@ enum Listing {
 async fn next_page(
     folder: Arc<Folder>,
     prefix: Path,
-    state: Listing,
-) -> Result<Option<(Vec<ObjectMeta>, Listing)>> {
-    let names = file_names(&prefix).map_err(refused)?;
+    state: ListingState,
+) -> Result<Option<(Vec<ObjectMeta>, ListingState)>> {
+    let names = file_names(&prefix).map_err(invalid_key)?;
     let key = prefix.clone();
     blocking(&key, move || {
         let mut walk = match state {
-            Listing::Start => Walk::new(&folder, &prefix, &names)?,
-            Listing::Walking(walk) => walk,
+            ListingState::Start => Walk::new(&folder, &prefix, &names)?,
+            ListingState::Walking(walk) => walk,
         };
-        let page = walk.page(LIST_PAGE)?;
-        Ok((!page.is_empty()).then_some((page, Listing::Walking(walk))))
+        let page = walk.next_page(LIST_PAGE_SIZE)?;
+        Ok((!page.is_empty()).then_some((page, ListingState::Walking(walk))))
     })
     .await
 }
 
-fn put_in_place(staged: &Staged, location: &Location, publish: Publish) -> io::Result<PutResult> {
+fn publish_staged(
+    staged: &StagedFile,
+    location: &Location,
+    publish: PublishMode,
+) -> io::Result<PutResult> {
     staged.publish(location, publish)?;
     put_result(staged.file())
 }
@@ -253,34 +258,34 @@ fn put_result(file: &File) -> io::Result<PutResult> {
 }
 
 fn locate(key: &Path) -> Result<Location> {
-    Location::of(key).map_err(refused)
+    Location::from_key(key).map_err(invalid_key)
 }
 
-fn refused(error: KeyError) -> object_store::Error {
+fn invalid_key(error: KeyError) -> object_store::Error {
     object_store::Error::Generic {
-        store: STORE,
+        store: STORE_NAME,
         source: error.into(),
     }
 }
 
-fn unsupported(what: &str) -> object_store::Error {
+fn unsupported(operation: &str) -> object_store::Error {
     object_store::Error::NotImplemented {
-        operation: what.to_owned(),
-        implementer: STORE.to_owned(),
+        operation: operation.to_owned(),
+        implementer: STORE_NAME.to_owned(),
     }
 }
 
-/// Runs file calls on the threads kept for what blocks.
+/// Runs file I/O on the blocking thread pool.
 async fn blocking<T: Send + 'static>(
     key: &Path,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
-    let result = done.map_err(|error| failed(key, io::Error::other(error)))?;
-    result.map_err(|error| failed(key, error))
+    let joined = tokio::task::spawn_blocking(work).await;
+    let result = joined.map_err(|error| map_io_error(key, io::Error::other(error)))?;
+    result.map_err(|error| map_io_error(key, error))
 }
 
-fn failed(key: &Path, error: io::Error) -> object_store::Error {
+fn map_io_error(key: &Path, error: io::Error) -> object_store::Error {
     let path = key.to_string();
     match error.kind() {
         io::ErrorKind::NotFound => object_store::Error::NotFound {
@@ -296,7 +301,7 @@ fn failed(key: &Path, error: io::Error) -> object_store::Error {
             source: error.into(),
         },
         _ => object_store::Error::Generic {
-            store: STORE,
+            store: STORE_NAME,
             source: error.into(),
         },
     }

@@ -1,4 +1,4 @@
-//! Files on their way in: written aside, synced, then moved into place (05 §14.3).
+//! Atomic writes: a file is staged, synced and then renamed into place (05 §14.3).
 
 use std::fs::File;
 use std::io;
@@ -10,32 +10,30 @@ use object_store::PutPayload;
 
 use super::directory::Directory;
 use super::location::Location;
-use super::names::UNFINISHED;
-use super::writing::write_all_at;
+use super::names::TEMP_SUFFIX;
+use super::write::write_all_at;
 
-/// How often a directory may vanish under a write before that is an error. It
-/// does when another task deletes its last file just then.
-const ATTEMPTS: usize = 16;
+/// Limits retries when a concurrent delete removes the emptied destination directory.
+const MAX_PUBLISH_ATTEMPTS: usize = 16;
 
-/// The root, and a directory of this writer's own for what isn't finished. Its
-/// name ends in `.tmp` like those of the files in it, so no reader looks there,
-/// and this writer finds its own leftovers without a search.
+/// The root directory and this writer's staging directory. The staging directory and its files end
+/// in `.tmp`, so readers ignore them, and the writer finds its leftovers without a scan.
 #[derive(Debug)]
 pub(super) struct Folder {
     pub(super) root: Directory,
     staging: Directory,
     staging_name: String,
-    next: AtomicU64,
+    next_file_number: AtomicU64,
 }
 
 impl Folder {
-    /// Opens the folder and removes what this writer left unfinished.
+    /// Opens the folder and removes this writer's leftover temporary files.
     pub(super) fn open(path: &std::path::Path, writer: &str) -> io::Result<Self> {
         let root = Directory::open_root(path)?;
-        let staging_name = format!("{writer}{UNFINISHED}");
-        let staging = root.child_or_new(staging_name.as_bytes())?;
+        let staging_name = format!("{writer}{TEMP_SUFFIX}");
+        let staging = root.ensure_child(staging_name.as_bytes())?;
         for entry in staging.entries()? {
-            if !entry.is_directory && entry.name.ends_with(UNFINISHED.as_bytes()) {
+            if !entry.is_directory && entry.name.ends_with(TEMP_SUFFIX.as_bytes()) {
                 staging.remove_file(&entry.name)?;
             }
         }
@@ -43,36 +41,36 @@ impl Folder {
             root,
             staging,
             staging_name,
-            next: AtomicU64::new(0),
+            next_file_number: AtomicU64::new(0),
         })
     }
 
-    /// Removes this writer's directory, unless something unfinished is in it.
+    /// Removes the staging directory if it is empty.
     pub(super) fn retire(&self) {
         self.root.remove_directory(self.staging_name.as_bytes());
     }
 }
 
-/// Whether an object may be replaced.
+/// Whether publishing may replace an existing object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Publish {
+pub(super) enum PublishMode {
     Replace,
-    OnlyNew,
+    CreateNew,
 }
 
-/// A file not yet in place. Dropped before it is, it is removed.
+/// A temporary file that is removed on drop unless it was renamed into place.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(super) struct StagedFile {
     folder: Arc<Folder>,
     name: String,
     file: File,
     published: AtomicBool,
 }
 
-impl Staged {
+impl StagedFile {
     pub(super) fn create(folder: Arc<Folder>) -> io::Result<Self> {
-        let number = folder.next.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{number}{UNFINISHED}");
+        let number = folder.next_file_number.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{number}{TEMP_SUFFIX}");
         let file = folder.staging.create_file(name.as_bytes())?;
         Ok(Self {
             folder,
@@ -92,42 +90,43 @@ impl Staged {
         &self.file
     }
 
-    /// Brings the file to the disk and into place, and the place to the disk.
-    pub(super) fn publish(&self, location: &Location, publish: Publish) -> io::Result<()> {
+    /// Syncs the file, moves it into place and syncs the destination directory.
+    pub(super) fn publish(&self, location: &Location, publish: PublishMode) -> io::Result<()> {
         self.file.sync_all()?;
         let (from, to) = (self.name.as_bytes(), location.file_name());
         let staging = &self.folder.staging;
         move_into_place(&self.folder.root, location, |directory| {
             match publish {
-                Publish::Replace => {
+                PublishMode::Replace => {
                     staging.rename(from, directory, to)?;
                     self.published.store(true, Ordering::Release);
                 }
-                // The staged name is left to be removed when this is dropped.
-                Publish::OnlyNew => staging.link(from, directory, to)?,
+                // `Drop` removes the staged name.
+                PublishMode::CreateNew => staging.link(from, directory, to)?,
             }
             Ok(())
         })
     }
 }
 
-/// Makes the directories of a place, has a file moved there by `into`, and brings the place to
-/// the disk.
+/// Creates the directories of `location`, calls `move_file` with the innermost one, and syncs it.
 pub(super) fn move_into_place(
     root: &Directory,
     location: &Location,
-    into: impl Fn(&Directory) -> io::Result<()>,
+    move_file: impl Fn(&Directory) -> io::Result<()>,
 ) -> io::Result<()> {
-    let try_to = || {
-        let made = location.make_directories(root)?;
-        let directory = made.last().unwrap_or(root);
-        into(directory)?;
+    let try_move = || {
+        let directories = location.create_directories(root)?;
+        let directory = directories.last().unwrap_or(root);
+        move_file(directory)?;
         directory.sync()
     };
     let mut attempt = 1;
     loop {
-        match try_to() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && attempt < ATTEMPTS => {
+        match try_move() {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound && attempt < MAX_PUBLISH_ATTEMPTS =>
+            {
                 attempt += 1
             }
             result => return result,
@@ -135,12 +134,12 @@ pub(super) fn move_into_place(
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         if self.published.load(Ordering::Acquire) {
             return;
         }
-        // What can't be removed now is when the folder is next opened.
+        // On failure, the file is removed when the folder is next opened.
         let _ = self.folder.staging.remove_file(self.name.as_bytes());
     }
 }

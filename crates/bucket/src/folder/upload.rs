@@ -1,4 +1,4 @@
-//! An object put in parts, assembled in an unfinished file.
+//! A multipart upload that is assembled in a staged file and cannot be resumed.
 
 use std::io;
 use std::sync::Arc;
@@ -9,52 +9,51 @@ use object_store::path::Path;
 use object_store::{MultipartUpload, PutPayload, PutResult, Result, UploadPart};
 
 use super::location::Location;
-use super::staging::{Publish, Staged};
-use super::{blocking, put_in_place};
+use super::staging::{PublishMode, StagedFile};
+use super::{blocking, publish_staged};
 
-/// Parts go where the lengths of those before put them, in whatever order they
-/// are written. Dropped unfinished, the file is removed.
+/// Each part's offset is the total length of the earlier parts, so writes can finish in any order.
+/// Dropping an incomplete upload removes its file.
 #[derive(Debug)]
 pub(super) struct FolderUpload {
     key: Path,
     location: Location,
     /// `None` once completed or aborted.
-    staged: Option<Arc<Staged>>,
-    /// Where the next part goes.
-    end: u64,
+    staged: Option<Arc<StagedFile>>,
+    next_offset: u64,
     written: Arc<AtomicU64>,
 }
 
 impl FolderUpload {
-    pub(super) fn new(key: Path, location: Location, staged: Staged) -> Self {
+    pub(super) fn new(key: Path, location: Location, staged: StagedFile) -> Self {
         Self {
             key,
             location,
             staged: Some(Arc::new(staged)),
-            end: 0,
+            next_offset: 0,
             written: Arc::new(AtomicU64::new(0)),
         }
     }
 
-    fn take_staged(&mut self) -> Result<Arc<Staged>> {
+    fn take_staged(&mut self) -> Result<Arc<StagedFile>> {
         self.staged
             .take()
-            .ok_or_else(|| super::failed(&self.key, is_over()))
+            .ok_or_else(|| super::map_io_error(&self.key, upload_closed_error()))
     }
 }
 
 #[async_trait]
 impl MultipartUpload for FolderUpload {
     fn put_part(&mut self, payload: PutPayload) -> UploadPart {
-        let start = self.end;
+        let start = self.next_offset;
         let length = payload.content_length() as u64;
-        self.end += length;
+        self.next_offset += length;
         let staged = self.staged.clone();
         let written = Arc::clone(&self.written);
         let key = self.key.clone();
         Box::pin(async move {
             blocking(&key, move || {
-                let staged = staged.ok_or_else(is_over)?;
+                let staged = staged.ok_or_else(upload_closed_error)?;
                 staged.write_at(&payload, start)?;
                 written.fetch_add(length, Ordering::AcqRel);
                 Ok(())
@@ -65,15 +64,15 @@ impl MultipartUpload for FolderUpload {
 
     async fn complete(&mut self) -> Result<PutResult> {
         let staged = self.take_staged()?;
-        let is_whole = self.written.load(Ordering::Acquire) == self.end;
+        let is_complete = self.written.load(Ordering::Acquire) == self.next_offset;
         let location = self.location.clone();
         blocking(&self.key, move || {
-            if !is_whole {
+            if !is_complete {
                 return Err(io::Error::other(
                     "a part of the upload has not been written",
                 ));
             }
-            put_in_place(&staged, &location, Publish::Replace)
+            publish_staged(&staged, &location, PublishMode::Replace)
         })
         .await
     }
@@ -99,6 +98,6 @@ impl Drop for FolderUpload {
     }
 }
 
-fn is_over() -> io::Error {
+fn upload_closed_error() -> io::Error {
     io::Error::other("the upload has been completed or aborted")
 }

@@ -1,11 +1,11 @@
-//! How a bucket is named: `s3://bucket/prefix`, `gs://…` and `az://…`.
+//! Parses bucket URLs (`s3://bucket/prefix`, `gs://…`, `az://…`) and custom endpoints.
 
 use std::str::FromStr;
 
-/// Who keeps the bucket, by the protocol it speaks.
+/// An object storage provider, identified by its API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Vendor {
-    /// Amazon's S3, and whatever speaks its protocol.
+pub enum CloudProvider {
+    /// Amazon S3 or a compatible service.
     S3,
     /// Google Cloud Storage.
     Google,
@@ -13,18 +13,18 @@ pub enum Vendor {
     Azure,
 }
 
-/// Which bucket, and what its keys begin with.
+/// A parsed bucket URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketAddress {
-    /// Who keeps it.
-    pub vendor: Vendor,
-    /// Its name there.
+    /// The provider, from the URL scheme.
+    pub provider: CloudProvider,
+    /// The bucket name.
     pub name: String,
-    /// What comes before all keys, without a `/` at its end; empty for nothing.
+    /// The key prefix, without a trailing `/`. May be empty.
     pub prefix: String,
 }
 
-/// What was given names no bucket. Doesn't quote it: there may be a password in it.
+/// An invalid bucket URL. The message omits the input, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected s3://bucket, gs://bucket or az://container, optionally followed by /prefix")]
 pub struct AddressError;
@@ -34,32 +34,31 @@ impl FromStr for BucketAddress {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = text.split_once("://").ok_or(AddressError)?;
-        let vendor = match scheme {
-            "s3" => Vendor::S3,
-            "gs" => Vendor::Google,
-            "az" => Vendor::Azure,
+        let provider = match scheme {
+            "s3" => CloudProvider::S3,
+            "gs" => CloudProvider::Google,
+            "az" => CloudProvider::Azure,
             _ => return Err(AddressError),
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-        // A query is a mistake: none of it would be read.
-        if name.is_empty() || !name.chars().all(is_name) || prefix.contains(['?', '#']) {
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+        // Reject a query string, because it would be silently ignored.
+        if name.is_empty() || !name.chars().all(is_name_char) || prefix.contains(['?', '#']) {
             return Err(AddressError);
         }
         Ok(Self {
-            vendor,
+            provider,
             name: name.to_owned(),
             prefix: prefix.strip_suffix('/').unwrap_or(prefix).to_owned(),
         })
     }
 }
 
-/// Where a vendor's server is, if not where the vendor has it: `https://host:port`, and
-/// a path behind it where there is one.
+/// A custom server URL: `https://host:port`, with an optional path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint(String);
 
-/// What was given is no server's address. Doesn't quote it, as [`AddressError`].
+/// An invalid endpoint URL. Like [`AddressError`], it omits the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected https://host or http://host with an optional port and path, and without credentials"
@@ -81,8 +80,8 @@ impl FromStr for Endpoint {
 }
 
 impl Endpoint {
-    /// Whether what is sent there can be read on the way.
-    pub fn is_in_the_clear(&self) -> bool {
+    /// Whether the endpoint uses unencrypted HTTP.
+    pub fn is_plaintext(&self) -> bool {
         self.0.starts_with("http://")
     }
 
@@ -90,8 +89,8 @@ impl Endpoint {
         &self.0
     }
 
-    /// The same with the bucket's name before the host's: virtual-hosted addressing.
-    pub(super) fn of_bucket(&self, name: &str) -> String {
+    /// The URL for virtual-hosted addressing, with the bucket name as a subdomain.
+    pub(super) fn virtual_hosted_url(&self, name: &str) -> String {
         self.0.replacen("://", &format!("://{name}."), 1)
     }
 }
@@ -101,31 +100,34 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn address(vendor: Vendor, name: &str, prefix: &str) -> BucketAddress {
+    fn address(provider: CloudProvider, name: &str, prefix: &str) -> BucketAddress {
         BucketAddress {
-            vendor,
+            provider,
             name: name.to_owned(),
             prefix: prefix.to_owned(),
         }
     }
 
     #[test]
-    fn a_bucket_is_named_by_vendor_name_and_prefix() {
+    fn address_parses_into_provider_name_and_prefix() {
         for (text, expected) in [
-            ("s3://backup", address(Vendor::S3, "backup", "")),
-            ("s3://backup/", address(Vendor::S3, "backup", "")),
+            ("s3://backup", address(CloudProvider::S3, "backup", "")),
+            ("s3://backup/", address(CloudProvider::S3, "backup", "")),
             (
                 "gs://my.backup/hosts/one/",
-                address(Vendor::Google, "my.backup", "hosts/one"),
+                address(CloudProvider::Google, "my.backup", "hosts/one"),
             ),
-            ("az://back-up/h", address(Vendor::Azure, "back-up", "h")),
+            (
+                "az://back-up/h",
+                address(CloudProvider::Azure, "back-up", "h"),
+            ),
         ] {
             assert_eq!(text.parse(), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn what_names_no_bucket_is_refused_without_being_quoted() {
+    fn invalid_address_is_rejected_without_being_echoed() {
         for text in [
             "",
             "backup",
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_is_a_server_and_no_login() {
+    fn endpoint_must_be_an_http_url_without_credentials() {
         for text in [
             "s3.example",
             "ftp://s3.example",
@@ -156,28 +158,28 @@ mod tests {
             assert_eq!(text.parse::<Endpoint>(), Err(EndpointError), "{text}");
         }
         let local: Endpoint = "http://127.0.0.1:10000/account/".parse().unwrap();
-        assert!(local.is_in_the_clear());
+        assert!(local.is_plaintext());
         assert_eq!(local.as_str(), "http://127.0.0.1:10000/account");
     }
 
     #[test]
-    fn a_virtual_hosted_bucket_comes_before_the_host() {
+    fn virtual_hosted_url_prepends_the_bucket_name() {
         let endpoint: Endpoint = "https://s3.example:9000".parse().unwrap();
-        assert!(!endpoint.is_in_the_clear());
+        assert!(!endpoint.is_plaintext());
         assert_eq!(
-            endpoint.of_bucket("backup"),
+            endpoint.virtual_hosted_url("backup"),
             "https://backup.s3.example:9000"
         );
     }
 
     proptest! {
         #[test]
-        fn an_address_that_is_read_is_the_one_that_was_written(
+        fn address_round_trips(
             name in "[a-z0-9][a-z0-9.-]{0,20}",
             prefix in "([a-z0-9%.]{1,8}(/[a-z0-9%.]{1,8}){0,3})?",
         ) {
             let read: BucketAddress = format!("s3://{name}/{prefix}").parse().unwrap();
-            prop_assert_eq!(read, address(Vendor::S3, &name, &prefix));
+            prop_assert_eq!(read, address(CloudProvider::S3, &name, &prefix));
         }
     }
 }

@@ -15,7 +15,7 @@ pub(super) struct Format {
 
 impl Format {
     /// The response format, if the query string requests a listing.
-    pub(super) fn of_query(query: &str) -> Option<Format> {
+    pub(super) fn from_query(query: &str) -> Option<Format> {
         query.split('&').find_map(|parameter| {
             let (entry_start, entry_end, key_start) = match parameter {
                 // S3 and Google.
@@ -71,7 +71,7 @@ mod tests {
                     String::from_iter(entries)
                 )
             };
-            let format = Format::of_query(query).unwrap();
+            let format = Format::from_query(query).unwrap();
             for bad in ["a/", "/a", "a//b", "a/../b", "Icon&#13;", "a&#x0;", "a\tb"] {
                 let listed = page(&[bad, "a/b", bad, "r&amp;d/%3A", bad]);
                 assert_eq!(format.filter(&listed), page(&["a/b", "r&amp;d/%3A"]));

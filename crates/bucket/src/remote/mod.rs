@@ -1,57 +1,57 @@
-//! Buckets at a vendor: S3 and what speaks its protocol, Google's and Azure's.
+//! Cloud buckets: S3 and compatible services, Google Cloud Storage and Azure Blob Storage.
 
 mod address;
+mod http_client;
 mod listing;
 mod open;
-mod requests;
 mod secret;
 
-pub use address::{AddressError, BucketAddress, Endpoint, EndpointError, Vendor};
+pub use address::{AddressError, BucketAddress, CloudProvider, Endpoint, EndpointError};
 pub use secret::Secret;
 
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 
-/// A bucket at a vendor, and how it is reached.
+/// The connection settings of a cloud bucket.
 #[derive(Clone, Debug)]
 pub struct RemoteBucket {
-    /// Its name.
+    /// The bucket name.
     pub name: String,
-    /// What comes before all keys; empty for nothing.
+    /// The key prefix. May be empty.
     pub prefix: String,
-    /// The server, if not the vendor's own.
+    /// Overrides the provider's default endpoint.
     pub endpoint: Option<Endpoint>,
-    /// Certificates of authorities trusted beside the system's, in PEM.
+    /// CA certificates in PEM, trusted in addition to the system's.
     pub certificates: Option<Secret>,
-    /// Whether the server may be asked in the clear.
+    /// Whether unencrypted HTTP is allowed.
     pub allow_http: bool,
-    /// Who keeps it, and what only that vendor asks for.
-    pub access: Access,
+    /// The provider and its specific settings.
+    pub provider: ProviderConfig,
 }
 
-/// What a vendor asks for. What is `None` comes from the vendor's own variables, and
-/// credentials then from the machine it runs on, as `object_store` looks for them.
+/// Provider-specific settings. `None` falls back to the provider's environment variables, and for
+/// credentials then to the machine's identity, following the lookup order of `object_store`.
 #[derive(Clone, Debug)]
-pub enum Access {
-    /// S3's protocol.
+pub enum ProviderConfig {
+    /// Amazon S3 or a compatible service.
     S3 {
-        /// `us-east-1` where neither this nor the environment says another.
+        /// Defaults to `us-east-1` if the environment does not set a region either.
         region: Option<String>,
-        /// Where the bucket's name goes.
+        /// The URL style.
         addressing: Addressing,
         /// Access key id and secret access key.
         key: Option<(Secret, Secret)>,
     },
-    /// Google's: a service account's key, as the JSON that Google hands out.
+    /// Google Cloud Storage, with the JSON key of a service account.
     Google { service_account: Option<Secret> },
-    /// Azure's: the storage account's name, and one of its access keys.
+    /// Azure Blob Storage, with a storage account name and one of its access keys.
     Azure {
         account: Option<Secret>,
         key: Option<Secret>,
     },
 }
 
-/// Where the bucket's name goes in an address of S3's protocol.
+/// The position of the bucket name in S3 URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addressing {
     /// `https://server/bucket/key`.
@@ -60,31 +60,31 @@ pub enum Addressing {
     VirtualHosted,
 }
 
-/// Why a bucket can't be asked at all. No message holds a secret.
+/// Invalid remote bucket settings. Messages never contain a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// There is no certificate in what was given as some.
+    /// The CA bundle contains no valid certificate.
     #[error("expected one or more valid PEM certificates")]
     Certificates,
-    /// The service account's key is none.
+    /// The Google service account key is invalid.
     #[error("the service account key must be a JSON key file issued by Google Cloud")]
     ServiceAccount,
     /// The S3 access key id cannot be sent in a header.
     #[error("the access key id must be printable ASCII without spaces")]
     KeyId,
-    /// The access key is none.
+    /// The Azure access key is invalid.
     #[error("the Azure access key must be base64")]
     AccessKey,
-    /// The prefix can't come before keys.
+    /// The key prefix is invalid.
     #[error(transparent)]
     Prefix(#[from] BucketError),
-    /// What was set, or what the environment says, isn't enough or doesn't fit.
+    /// The settings and the environment are incomplete or contradictory.
     #[error("{0}")]
-    Refused(String),
+    InvalidConfig(String),
 }
 
 impl RemoteBucket {
-    /// The bucket, which isn't asked for anything yet.
+    /// Builds the client without sending a request.
     ///
     /// # Errors
     /// [`OpenError`].

@@ -1,4 +1,4 @@
-//! A vendor's store, as `object_store` speaks with it.
+//! Builds the `object_store` client for each provider.
 
 use std::sync::Arc;
 
@@ -7,26 +7,28 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 
-use super::requests::Connector;
+use super::http_client::Connector;
 use super::secret::{Provider, Reloader};
-use super::{Access, Addressing, OpenError, RemoteBucket, Secret, requests};
-use crate::error::told;
-use crate::objects::Objects;
+use super::{Addressing, OpenError, ProviderConfig, RemoteBucket, Secret, http_client};
+use crate::backend::ObjectBackend;
+use crate::error::format_error_chain;
 
 impl RemoteBucket {
-    /// All of the vendor's bucket, what isn't below the prefix too.
+    /// Builds a client for the entire bucket, ignoring the prefix.
     ///
     /// # Errors
     /// [`OpenError`].
-    pub fn open_store(&self) -> Result<Arc<dyn Objects>, OpenError> {
-        match &self.access {
-            Access::S3 {
+    pub fn open_store(&self) -> Result<Arc<dyn ObjectBackend>, OpenError> {
+        match &self.provider {
+            ProviderConfig::S3 {
                 region,
                 addressing,
                 key,
             } => self.open_s3(region.as_deref(), *addressing, key.as_ref()),
-            Access::Google { service_account } => self.open_google(service_account.as_ref()),
-            Access::Azure { account, key } => {
+            ProviderConfig::Google { service_account } => {
+                self.open_google(service_account.as_ref())
+            }
+            ProviderConfig::Azure { account, key } => {
                 self.open_azure(account.as_ref().map(Secret::initial), key.as_ref())
             }
         }
@@ -37,11 +39,11 @@ impl RemoteBucket {
         region: Option<&str>,
         addressing: Addressing,
         key: Option<&(Secret, Secret)>,
-    ) -> Result<Arc<dyn Objects>, OpenError> {
+    ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         let mut builder = AmazonS3Builder::from_env()
-            .with_client_options(requests::options(self.allow_http))
+            .with_client_options(http_client::client_options(self.allow_http))
             .with_http_connector(Connector::new(self.certificates.clone())?)
-            .with_retry(requests::retries())
+            .with_retry(http_client::retry_config())
             .with_bucket_name(&self.name)
             .with_virtual_hosted_style_request(addressing == Addressing::VirtualHosted);
         if let Some(region) = region {
@@ -50,10 +52,9 @@ impl RemoteBucket {
         if let Some(endpoint) = &self.endpoint {
             let server = match addressing {
                 Addressing::Path => endpoint.as_str().to_owned(),
-                Addressing::VirtualHosted => endpoint.of_bucket(&self.name),
+                Addressing::VirtualHosted => endpoint.virtual_hosted_url(&self.name),
             };
-            // Of the builder's two endpoints the one that is stronger, so that none in the
-            // environment is stronger than this.
+            // `S3Endpoint` takes precedence over `Endpoint`, so the environment cannot override it.
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, server);
         }
         if let Some((key_id, secret)) = key {
@@ -71,19 +72,22 @@ impl RemoteBucket {
             })?;
             builder = builder.with_credentials(Arc::new(credentials));
         }
-        Ok(Arc::new(builder.build().map_err(refused)?))
+        Ok(Arc::new(builder.build().map_err(config_error)?))
     }
 
-    fn open_google(&self, service_account: Option<&Secret>) -> Result<Arc<dyn Objects>, OpenError> {
+    fn open_google(
+        &self,
+        service_account: Option<&Secret>,
+    ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         // The builder refuses two keys, so the environment is only a fallback.
         let builder = match service_account {
             Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(key.initial()),
             None => GoogleCloudStorageBuilder::from_env(),
         };
         let mut builder = builder
-            .with_client_options(requests::options(self.allow_http))
+            .with_client_options(http_client::client_options(self.allow_http))
             .with_http_connector(Connector::new(self.certificates.clone())?)
-            .with_retry(requests::retries())
+            .with_retry(http_client::retry_config())
             .with_bucket_name(&self.name);
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_base_url(endpoint.as_str());
@@ -110,23 +114,27 @@ impl RemoteBucket {
             .find_map(|key| Secret::from_file(builder.get_config_value(key)?).ok());
             Reloader::new(&file, move |_| {
                 Ok(Arc::clone(
-                    template.clone().build().map_err(refused)?.credentials(),
+                    template
+                        .clone()
+                        .build()
+                        .map_err(config_error)?
+                        .credentials(),
                 ))
             })?
         };
         let builder = builder.with_credentials(Arc::new(credentials));
-        Ok(Arc::new(builder.build().map_err(refused)?))
+        Ok(Arc::new(builder.build().map_err(config_error)?))
     }
 
     fn open_azure(
         &self,
         account: Option<&str>,
         key: Option<&Secret>,
-    ) -> Result<Arc<dyn Objects>, OpenError> {
+    ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         let mut builder = MicrosoftAzureBuilder::from_env()
-            .with_client_options(requests::options(self.allow_http))
+            .with_client_options(http_client::client_options(self.allow_http))
             .with_http_connector(Connector::new(self.certificates.clone())?)
-            .with_retry(requests::retries())
+            .with_retry(http_client::retry_config())
             .with_container_name(&self.name);
         if let Some(account) = account {
             builder = builder.with_account(account);
@@ -141,7 +149,7 @@ impl RemoteBucket {
             })?;
             builder = builder.with_credentials(Arc::new(credentials));
         }
-        Ok(Arc::new(builder.build().map_err(refused)?))
+        Ok(Arc::new(builder.build().map_err(config_error)?))
     }
 }
 
@@ -149,6 +157,6 @@ fn fixed<C: std::fmt::Debug + Send + Sync + 'static>(credential: C) -> Provider<
     Arc::new(StaticCredentialProvider::new(credential))
 }
 
-fn refused(error: object_store::Error) -> OpenError {
-    OpenError::Refused(told(&error))
+fn config_error(error: object_store::Error) -> OpenError {
+    OpenError::InvalidConfig(format_error_chain(&error))
 }

@@ -88,7 +88,10 @@ impl<T: Clone> Reloader<T> {
         build: impl Fn(&[String]) -> Result<T, OpenError> + Send + Sync + 'static,
     ) -> Result<Self, OpenError> {
         let secrets: Vec<Secret> = secrets.into_iter().cloned().collect();
-        let values: Vec<String> = secrets.iter().map(|it| it.initial.clone()).collect();
+        let values: Vec<String> = secrets
+            .iter()
+            .map(|secret| secret.initial.clone())
+            .collect();
         let state = State {
             value: build(&values)?,
             last_read: Ok(values),

@@ -1,9 +1,9 @@
-//! Segments and the host's documents, in a folder, on S3 servers and in memory alike.
+//! Segments and host documents, on the folder, S3 and in-memory backends.
 
 use std::sync::Arc;
 
 use crate::support::{in_folder, on_garage_unless_skipped, on_server};
-use bucket::{Bucket, BucketError, Carried, FolderStore, Objects, ProbeStep};
+use bucket::{Bucket, BucketError, FolderStore, ObjectBackend, ProbeStep, SpaceMetadata};
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -20,7 +20,7 @@ const WRITER_TEXT: &str = "abababababababababababababababab";
 struct Setup {
     _folder: tempfile::TempDir,
     _server: S3Server,
-    stores: Vec<Arc<dyn Objects>>,
+    stores: Vec<Arc<dyn ObjectBackend>>,
 }
 
 async fn setup() -> Setup {
@@ -68,7 +68,7 @@ async fn put(store: &dyn ObjectStore, key: &str, bytes: &str) {
 }
 
 #[tokio::test]
-async fn segments_are_named_and_placed_as_the_vectors_say() {
+async fn segment_keys_match_the_test_vectors() {
     let vectors = vectors();
     let cases = vectors["segments"].as_array().unwrap();
     assert_eq!(cases.len(), 3);
@@ -105,7 +105,7 @@ async fn segments_are_named_and_placed_as_the_vectors_say() {
 }
 
 #[tokio::test]
-async fn a_segment_that_is_not_what_its_name_says_is_not_taken() {
+async fn segment_with_a_hash_mismatch_is_rejected() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let name = bucket
@@ -119,16 +119,16 @@ async fn a_segment_that_is_not_what_its_name_says_is_not_taken() {
         )
         .await;
         let read = bucket.get_segment(&space(), &WRITER, &name).await;
-        assert!(matches!(read, Err(BucketError::BadSegment)));
+        assert!(matches!(read, Err(BucketError::CorruptSegment)));
 
-        let gone = SegmentName::of(2, b"gone");
+        let gone = SegmentName::new(2, b"gone");
         let read = bucket.get_segment(&space(), &WRITER, &gone).await;
         assert!(matches!(read, Err(BucketError::NotFound)));
     }
 }
 
 #[tokio::test]
-async fn what_is_no_segment_is_not_listed_nor_another_spaces() {
+async fn listing_skips_non_segments_and_other_spaces() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let name = "000001-10773071eecc244b.seg";
@@ -149,11 +149,11 @@ async fn what_is_no_segment_is_not_listed_nor_another_spaces() {
 }
 
 #[tokio::test]
-async fn a_store_writer_is_noted_where_the_host_keeps_its_own() {
+async fn writer_marker_is_stored_under_the_host_prefix() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         bucket
-            .put_writer_record(&space(), &WRITER, 1_790_000_000)
+            .put_writer_marker(&space(), &WRITER, 1_790_000_000)
             .await
             .unwrap();
         let key = format!("host/writers/{}/{WRITER_TEXT}.json", space());
@@ -162,57 +162,58 @@ async fn a_store_writer_is_noted_where_the_host_keeps_its_own() {
     }
 }
 
-fn carried(number: usize, revision: u64) -> (Carried, Value) {
+fn sample_metadata(number: usize, revision: u64) -> (SpaceMetadata, Value) {
     let vectors = vectors();
     let case = &vectors["spaces"][number];
     let canonical = case["canonical"].as_str().unwrap();
     let read_key = case["constitution"]["readKey"].as_str();
-    let carried = Carried {
+    let metadata = SpaceMetadata {
         space: ContentId::parse(case["id"].as_str().unwrap()).unwrap(),
         constitution: canonical.as_bytes().to_vec(),
         read_key: read_key.map(|did| Did::parse(did).unwrap()),
         revision,
         by_operator: true,
     };
-    let mut handed_around: Value = serde_json::from_str(canonical).unwrap();
-    handed_around["id"] = case["id"].clone();
-    (carried, handed_around)
+    let mut constitution_json: Value = serde_json::from_str(canonical).unwrap();
+    constitution_json["id"] = case["id"].clone();
+    (metadata, constitution_json)
 }
 
 #[tokio::test]
-async fn a_carried_space_is_a_document_that_a_restore_can_read() {
+async fn space_metadata_round_trips() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
-        let ((public, public_json), (private, private_json)) = (carried(0, 1), carried(1, 7));
-        assert!(bucket.put_carried(&public).await.unwrap());
-        assert!(bucket.put_carried(&private).await.unwrap());
+        let ((public, public_json), (private, private_json)) =
+            (sample_metadata(0, 1), sample_metadata(1, 7));
+        assert!(bucket.put_metadata(&public).await.unwrap());
+        assert!(bucket.put_metadata(&private).await.unwrap());
 
-        let document = document_without_sum(&store, &public.space).await;
+        let document = document_without_checksum(&store, &public.space).await;
         assert_eq!(document, json!({ "v": 1, "space": public_json, "rev": 1 }));
-        let document = document_without_sum(&store, &private.space).await;
+        let document = document_without_checksum(&store, &private.space).await;
         let read_key = private.read_key.unwrap().to_string();
         assert_eq!(
             document,
             json!({ "v": 1, "space": private_json, "readKey": read_key, "rev": 7 })
         );
 
-        assert_eq!(bucket.get_carried(&private.space).await.unwrap(), private);
-        let mut listed: Vec<_> = bucket.list_carried().map(Result::unwrap).collect().await;
-        listed.sort_by_key(|carried| carried.revision);
+        assert_eq!(bucket.get_metadata(&private.space).await.unwrap(), private);
+        let mut listed: Vec<_> = bucket.list_metadata().map(Result::unwrap).collect().await;
+        listed.sort_by_key(|metadata| metadata.revision);
         assert_eq!(listed, [public.clone(), private.clone()]);
 
-        bucket.delete_carried(&public.space).await.unwrap();
-        bucket.delete_carried(&public.space).await.unwrap();
+        bucket.delete_metadata(&public.space).await.unwrap();
+        bucket.delete_metadata(&public.space).await.unwrap();
         assert!(matches!(
-            bucket.get_carried(&public.space).await,
+            bucket.get_metadata(&public.space).await,
             Err(BucketError::NotFound)
         ));
-        assert_eq!(bucket.list_carried().count().await, 1);
+        assert_eq!(bucket.list_metadata().count().await, 1);
     }
 }
 
-/// What a carried document says, but for the sum that tells whether it is damaged.
-async fn document_without_sum(store: &dyn ObjectStore, space: &ContentId) -> Value {
+/// Reads a metadata document and strips its checksum.
+async fn document_without_checksum(store: &dyn ObjectStore, space: &ContentId) -> Value {
     let key = format!("host/carried/{space}.json");
     let mut document: Value = serde_json::from_slice(&object(store, &key).await.unwrap()).unwrap();
     let sum = document.as_object_mut().unwrap().remove("sum").unwrap();
@@ -221,48 +222,52 @@ async fn document_without_sum(store: &dyn ObjectStore, space: &ContentId) -> Val
 }
 
 #[tokio::test]
-async fn a_carried_document_with_a_bit_flipped_is_never_taken_for_another() {
-    let store: Arc<dyn Objects> = Arc::new(InMemory::new());
+async fn bit_flip_never_yields_different_metadata() {
+    let store: Arc<dyn ObjectBackend> = Arc::new(InMemory::new());
     let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
-    let (private, _) = carried(1, 7);
-    bucket.put_carried(&private).await.unwrap();
+    let (private, _) = sample_metadata(1, 7);
+    bucket.put_metadata(&private).await.unwrap();
     let key = format!("host/carried/{}.json", private.space);
-    let whole = object(&store, &key).await.unwrap();
-    let mut refused = 0;
-    for at in 0..whole.len() {
-        let mut flipped = whole.clone();
+    let original = object(&store, &key).await.unwrap();
+    let mut rejected = 0;
+    for at in 0..original.len() {
+        let mut flipped = original.clone();
         flipped[at] ^= 1;
         let path = Path::parse(&key).unwrap();
         store.put(&path, flipped.into()).await.unwrap();
-        match bucket.get_carried(&private.space).await {
-            // In the name of the sum.
+        match bucket.get_metadata(&private.space).await {
+            // The flip hit the name of the checksum member.
             Ok(read) => assert_eq!(read, private, "at byte {at}"),
-            Err(BucketError::BadDocument(_)) => refused += 1,
+            Err(BucketError::InvalidDocument(_)) => rejected += 1,
             Err(error) => panic!("{error}"),
         }
     }
-    assert!(refused > whole.len() - 10, "{refused} of {}", whole.len());
+    assert!(
+        rejected > original.len() - 10,
+        "{rejected} of {}",
+        original.len()
+    );
 }
 
 #[tokio::test]
-async fn a_carried_document_never_goes_back() {
+async fn metadata_revision_never_decreases() {
     for store in setup().await.stores {
         let bucket = Bucket::new(store, "").unwrap();
-        let (newer, _) = carried(1, 5);
-        let (mut older, _) = carried(1, 4);
+        let (newer, _) = sample_metadata(1, 5);
+        let (mut older, _) = sample_metadata(1, 4);
         older.read_key = None;
-        assert!(bucket.put_carried(&newer).await.unwrap());
-        assert!(!bucket.put_carried(&older).await.unwrap());
-        assert_eq!(bucket.get_carried(&newer.space).await.unwrap(), newer);
-        assert!(bucket.put_carried(&newer).await.unwrap());
+        assert!(bucket.put_metadata(&newer).await.unwrap());
+        assert!(!bucket.put_metadata(&older).await.unwrap());
+        assert_eq!(bucket.get_metadata(&newer.space).await.unwrap(), newer);
+        assert!(bucket.put_metadata(&newer).await.unwrap());
     }
 }
 
 #[tokio::test]
-async fn carried_documents_that_cannot_be_read_do_not_hide_the_others() {
+async fn unreadable_metadata_does_not_end_the_listing() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
-        let ((good, space_json), (other, _)) = (carried(0, 1), carried(1, 1));
+        let ((good, space_json), (other, _)) = (sample_metadata(0, 1), sample_metadata(1, 1));
         let key = format!("host/carried/{}.json", good.space);
         let mut forged = space_json.clone();
         forged["name"] = json!("Another name");
@@ -272,33 +277,36 @@ async fn carried_documents_that_cannot_be_read_do_not_hide_the_others() {
             json!({ "v": 2, "space": space_json, "rev": 1 }).to_string(),
             json!({ "v": 1, "rev": 1 }).to_string(),
             json!({ "v": 1, "space": forged, "rev": 1 }).to_string(),
-            json!({ "v": 1, "space": carried(1, 1).1, "rev": 1 }).to_string(),
+            json!({ "v": 1, "space": sample_metadata(1, 1).1, "rev": 1 }).to_string(),
             json!({ "v": 1, "space": space_json, "readKey": "did:key:no", "rev": 1 }).to_string(),
         ] {
             put(&store, &key, &bad).await;
-            bucket.put_carried(&other).await.unwrap();
+            bucket.put_metadata(&other).await.unwrap();
             put(&store, "host/carried/readme.json", "{}").await;
-            let read = bucket.get_carried(&good.space).await;
-            assert!(matches!(read, Err(BucketError::BadDocument(_))), "{bad}");
-            let listed: Vec<_> = bucket.list_carried().collect().await;
+            let read = bucket.get_metadata(&good.space).await;
+            assert!(
+                matches!(read, Err(BucketError::InvalidDocument(_))),
+                "{bad}"
+            );
+            let listed: Vec<_> = bucket.list_metadata().collect().await;
             assert_eq!(listed.len(), 2, "{bad}");
             assert_eq!(
                 listed.iter().filter(|item| item.is_ok()).count(),
                 1,
                 "{bad}"
             );
-            // And it is put right by the next write.
-            assert!(bucket.put_carried(&good).await.unwrap());
-            assert_eq!(bucket.get_carried(&good.space).await.unwrap(), good);
+            // The next write repairs the document.
+            assert!(bucket.put_metadata(&good).await.unwrap());
+            assert_eq!(bucket.get_metadata(&good.space).await.unwrap(), good);
         }
     }
 }
 
 #[tokio::test]
-async fn a_document_without_a_revision_is_of_revision_nought() {
+async fn missing_revision_defaults_to_zero() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
-        let (mut good, space_json) = carried(0, 0);
+        let (mut good, space_json) = sample_metadata(0, 0);
         let key = format!("host/carried/{}.json", good.space);
         put(
             &store,
@@ -306,14 +314,14 @@ async fn a_document_without_a_revision_is_of_revision_nought() {
             &json!({ "v": 1, "space": space_json, "later": true }).to_string(),
         )
         .await;
-        assert_eq!(bucket.get_carried(&good.space).await.unwrap(), good);
+        assert_eq!(bucket.get_metadata(&good.space).await.unwrap(), good);
         good.revision = 1;
-        assert!(bucket.put_carried(&good).await.unwrap());
+        assert!(bucket.put_metadata(&good).await.unwrap());
     }
 }
 
 #[tokio::test]
-async fn a_bucket_is_empty_until_something_is_kept_in_it() {
+async fn bucket_is_empty_until_the_host_writes_to_it() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "mine").unwrap();
         assert!(bucket.is_empty().await.unwrap());
@@ -326,7 +334,7 @@ async fn a_bucket_is_empty_until_something_is_kept_in_it() {
         .await;
         assert!(bucket.is_empty().await.unwrap());
         bucket
-            .put_writer_record(&space(), &WRITER, 1)
+            .put_writer_marker(&space(), &WRITER, 1)
             .await
             .unwrap();
         assert!(!bucket.is_empty().await.unwrap());
@@ -335,7 +343,7 @@ async fn a_bucket_is_empty_until_something_is_kept_in_it() {
 }
 
 #[tokio::test]
-async fn everything_is_below_the_prefix() {
+async fn all_keys_are_below_the_prefix() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "hosts/one").unwrap();
         let name = bucket.put_segment(&space(), &WRITER, 1, "x").await.unwrap();
@@ -352,13 +360,16 @@ async fn everything_is_below_the_prefix() {
         assert!(other.list_segments(&space()).await.unwrap().is_empty());
     }
     for prefix in ["a//b", "../a", "a/.", "\n"] {
-        let made = Bucket::new(Arc::new(InMemory::new()), prefix);
-        assert!(matches!(made, Err(BucketError::Prefix)), "{prefix:?}");
+        let result = Bucket::new(Arc::new(InMemory::new()), prefix);
+        assert!(
+            matches!(result, Err(BucketError::InvalidPrefix)),
+            "{prefix:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_bucket_that_works_passes_the_probe_and_is_left_as_it_was() {
+async fn probe_passes_and_cleans_up() {
     for store in setup().await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "mine").unwrap();
         bucket.probe().await.unwrap();
@@ -368,7 +379,7 @@ async fn a_bucket_that_works_passes_the_probe_and_is_left_as_it_was() {
 }
 
 #[tokio::test]
-async fn a_probe_says_what_failed_in_the_vendors_own_words() {
+async fn probe_error_includes_the_step_and_provider_message() {
     let folder = tempfile::tempdir().unwrap();
     let store = FolderStore::open(folder.path().join("bucket"), "host")
         .await
@@ -388,7 +399,7 @@ async fn a_probe_says_what_failed_in_the_vendors_own_words() {
 }
 
 #[tokio::test]
-async fn errors_name_no_space_and_no_writer() {
+async fn errors_omit_space_and_writer_ids() {
     let folder = tempfile::tempdir().unwrap();
     let store = FolderStore::open(folder.path().join("bucket"), "host")
         .await
@@ -408,10 +419,10 @@ async fn errors_name_no_space_and_no_writer() {
 
 #[tokio::test]
 async fn an_unreadable_or_outdated_purge_marker_is_ignored() {
-    let store: Arc<dyn Objects> = Arc::new(InMemory::new());
+    let store: Arc<dyn ObjectBackend> = Arc::new(InMemory::new());
     let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
     let space = ContentId::of(b"space");
-    bucket.put_writer_record(&space, &WRITER, 1).await.unwrap();
+    bucket.put_writer_marker(&space, &WRITER, 1).await.unwrap();
     for (marker, is_valid) in [
         (json!("damaged"), false),
         (json!({ "v": 2, "writers": [WRITER_TEXT] }), false),

@@ -9,8 +9,8 @@ use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, RecoveryStore};
-use testkit::bad_vendor::BadVendor;
 use testkit::eventually;
+use testkit::flaky_bucket::FlakyBucket;
 use testkit::postgres_server::Server;
 
 async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucket) {
@@ -27,7 +27,7 @@ async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucke
 #[tokio::test]
 async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollback() {
     let mut server = Server::start();
-    let objects = Arc::new(BadVendor::without_faults(Arc::new(InMemory::new())));
+    let objects = Arc::new(FlakyBucket::without_faults(Arc::new(InMemory::new())));
     let plain = Bucket::new(Arc::clone(&objects) as _, "").unwrap();
     let (_, writer) = process(&server, &plain).await;
     let (store, survivor) = process(&server, &plain).await;
@@ -36,7 +36,7 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollb
     let buckets = [&writer, &survivor].into_iter().cycle();
     let puts = (1..=20)
         .zip(buckets)
-        .map(|(n, it)| it.put_segment(&space, &[1; 16], n, "a"));
+        .map(|(n, bucket)| bucket.put_segment(&space, &[1; 16], n, "a"));
     try_join_all(puts).await.unwrap();
     let status = plain.checkpoint_status(&*store).await.unwrap();
     assert_eq!(status.watermark().checkpoint, 4);
@@ -50,11 +50,11 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollb
     let segments = plain.list_segments(&space).await.unwrap();
     let keys: Vec<_> = segments.iter().map(Into::into).collect();
     // Attempts during a bucket outage must not hide the rollback.
-    objects.misbehave();
+    objects.enable_faults();
     objects.fail_one_in(1);
     assert!(survivor.delete_segments(&space, &keys).await.is_err());
     assert_eq!(store.watermark().await.unwrap().checkpoint, 4);
-    objects.behave();
+    objects.disable_faults();
     for bucket in [&survivor, &writer] {
         let deleted = bucket.delete_segments(&space, &keys).await;
         assert!(matches!(deleted, Err(BucketError::Checkpoint(_))));

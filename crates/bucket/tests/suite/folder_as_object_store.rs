@@ -1,4 +1,4 @@
-//! The folder behaves as any other object store does.
+//! [`FolderStore`] behaves like the other `object_store` implementations.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use proptest::prelude::*;
 
-async fn a_folder() -> (tempfile::TempDir, FolderStore) {
+async fn temp_store() -> (tempfile::TempDir, FolderStore) {
     let folder = tempfile::tempdir().unwrap();
     let store = FolderStore::open(folder.path(), "tests").await.unwrap();
     (folder, store)
 }
 
 #[tokio::test]
-async fn it_passes_object_stores_own_suite() {
-    let (_folder, store) = a_folder().await;
+async fn passes_the_object_store_integration_suite() {
+    let (_folder, store) = temp_store().await;
     integration::put_get_delete_list(&store).await;
     integration::list_uses_directories_correctly(&store).await;
     integration::list_with_delimiter(&store).await;
@@ -32,15 +32,15 @@ async fn it_passes_object_stores_own_suite() {
 }
 
 #[tokio::test]
-async fn conditions_on_reads_and_writes_hold() {
-    let (_folder, store) = a_folder().await;
+async fn conditional_reads_and_writes_work() {
+    let (_folder, store) = temp_store().await;
     integration::get_opts(&store).await;
     integration::put_opts(&store, false).await;
 }
 
 #[tokio::test]
-async fn uploads_in_parts_pass_object_stores_own_suite() {
-    let (_folder, store) = a_folder().await;
+async fn multipart_uploads_pass_the_object_store_integration_suite() {
+    let (_folder, store) = temp_store().await;
     integration::stream_get(&store).await;
     integration::multipart_out_of_order(&store).await;
     integration::multipart_race_condition(&store, true).await;
@@ -48,12 +48,12 @@ async fn uploads_in_parts_pass_object_stores_own_suite() {
     integration::multipart_put_part_out_of_order(&store, &store).await;
 }
 
-/// One call, made on both stores.
+/// An operation to apply to both stores.
 #[derive(Clone, Debug)]
 enum Call {
     Put(String, Vec<u8>),
     PutNew(String, Vec<u8>),
-    PutInParts(String, Vec<Vec<u8>>),
+    PutMultipart(String, Vec<Vec<u8>>),
     Get(String),
     GetRange(String, GetRange),
     Head(String),
@@ -66,7 +66,7 @@ enum Call {
     ListOneLevel(Option<String>),
 }
 
-/// What came of it, without what may differ: error texts, times, tags.
+/// The result of a call, without backend-specific details such as messages, times and ETags.
 #[derive(Debug, PartialEq)]
 enum Outcome {
     Done,
@@ -86,8 +86,8 @@ fn prefix(text: &Option<String>) -> Option<Path> {
     text.as_deref().map(key)
 }
 
-async fn make(store: &dyn ObjectStore, call: &Call) -> Outcome {
-    match try_make(store, call).await {
+async fn apply(store: &dyn ObjectStore, call: &Call) -> Outcome {
+    match try_apply(store, call).await {
         Ok(outcome) => outcome,
         Err(object_store::Error::NotFound { .. }) => Outcome::NotFound,
         Err(object_store::Error::AlreadyExists { .. }) => Outcome::AlreadyExists,
@@ -95,37 +95,39 @@ async fn make(store: &dyn ObjectStore, call: &Call) -> Outcome {
     }
 }
 
-async fn try_make(store: &dyn ObjectStore, call: &Call) -> object_store::Result<Outcome> {
+async fn try_apply(store: &dyn ObjectStore, call: &Call) -> object_store::Result<Outcome> {
     match call {
-        Call::Put(at, bytes) => {
-            store.put(&key(at), PutPayload::from(bytes.clone())).await?;
-        }
-        Call::PutNew(at, bytes) => {
-            let payload = PutPayload::from(bytes.clone());
+        Call::Put(path, bytes) => {
             store
-                .put_opts(&key(at), payload, PutMode::Create.into())
+                .put(&key(path), PutPayload::from(bytes.clone()))
                 .await?;
         }
-        Call::PutInParts(at, parts) => {
-            let mut upload = store.put_multipart(&key(at)).await?;
+        Call::PutNew(path, bytes) => {
+            let payload = PutPayload::from(bytes.clone());
+            store
+                .put_opts(&key(path), payload, PutMode::Create.into())
+                .await?;
+        }
+        Call::PutMultipart(path, parts) => {
+            let mut upload = store.put_multipart(&key(path)).await?;
             for part in parts {
                 upload.put_part(PutPayload::from(part.clone())).await?;
             }
             upload.complete().await?;
         }
-        Call::Get(at) => {
-            let got = store.get(&key(at)).await?;
-            let size = got.meta.size;
-            return Ok(Outcome::Bytes(got.bytes().await?.to_vec(), size));
+        Call::Get(path) => {
+            let response = store.get(&key(path)).await?;
+            let size = response.meta.size;
+            return Ok(Outcome::Bytes(response.bytes().await?.to_vec(), size));
         }
-        Call::GetRange(at, range) => {
+        Call::GetRange(path, range) => {
             let options = GetOptions::new().with_range(Some(range.clone()));
-            let got = store.get_opts(&key(at), options).await?;
-            let size = got.meta.size;
-            return Ok(Outcome::Bytes(got.bytes().await?.to_vec(), size));
+            let response = store.get_opts(&key(path), options).await?;
+            let size = response.meta.size;
+            return Ok(Outcome::Bytes(response.bytes().await?.to_vec(), size));
         }
-        Call::Head(at) => return Ok(Outcome::Size(store.head(&key(at)).await?.size)),
-        Call::Delete(at) => store.delete(&key(at)).await?,
+        Call::Head(path) => return Ok(Outcome::Size(store.head(&key(path)).await?.size)),
+        Call::Delete(path) => store.delete(&key(path)).await?,
         Call::Copy(from, to) => store.copy(&key(from), &key(to)).await?,
         Call::CopyIfNew(from, to) => store.copy_if_not_exists(&key(from), &key(to)).await?,
         Call::Rename(from, to) => store.rename(&key(from), &key(to)).await?,
@@ -158,17 +160,17 @@ async fn try_make(store: &dyn ObjectStore, call: &Call) -> object_store::Result<
     Ok(Outcome::Done)
 }
 
-async fn same_on_both(calls: &[Call]) {
-    let (_folder, folder) = a_folder().await;
+async fn assert_matches_in_memory(calls: &[Call]) {
+    let (_folder, folder) = temp_store().await;
     let memory = InMemory::new();
     for call in calls {
-        let (in_folder, in_memory) = (make(&folder, call).await, make(&memory, call).await);
+        let (in_folder, in_memory) = (apply(&folder, call).await, apply(&memory, call).await);
         assert_eq!(in_folder, in_memory, "{call:?} in {calls:?}");
     }
 }
 
 #[tokio::test]
-async fn a_table_of_calls_comes_out_as_in_memory() {
+async fn fixed_calls_match_the_in_memory_store() {
     let own = |text: &str| text.to_owned();
     let calls = [
         Call::Get(own("a")),
@@ -207,7 +209,7 @@ async fn a_table_of_calls_comes_out_as_in_memory() {
         Call::GetRange(own("space/writer/000002-bb.seg"), GetRange::Suffix(2)),
         Call::PutNew(own("space/writer/000002-bb.seg"), b"other".to_vec()),
         Call::Get(own("space/writer/000002-bb.seg")),
-        Call::PutInParts(
+        Call::PutMultipart(
             own("files/space/f"),
             vec![b"ab".to_vec(), Vec::new(), b"c".to_vec()],
         ),
@@ -223,10 +225,10 @@ async fn a_table_of_calls_comes_out_as_in_memory() {
         Call::ListOneLevel(None),
         Call::List(None),
     ];
-    same_on_both(&calls).await;
+    assert_matches_in_memory(&calls).await;
 }
 
-/// Keys of one depth, so that none is an object and the beginning of another's.
+/// Keys of equal depth, so that none is a prefix of another.
 fn keys() -> impl Strategy<Value = String> {
     let part = prop_oneof!["[a-c]", "[A-Z ~%é-]{1,2}", "a-?", "a\\.?"];
     (part.clone(), part).prop_map(|(directory, file)| format!("{directory}/{file}"))
@@ -241,11 +243,11 @@ fn calls() -> impl Strategy<Value = Call> {
         (1..9u64).prop_map(GetRange::Suffix),
     ];
     prop_oneof![
-        4 => (keys(), bytes()).prop_map(|(at, bytes)| Call::Put(at, bytes)),
-        1 => (keys(), bytes()).prop_map(|(at, bytes)| Call::PutNew(at, bytes)),
-        1 => (keys(), prop::collection::vec(bytes(), 0..3)).prop_map(|(at, parts)| Call::PutInParts(at, parts)),
+        4 => (keys(), bytes()).prop_map(|(path, bytes)| Call::Put(path, bytes)),
+        1 => (keys(), bytes()).prop_map(|(path, bytes)| Call::PutNew(path, bytes)),
+        1 => (keys(), prop::collection::vec(bytes(), 0..3)).prop_map(|(path, parts)| Call::PutMultipart(path, parts)),
         2 => keys().prop_map(Call::Get),
-        1 => (keys(), range).prop_map(|(at, range)| Call::GetRange(at, range)),
+        1 => (keys(), range).prop_map(|(path, range)| Call::GetRange(path, range)),
         1 => keys().prop_map(Call::Head),
         3 => keys().prop_map(Call::Delete),
         1 => (keys(), keys()).prop_map(|(from, to)| Call::Copy(from, to)),
@@ -259,8 +261,8 @@ fn calls() -> impl Strategy<Value = Call> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn any_calls_come_out_as_in_memory(calls in prop::collection::vec(calls(), 1..24)) {
+    fn random_calls_match_the_in_memory_store(calls in prop::collection::vec(calls(), 1..24)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(same_on_both(&calls));
+        runtime.block_on(assert_matches_in_memory(&calls));
     }
 }

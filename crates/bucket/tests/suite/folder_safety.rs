@@ -1,5 +1,5 @@
-//! What somebody else put in the folder reaches nothing outside it, and what was
-//! being written when the program ended is never seen.
+//! Safety of the folder backend: planted entries cannot reach outside the folder, and partial
+//! writes are never visible after a crash.
 
 use std::os::unix::fs::symlink;
 use std::path::Path as FilePath;
@@ -24,7 +24,7 @@ fn key(text: &str) -> Path {
     Path::parse(text).unwrap()
 }
 
-fn refusal(error: object_store::Error) -> KeyError {
+fn key_error(error: object_store::Error) -> KeyError {
     let object_store::Error::Generic { source, .. } = error else {
         panic!("expected the key to be refused, got {error}");
     };
@@ -32,7 +32,7 @@ fn refusal(error: object_store::Error) -> KeyError {
 }
 
 #[tokio::test]
-async fn files_are_named_as_the_vectors_say() {
+async fn file_names_match_the_test_vectors() {
     let file = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/vectors/records.json"
@@ -65,20 +65,23 @@ async fn files_are_named_as_the_vectors_say() {
 }
 
 #[tokio::test]
-async fn every_part_of_a_key_is_a_directory_and_the_last_a_file() {
+async fn key_parts_map_to_directories_and_a_file() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
-    let at = key("host/subscriptions/did%3Akey%3AzDn.json");
-    store.put(&at, PutPayload::from_static(b"x")).await.unwrap();
+    let path = key("host/subscriptions/did%3Akey%3AzDn.json");
+    store
+        .put(&path, PutPayload::from_static(b"x"))
+        .await
+        .unwrap();
     let file = folder
         .path()
         .join("host/subscriptions/did%253%41key%253%41z%44n.json");
     assert_eq!(std::fs::read(file).unwrap(), b"x");
-    assert_eq!(keys(&store).await, [at.to_string()]);
+    assert_eq!(keys(&store).await, [path.to_string()]);
 }
 
 #[tokio::test]
-async fn keys_that_reach_elsewhere_are_refused_by_every_call() {
+async fn unsafe_keys_are_rejected_by_every_operation() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     store
@@ -89,59 +92,59 @@ async fn keys_that_reach_elsewhere_are_refused_by_every_call() {
         ("a\\b", KeyError::Unsafe),
         ("..\\b", KeyError::Unsafe),
         ("a\\..\\b/c", KeyError::Unsafe),
-        ("a.tmp", KeyError::Unfinished),
-        ("a.tmp/b", KeyError::Unfinished),
+        ("a.tmp", KeyError::ReservedSuffix),
+        ("a.tmp/b", KeyError::ReservedSuffix),
         ("", KeyError::Empty),
     ] {
-        let at = key(text);
+        let path = key(text);
         let payload = || PutPayload::from_static(b"x");
         assert_eq!(
-            refusal(store.put(&at, payload()).await.unwrap_err()),
+            key_error(store.put(&path, payload()).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.get(&at).await.unwrap_err()),
+            key_error(store.get(&path).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.head(&at).await.unwrap_err()),
+            key_error(store.head(&path).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.delete(&at).await.unwrap_err()),
+            key_error(store.delete(&path).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.put_multipart(&at).await.unwrap_err()),
+            key_error(store.put_multipart(&path).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.copy(&at, &key("b")).await.unwrap_err()),
+            key_error(store.copy(&path, &key("b")).await.unwrap_err()),
             expected,
             "{text}"
         );
         assert_eq!(
-            refusal(store.copy(&key("ok"), &at).await.unwrap_err()),
+            key_error(store.copy(&key("ok"), &path).await.unwrap_err()),
             expected,
             "{text}"
         );
         if !text.is_empty() {
-            let listed = store.list(Some(&at)).try_collect::<Vec<_>>().await;
-            assert_eq!(refusal(listed.unwrap_err()), expected, "{text}");
-            let listed = store.list_with_delimiter(Some(&at)).await;
-            assert_eq!(refusal(listed.unwrap_err()), expected, "{text}");
+            let listed = store.list(Some(&path)).try_collect::<Vec<_>>().await;
+            assert_eq!(key_error(listed.unwrap_err()), expected, "{text}");
+            let listed = store.list_with_delimiter(Some(&path)).await;
+            assert_eq!(key_error(listed.unwrap_err()), expected, "{text}");
         }
     }
     assert_eq!(keys(&store).await, ["ok"]);
 }
 
 #[tokio::test]
-async fn two_dots_made_a_key_by_object_store_stay_in_the_folder() {
+async fn escaped_dot_dot_stays_inside_the_folder() {
     let folder = tempfile::tempdir().unwrap();
     let inside = folder.path().join("inside");
     let store = open(&inside).await;
@@ -155,8 +158,8 @@ async fn two_dots_made_a_key_by_object_store_stay_in_the_folder() {
 
 #[tokio::test]
 async fn planted_links_are_neither_followed_nor_listed() {
-    let elsewhere = tempfile::tempdir().unwrap();
-    std::fs::write(elsewhere.path().join("secret"), b"secret").unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    std::fs::write(outside.path().join("secret"), b"secret").unwrap();
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     store
@@ -164,14 +167,10 @@ async fn planted_links_are_neither_followed_nor_listed() {
         .await
         .unwrap();
 
-    symlink(elsewhere.path(), folder.path().join("dir")).unwrap();
+    symlink(outside.path(), folder.path().join("dir")).unwrap();
+    symlink(outside.path().join("secret"), folder.path().join("a/file")).unwrap();
     symlink(
-        elsewhere.path().join("secret"),
-        folder.path().join("a/file"),
-    )
-    .unwrap();
-    symlink(
-        elsewhere.path().join("nothing"),
+        outside.path().join("nothing"),
         folder.path().join("a/dangling"),
     )
     .unwrap();
@@ -202,12 +201,12 @@ async fn planted_links_are_neither_followed_nor_listed() {
         store.delete(&key(text)).await.unwrap();
     }
     assert_eq!(
-        std::fs::read(elsewhere.path().join("secret")).unwrap(),
+        std::fs::read(outside.path().join("secret")).unwrap(),
         b"secret"
     );
     assert_eq!(keys(&store).await, ["a/real"]);
 
-    // Written through a linked directory: refused. Over a linked file: it replaces the link.
+    // A write through a linked directory fails. A write to a linked file replaces the link.
     store
         .put(&key("dir/new"), PutPayload::from_static(b"y"))
         .await
@@ -221,26 +220,26 @@ async fn planted_links_are_neither_followed_nor_listed() {
         .await
         .unwrap();
     assert_eq!(
-        std::fs::read(elsewhere.path().join("secret")).unwrap(),
+        std::fs::read(outside.path().join("secret")).unwrap(),
         b"secret"
     );
-    assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 1);
     assert_eq!(keys(&store).await, ["a/dangling", "a/file", "a/real"]);
 }
 
 #[tokio::test]
-async fn a_link_planted_where_unfinished_files_go_is_refused() {
-    let elsewhere = tempfile::tempdir().unwrap();
-    std::fs::write(elsewhere.path().join("0.tmp"), b"secret").unwrap();
+async fn symlinked_staging_directory_is_rejected() {
+    let outside = tempfile::tempdir().unwrap();
+    std::fs::write(outside.path().join("0.tmp"), b"secret").unwrap();
     let folder = tempfile::tempdir().unwrap();
-    symlink(elsewhere.path(), folder.path().join("tests.tmp")).unwrap();
+    symlink(outside.path(), folder.path().join("tests.tmp")).unwrap();
     let opened = FolderStore::open(folder.path(), "tests").await;
     assert!(matches!(opened, Err(OpenFolderError::Io(_))));
-    assert!(elsewhere.path().join("0.tmp").is_file());
+    assert!(outside.path().join("0.tmp").is_file());
 }
 
 #[tokio::test]
-async fn a_planted_pipe_does_not_hold_a_reader_up() {
+async fn planted_fifo_does_not_block_a_reader() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     let pipe = folder.path().join("pipe");
@@ -258,7 +257,7 @@ async fn a_planted_pipe_does_not_hold_a_reader_up() {
 }
 
 #[tokio::test]
-async fn names_no_writer_would_write_are_not_listed() {
+async fn non_canonical_names_are_not_listed() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     for name in [
@@ -281,7 +280,7 @@ async fn names_no_writer_would_write_are_not_listed() {
 }
 
 #[tokio::test]
-async fn a_tree_planted_too_deep_for_any_key_does_not_stop_a_listing() {
+async fn overly_deep_tree_does_not_break_a_listing() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     let deepest = key(&["d"; 64].join("/"));
@@ -291,7 +290,7 @@ async fn a_tree_planted_too_deep_for_any_key_does_not_stop_a_listing() {
         .unwrap();
     let too_deep = key(&["e"; 65].join("/"));
     let put = store.put(&too_deep, PutPayload::from_static(b"x")).await;
-    assert_eq!(refusal(put.unwrap_err()), KeyError::TooDeep);
+    assert_eq!(key_error(put.unwrap_err()), KeyError::TooDeep);
 
     let mut planted = folder.path().join("e");
     for _ in 0..500 {
@@ -305,7 +304,7 @@ async fn a_tree_planted_too_deep_for_any_key_does_not_stop_a_listing() {
 }
 
 #[tokio::test]
-async fn a_file_planted_before_all_time_does_not_stop_a_listing() {
+async fn timestamp_before_the_epoch_does_not_break_a_listing() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     store
@@ -322,7 +321,7 @@ async fn a_file_planted_before_all_time_does_not_stop_a_listing() {
 }
 
 #[tokio::test]
-async fn a_put_cut_short_before_it_is_in_place_leaves_only_what_is_ignored() {
+async fn interrupted_put_leaves_only_temporary_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     let mut upload = store.put_multipart(&key("a/b")).await.unwrap();
@@ -330,16 +329,16 @@ async fn a_put_cut_short_before_it_is_in_place_leaves_only_what_is_ignored() {
         .put_part(PutPayload::from_static(b"half"))
         .await
         .unwrap();
-    // As if the program ended here: nothing gets to clean up.
+    // Simulate a crash: no destructor runs.
     std::mem::forget(upload);
 
     assert!(keys(&store).await.is_empty());
-    let left = std::fs::read_dir(folder.path().join("tests.tmp"))
+    let leftovers = std::fs::read_dir(folder.path().join("tests.tmp"))
         .unwrap()
         .count();
-    assert_eq!(left, 1);
+    assert_eq!(leftovers, 1);
 
-    // Another writer's leftovers are not ours to remove.
+    // A writer must not remove another writer's temporary files.
     let other = FolderStore::open(folder.path(), "other").await.unwrap();
     assert!(keys(&other).await.is_empty());
     assert_eq!(
@@ -350,22 +349,22 @@ async fn a_put_cut_short_before_it_is_in_place_leaves_only_what_is_ignored() {
     );
 
     drop(store);
-    let again = open(folder.path()).await;
+    let reopened = open(folder.path()).await;
     assert_eq!(
         std::fs::read_dir(folder.path().join("tests.tmp"))
             .unwrap()
             .count(),
         0
     );
-    again
+    reopened
         .put(&key("a/b"), PutPayload::from_static(b"whole"))
         .await
         .unwrap();
-    assert_eq!(keys(&again).await, ["a/b"]);
+    assert_eq!(keys(&reopened).await, ["a/b"]);
 }
 
 #[tokio::test]
-async fn an_upload_dropped_or_aborted_leaves_nothing() {
+async fn dropped_or_aborted_upload_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     let mut aborted = store.put_multipart(&key("a")).await.unwrap();
@@ -390,7 +389,7 @@ async fn an_upload_dropped_or_aborted_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn deleting_takes_the_directories_that_are_empty_then_and_no_others() {
+async fn delete_removes_only_emptied_directories() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     for text in ["a/b/c/one", "a/b/two"] {
@@ -408,7 +407,7 @@ async fn deleting_takes_the_directories_that_are_empty_then_and_no_others() {
 }
 
 #[tokio::test]
-async fn puts_and_deletes_side_by_side_all_succeed() {
+async fn concurrent_puts_and_deletes_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     let mut tasks = tokio::task::JoinSet::new();
@@ -416,9 +415,12 @@ async fn puts_and_deletes_side_by_side_all_succeed() {
         let store = store.clone();
         tasks.spawn(async move {
             for _ in 0..40 {
-                let at = key(&format!("shared/deep/{task}"));
-                store.put(&at, PutPayload::from_static(b"x")).await.unwrap();
-                store.delete(&at).await.unwrap();
+                let path = key(&format!("shared/deep/{task}"));
+                store
+                    .put(&path, PutPayload::from_static(b"x"))
+                    .await
+                    .unwrap();
+                store.delete(&path).await.unwrap();
             }
         });
     }
@@ -427,7 +429,7 @@ async fn puts_and_deletes_side_by_side_all_succeed() {
 }
 
 #[tokio::test]
-async fn a_listing_longer_than_a_page_is_whole_and_in_order() {
+async fn multi_page_listing_is_complete_and_sorted() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
     std::fs::create_dir(folder.path().join("many")).unwrap();
@@ -441,7 +443,7 @@ async fn a_listing_longer_than_a_page_is_whole_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_writers_name_that_is_no_file_name_is_refused() {
+async fn invalid_writer_name_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["", "..", "a/b", "Upper", &"a".repeat(65)] {
         let opened = FolderStore::open(folder.path(), name).await;
@@ -449,8 +451,8 @@ async fn a_writers_name_that_is_no_file_name_is_refused() {
     }
 }
 
-/// The unfinished file of the one upload there is.
-fn upload_in(folder: &FilePath) -> std::path::PathBuf {
+/// The temporary file of the only upload in progress.
+fn upload_file(folder: &FilePath) -> std::path::PathBuf {
     let mut uploads = std::fs::read_dir(folder.join("_uploads.tmp")).unwrap();
     let upload = uploads.next().unwrap().unwrap().path();
     assert!(uploads.next().is_none());
@@ -458,30 +460,30 @@ fn upload_in(folder: &FilePath) -> std::path::PathBuf {
 }
 
 #[tokio::test]
-async fn an_upload_with_a_name_outlives_its_writer_for_a_week() {
-    const A_DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
+async fn resumable_upload_survives_restarts_for_a_week() {
+    const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
     let folder = tempfile::tempdir().unwrap();
-    let at = key("a/b");
+    let path = key("a/b");
     let store = open(folder.path()).await;
-    let upload = store.create_multipart(&at).await.unwrap();
-    let file = upload_in(folder.path());
-    let written = |days: u32| {
+    let upload = store.create_multipart(&path).await.unwrap();
+    let file = upload_file(folder.path());
+    let set_age_days = |days: u32| {
         let file = std::fs::File::options().write(true).open(&file).unwrap();
-        let at = std::time::SystemTime::now() - A_DAY * days;
-        file.set_modified(at).unwrap();
+        let modified_at = std::time::SystemTime::now() - DAY * days;
+        file.set_modified(modified_at).unwrap();
     };
-    written(6);
+    set_age_days(6);
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert_eq!(store.expire_uploads(now).await.unwrap(), 0);
     let store = open(folder.path()).await;
     assert!(keys(&store).await.is_empty());
-    let put = store.put_part(&at, &upload, 0, "x".into()).await;
+    let put = store.put_part(&path, &upload, 0, "x".into()).await;
     let tag = put.unwrap();
-    written(8);
+    set_age_days(8);
     let store = open(folder.path()).await;
     assert_eq!(store.expire_uploads(now).await.unwrap(), 1);
     assert!(!file.exists());
-    let completed = store.complete_multipart(&at, &upload, vec![tag]);
+    let completed = store.complete_multipart(&path, &upload, vec![tag]);
     let completed = completed.await;
     assert!(matches!(
         completed,
@@ -490,37 +492,37 @@ async fn an_upload_with_a_name_outlives_its_writer_for_a_week() {
 }
 
 #[tokio::test]
-async fn an_upload_without_all_of_its_parts_is_not_put_in_place() {
+async fn incomplete_upload_is_not_published() {
     let folder = tempfile::tempdir().unwrap();
-    let (store, at) = (open(folder.path()).await, key("a"));
-    let upload = store.create_multipart(&at).await.unwrap();
-    let last = store.put_part(&at, &upload, 1, "last".into()).await;
+    let (store, path) = (open(folder.path()).await, key("a"));
+    let upload = store.create_multipart(&path).await.unwrap();
+    let last = store.put_part(&path, &upload, 1, "last".into()).await;
     let last = last.unwrap();
     let short = vec![last.clone(), last];
-    let completed = store.complete_multipart(&at, &upload, short).await;
+    let completed = store.complete_multipart(&path, &upload, short).await;
     completed.unwrap_err();
     assert!(keys(&store).await.is_empty());
-    assert!(upload_in(folder.path()).exists());
+    assert!(upload_file(folder.path()).exists());
 }
 
 #[tokio::test]
-async fn the_name_of_an_upload_reaches_nothing_else() {
-    let elsewhere = tempfile::tempdir().unwrap();
+async fn upload_id_cannot_escape_the_upload_directory() {
+    let outside = tempfile::tempdir().unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (store, at) = (open(folder.path()).await, key("a"));
-    store.create_multipart(&at).await.unwrap();
-    let secret = elsewhere.path().join("secret.tmp");
+    let (store, path) = (open(folder.path()).await, key("a"));
+    store.create_multipart(&path).await.unwrap();
+    let secret = outside.path().join("secret.tmp");
     std::fs::write(&secret, b"secret").unwrap();
     let planted = "ab".repeat(16);
     let link = folder.path().join(format!("_uploads.tmp/{planted}.tmp"));
     symlink(&secret, link).unwrap();
-    let reaching = format!("{}/secret", elsewhere.path().display());
-    for name in ["", "..", "../tests", reaching.as_str(), planted.as_str()] {
+    let traversal = format!("{}/secret", outside.path().display());
+    for name in ["", "..", "../tests", traversal.as_str(), planted.as_str()] {
         let upload = name.to_owned();
-        let put = store.put_part(&at, &upload, 0, "x".into()).await;
-        let is_refused = matches!(put, Err(object_store::Error::NotFound { .. }));
-        assert!(is_refused, "{name:?}");
-        let completed = store.complete_multipart(&at, &upload, Vec::new());
+        let put = store.put_part(&path, &upload, 0, "x".into()).await;
+        let is_rejected = matches!(put, Err(object_store::Error::NotFound { .. }));
+        assert!(is_rejected, "{name:?}");
+        let completed = store.complete_multipart(&path, &upload, Vec::new());
         completed.await.unwrap_err();
     }
     assert_eq!(std::fs::read(&secret).unwrap(), b"secret");

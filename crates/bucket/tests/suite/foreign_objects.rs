@@ -56,18 +56,21 @@ async fn assert_lists_only_host_data(bucket: &Bucket) {
     let space = space();
     bucket.probe().await.unwrap();
     assert!(bucket.is_empty().await.unwrap());
-    assert_eq!(bucket.carried_spaces().count().await, 0);
-    let secret = BucketSecret::of_host(&[1; _]);
+    assert_eq!(bucket.hosted_space_ids().count().await, 0);
+    let secret = BucketSecret::from_host_seed(&[1; _]);
     assert_eq!(bucket.list_subscriptions(&secret).count().await, 0);
-    assert!(bucket.last_written().await.unwrap().is_empty());
+    assert!(bucket.latest_marker_times().await.unwrap().is_empty());
     assert!(bucket.marked_writers(&space).await.unwrap().is_empty());
     assert!(bucket.list_files(&space).await.unwrap().is_empty());
 
-    bucket.put_writer_record(&space, &WRITER, 1).await.unwrap();
+    bucket.put_writer_marker(&space, &WRITER, 1).await.unwrap();
     let name = bucket.put_segment(&space, &WRITER, 1, "x").await.unwrap();
     assert!(!bucket.is_empty().await.unwrap());
     let listed = bucket.list_segments(&space).await.unwrap();
-    assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.name)), [&name]);
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|segment| &segment.name)),
+        [&name]
+    );
 }
 
 /// Bypasses `object_store`'s paths, which cannot express these keys. `key` is percent-encoded.
@@ -99,7 +102,7 @@ async fn markers_and_unparsable_keys_on_garage_are_ignored_and_kept() {
         "/Icon%0D",
         "/a%01",
     ]);
-    let (space, writer, segment) = (space(), hex::encode(&WRITER), SegmentName::of(2, b""));
+    let (space, writer, segment) = (space(), hex::encode(&WRITER), SegmentName::new(2, b""));
     keys.push(format!("prefix/host/purge/{space}.json/"));
     keys.push(format!("prefix/{space}/{writer}/{segment}/"));
     for key in &keys {

@@ -1,10 +1,9 @@
-//! A bucket at a vendor: what it says when it refuses, how it is asked again, and whom it
-//! is believed to be.
+//! Remote buckets: error reporting, retries, credential reloading and TLS trust.
 
 use testkit::garage_server;
 
-use crate::support::{at, remote, remote_at_garage};
-use bucket::remote::{Access, OpenError, Secret};
+use crate::support::{remote, remote_at_garage, s3_config};
+use bucket::remote::{OpenError, ProviderConfig, Secret};
 use bucket::{BucketError, Check, ProbeStep, RemoteBucket};
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
@@ -16,8 +15,8 @@ use tokio::net::TcpListener;
 const WRITER: [u8; 16] = [0xab; 16];
 const WRITER_TEXT: &str = "abababababababababababababababab";
 
-/// What a put says, of which no id of ours may be left.
-async fn refusal(remote: &RemoteBucket) -> BucketError {
+/// Returns the error of a failing PUT, after asserting that it leaks no id or secret.
+async fn put_error(remote: &RemoteBucket) -> BucketError {
     let space = ContentId::of(b"a space");
     let bucket = remote.open().unwrap();
     let error = bucket.put_segment(&space, &WRITER, 1, "x").await;
@@ -30,10 +29,10 @@ async fn refusal(remote: &RemoteBucket) -> BucketError {
 }
 
 #[tokio::test]
-async fn a_vendors_refusals_are_told_in_its_own_words_without_our_ids() {
+async fn denial_includes_the_provider_message_without_ids() {
     let server = S3Server::start().await;
 
-    let wrong_secret = refusal(&remote(&server, (OWNER.0, "another"))).await;
+    let wrong_secret = put_error(&remote(&server, (OWNER.0, "another"))).await;
     assert!(
         matches!(wrong_secret, BucketError::Denied(_)),
         "{wrong_secret}"
@@ -43,7 +42,7 @@ async fn a_vendors_refusals_are_told_in_its_own_words_without_our_ids() {
         "{wrong_secret}"
     );
 
-    let no_permission = refusal(&remote(&server, READER)).await;
+    let no_permission = put_error(&remote(&server, READER)).await;
     assert!(
         matches!(no_permission, BucketError::Denied(_)),
         "{no_permission}"
@@ -57,24 +56,24 @@ async fn a_vendors_refusals_are_told_in_its_own_words_without_our_ids() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_not_there_is_no_empty_one() {
+async fn missing_bucket_is_not_treated_as_empty() {
     let server = S3Server::start().await;
-    let mut elsewhere = remote(&server, OWNER);
-    elsewhere.name = "no-such-bucket".to_owned();
-    let bucket = elsewhere.open().unwrap();
+    let mut missing_bucket = remote(&server, OWNER);
+    missing_bucket.name = "no-such-bucket".to_owned();
+    let bucket = missing_bucket.open().unwrap();
     let error = bucket.probe().await.unwrap_err();
     assert!(error.reason.contains("NoSuchBucket"), "{error}");
 
     let space = ContentId::of(b"a space");
-    let name = SegmentName::of(1, b"x");
+    let name = SegmentName::new(1, b"x");
     for error in [
-        refusal(&elsewhere).await,
+        put_error(&missing_bucket).await,
         bucket
             .get_segment(&space, &WRITER, &name)
             .await
             .unwrap_err(),
         bucket.list_segments(&space).await.unwrap_err(),
-        bucket.delete_carried(&space).await.unwrap_err(),
+        bucket.delete_metadata(&space).await.unwrap_err(),
         bucket.is_empty().await.unwrap_err(),
     ] {
         assert!(matches!(error, BucketError::Unavailable(_)), "{error}");
@@ -83,7 +82,7 @@ async fn a_bucket_that_is_not_there_is_no_empty_one() {
 }
 
 #[tokio::test]
-async fn a_probe_says_what_a_reader_may_not_do() {
+async fn probe_reports_missing_write_permission() {
     let server = S3Server::start().await;
     let bucket = remote(&server, READER).open().unwrap();
     let error = bucket.probe().await.unwrap_err();
@@ -92,18 +91,18 @@ async fn a_probe_says_what_a_reader_may_not_do() {
 }
 
 #[tokio::test]
-async fn a_server_that_asks_for_fewer_requests_is_asked_again_later() {
+async fn throttled_requests_are_retried() {
     let server = S3Server::start().await;
     let bucket = remote(&server, OWNER).open().unwrap();
     let space = ContentId::of(b"a space");
     server.throttle(2);
     bucket.put_segment(&space, &WRITER, 1, "x").await.unwrap();
-    assert_eq!(server.left_to_throttle(), 0);
+    assert_eq!(server.throttled_remaining(), 0);
     assert_eq!(bucket.list_segments(&space).await.unwrap().len(), 1);
 
-    // One that goes on asking is told of in its own words.
+    // Persistent throttling is reported with the provider's message.
     server.throttle(usize::MAX);
-    let error = refusal(&remote(&server, OWNER)).await;
+    let error = put_error(&remote(&server, OWNER)).await;
     assert!(matches!(error, BucketError::Unavailable(_)), "{error}");
     assert!(
         error
@@ -114,7 +113,7 @@ async fn a_server_that_asks_for_fewer_requests_is_asked_again_later() {
 }
 
 /// The endpoint of a server that gives every request the same response.
-async fn responding(response: &'static str) -> String {
+async fn serve_fixed_response(response: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
@@ -134,11 +133,12 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
     let server = S3Server::start().await;
     let garage = garage_server::garage().endpoint();
     let (port, certificate) = tls_proxy(server.address()).await;
-    let endpoint = |url: &str| at(url, BUCKET, None, OWNER);
+    let endpoint = |url: &str| s3_config(url, BUCKET, None, OWNER);
     let mut wrong_name = endpoint(&format!("https://127.0.0.1:{port}"));
     wrong_name.certificates = Some(certificate.pem().into());
-    let skewed = responding("HTTP/1.1 403 \r\n\r\n<Error><Code>RequestTimeTooSkewed</Code>").await;
-    let moved = responding("HTTP/1.1 307 \r\nLocation: http://127.0.0.1:1\r\n\r\n").await;
+    let skewed =
+        serve_fixed_response("HTTP/1.1 403 \r\n\r\n<Error><Code>RequestTimeTooSkewed</Code>").await;
+    let moved = serve_fixed_response("HTTP/1.1 307 \r\nLocation: http://127.0.0.1:1\r\n\r\n").await;
     // The resolver rejects an overlong label without using the network.
     let unresolvable = format!("http://{}.invalid", "x".repeat(64));
     let cases = [
@@ -156,11 +156,14 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
         (remote(&server, (OWNER.0, "wrong")), "secret key is wrong"),
         (remote_at_garage((KEY.0, "wrong")), "secret key is wrong"),
         (remote_at_garage(("wrong", KEY.1)), "key id is unknown"),
-        (at(&garage, "wrong", Some(REGION), KEY), "create it"),
-        (at(&garage, BUCKET, Some("wrong"), KEY), "region is wrong"),
+        (s3_config(&garage, "wrong", Some(REGION), KEY), "create it"),
+        (
+            s3_config(&garage, BUCKET, Some("wrong"), KEY),
+            "region is wrong",
+        ),
     ];
     let checks = cases.iter().map(async |(remote, expected)| {
-        let error = refusal(remote).await.to_string();
+        let error = put_error(remote).await.to_string();
         assert!(error.contains(expected), "{expected}: {error}");
     });
     futures::future::join_all(checks).await;
@@ -170,7 +173,7 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
 async fn a_silent_server_times_out() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", silent.local_addr().unwrap());
-    let error = refusal(&at(&endpoint, "backup", None, OWNER)).await;
+    let error = put_error(&s3_config(&endpoint, "backup", None, OWNER)).await;
     assert!(error.to_string().contains("request timed out"), "{error}");
 }
 
@@ -190,9 +193,9 @@ async fn rotated_key_and_ca_files_are_reloaded() {
     let [id, secret, ca] = files
         .each_ref()
         .map(|file| Secret::from_file(file).unwrap());
-    let mut remote = at(&format!("https://localhost:{port}"), "backup", None, READER);
+    let mut remote = s3_config(&format!("https://localhost:{port}"), "backup", None, READER);
     remote.certificates = Some(ca);
-    if let Access::S3 { key, .. } = &mut remote.access {
+    if let ProviderConfig::S3 { key, .. } = &mut remote.provider {
         *key = Some((id, secret));
     }
     let bucket = remote.open().unwrap();
@@ -209,70 +212,69 @@ async fn rotated_key_and_ca_files_are_reloaded() {
 }
 
 #[tokio::test]
-async fn a_server_is_trusted_by_a_certificate_of_ones_own_and_not_without() {
+async fn private_ca_is_trusted_only_if_configured() {
     let server = S3Server::start().await;
     let (port, certificate) = tls_proxy(server.address()).await;
-    let mut by_tls = remote(&server, OWNER);
-    by_tls.allow_http = false;
-    by_tls.endpoint = Some(format!("https://localhost:{port}").parse().unwrap());
-    let error = refusal(&by_tls).await;
+    let mut over_tls = remote(&server, OWNER);
+    over_tls.allow_http = false;
+    over_tls.endpoint = Some(format!("https://localhost:{port}").parse().unwrap());
+    let error = put_error(&over_tls).await;
     assert!(error.to_string().contains("certificate"), "{error}");
 
-    by_tls.certificates = Some(certificate.pem().into());
-    by_tls.open().unwrap().probe().await.unwrap();
+    over_tls.certificates = Some(certificate.pem().into());
+    over_tls.open().unwrap().probe().await.unwrap();
 
-    by_tls.certificates = Some("no certificate".to_owned().into());
-    assert!(matches!(by_tls.open(), Err(OpenError::Certificates)));
+    over_tls.certificates = Some("no certificate".to_owned().into());
+    assert!(matches!(over_tls.open(), Err(OpenError::Certificates)));
 }
 
 #[tokio::test]
-async fn a_server_is_not_asked_in_the_clear_unless_it_may_be() {
+async fn plain_http_requires_allow_http() {
     let server = S3Server::start().await;
-    let mut in_the_clear = remote(&server, OWNER);
-    in_the_clear.allow_http = false;
-    assert!(in_the_clear.open().unwrap().probe().await.is_err());
+    let mut plaintext = remote(&server, OWNER);
+    plaintext.allow_http = false;
+    assert!(plaintext.open().unwrap().probe().await.is_err());
 }
 
-/// Has a bucket pass every check.
-async fn passes_every_check(mut remote: RemoteBucket) {
+async fn assert_passes_every_check(mut remote: RemoteBucket) {
     remote.prefix = "hosts/one".to_owned();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     remote
         .open()
         .unwrap()
         .check(|check, outcome| {
             assert!(outcome.is_ok(), "{check}: {outcome:?}");
-            told.push(check);
+            reported.push(check);
         })
         .await;
-    assert_eq!(told, Check::ALL);
+    assert_eq!(reported, Check::ALL);
 }
 
 #[tokio::test]
-async fn a_server_that_speaks_s3_passes_every_check_and_is_left_as_it_was() {
+async fn s3_server_passes_every_check_and_is_left_empty() {
     let server = S3Server::start().await;
-    passes_every_check(remote(&server, OWNER)).await;
-    assert_eq!(files_in(&server.bucket_folder()), 0);
+    assert_passes_every_check(remote(&server, OWNER)).await;
+    assert_eq!(count_files(&server.bucket_folder()), 0);
 }
 
 #[tokio::test]
-async fn garage_passes_every_check_and_is_left_as_it_was() {
+async fn garage_passes_every_check_and_is_left_empty() {
     let garage = remote_at_garage(garage_server::OWNER);
-    passes_every_check(garage.clone()).await;
-    let left = garage.open_store().unwrap().list(Some(&"hosts".into()));
-    assert_eq!(futures::StreamExt::count(left).await, 0);
+    assert_passes_every_check(garage.clone()).await;
+    let remaining = garage.open_store().unwrap().list(Some(&"hosts".into()));
+    assert_eq!(futures::StreamExt::count(remaining).await, 0);
 }
 
 #[tokio::test]
-async fn garages_refusals_are_told_in_its_own_words_without_our_ids() {
-    let wrong_secret = refusal(&remote_at_garage((garage_server::OWNER.0, "another"))).await;
+async fn garage_errors_include_its_message_without_ids() {
+    let wrong_secret = put_error(&remote_at_garage((garage_server::OWNER.0, "another"))).await;
     assert!(
         matches!(wrong_secret, BucketError::Denied(_)),
         "{wrong_secret}"
     );
-    let mut elsewhere = remote_at_garage(garage_server::OWNER);
-    elsewhere.name = "no-such-bucket".to_owned();
-    let no_bucket = refusal(&elsewhere).await;
+    let mut missing_bucket = remote_at_garage(garage_server::OWNER);
+    missing_bucket.name = "no-such-bucket".to_owned();
+    let no_bucket = put_error(&missing_bucket).await;
     assert!(
         matches!(no_bucket, BucketError::Unavailable(_)),
         "{no_bucket}"
@@ -284,48 +286,48 @@ async fn garages_refusals_are_told_in_its_own_words_without_our_ids() {
 }
 
 #[tokio::test]
-async fn googles_client_passes_every_check_where_its_protocol_is_that_of_s3() {
-    let server = S3Server::start_for_anyone().await;
+async fn google_client_passes_every_check_against_an_s3_server() {
+    let server = S3Server::start_without_auth().await;
     let mut google = remote(&server, OWNER);
-    // As Google's own emulators are given it: asks nobody for a token.
+    // The key format for Google's emulators, which disables token requests.
     let service_account = r#"{ "private_key": "", "private_key_id": "", "client_email": "",
         "disable_oauth": true }"#;
-    google.access = Access::Google {
+    google.provider = ProviderConfig::Google {
         service_account: Some(service_account.to_owned().into()),
     };
-    passes_every_check(google).await;
-    assert_eq!(files_in(&server.bucket_folder()), 0);
+    assert_passes_every_check(google).await;
+    assert_eq!(count_files(&server.bucket_folder()), 0);
 }
 
 #[test]
-fn a_secret_that_is_none_is_refused_without_being_quoted() {
+fn invalid_secret_is_rejected_without_being_echoed() {
     let secret = || Some("\"s3cr3t\"".to_owned().into());
-    let of = |access| RemoteBucket {
+    let with_provider = |provider| RemoteBucket {
         name: "backup".to_owned(),
         prefix: String::new(),
         endpoint: None,
         certificates: None,
         allow_http: false,
-        access,
+        provider,
     };
-    let google = Access::Google {
+    let google = ProviderConfig::Google {
         service_account: secret(),
     };
-    let azure = Access::Azure {
+    let azure = ProviderConfig::Azure {
         account: Some("account".to_owned().into()),
         key: secret(),
     };
-    for access in [google, azure] {
-        let error = of(access).open().unwrap_err();
+    for provider in [google, azure] {
+        let error = with_provider(provider).open().unwrap_err();
         assert!(!format!("{error} {error:?}").contains("s3cr3t"), "{error}");
     }
 }
 
-fn files_in(folder: &std::path::Path) -> usize {
+fn count_files(folder: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries
         .map(|entry| match entry.path().is_dir() {
-            true => files_in(&entry.path()),
+            true => count_files(&entry.path()),
             false => 1,
         })
         .sum()

@@ -1,14 +1,15 @@
-//! Subscriptions in the bucket, on a folder, with the vectors of part 08.
+//! Subscription backups, tested with the vectors of part 08.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
 use bucket::{
-    Bucket, FlushError, FolderStore, SubscriptionBackup, delete_document, document_subscription,
+    Bucket, FlushError, FolderStore, SubscriptionBackup, back_up_subscription,
+    delete_subscription_backup,
 };
 use futures::TryStreamExt;
-use hosting::document::{BucketSecret, read};
+use hosting::document::{BucketSecret, decode};
 use hosting::subscription::Subscription;
 use minca_record::file_name::encode_file_name;
 use minca_record::{base64url, hex};
@@ -17,7 +18,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use serde_json::Value;
-use store::{NewSpace, SqliteStore, Store, SubscriptionChange, Subscriptions, Written};
+use store::{NewSpace, SqliteStore, Store, SubscriptionChange, SubscriptionStore, WriteOutcome};
 use tempfile::TempDir;
 
 struct Setup {
@@ -25,11 +26,11 @@ struct Setup {
     bucket: Bucket,
     store: SqliteStore,
     secret: BucketSecret,
-    /// The vectors' sealed document: its name, its bytes, and the nonce it was sealed with.
+    /// The key of the sealed document in the vectors. Its content and nonce follow.
     name: String,
     document: String,
     nonce: [u8; 12],
-    /// The subscription in it.
+    /// The subscription in that document.
     subscription: Subscription,
 }
 
@@ -42,7 +43,7 @@ impl Setup {
         let vectors: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let seed = text(&vectors["keys"]["host"]["seed_base64url"]);
-        let secret = BucketSecret::of_host(&base64url::decode_exact(&seed).unwrap());
+        let secret = BucketSecret::from_host_seed(&base64url::decode_exact(&seed).unwrap());
         let case = &vectors["sealed_subscription_document"];
         let (name, document) = (text(&case["bucket_key"]), text(&case["bytes"]));
         let folder = tempfile::tempdir().unwrap();
@@ -50,18 +51,18 @@ impl Setup {
         let store = SqliteStore::open(&folder.path().join("data"))
             .await
             .unwrap();
-        let subscription = read(&name, document.as_bytes(), &secret).unwrap();
+        let subscription = decode(&name, document.as_bytes(), &secret).unwrap();
         let carry_space = NewSpace {
             space: subscription.carry.as_ref().unwrap().space,
             constitution: b"{}".to_vec(),
             read_key: None,
         };
         let change = SubscriptionChange {
-            asked: Some(&carry_space),
+            space: Some(&carry_space),
             ..SubscriptionChange::new(&subscription, None)
         };
         let written = store.write_subscription(&change).await;
-        assert_eq!(written.unwrap(), Written::Now);
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
         Setup {
             bucket: Bucket::new(Arc::new(objects.unwrap()), "").unwrap(),
             folder,
@@ -76,85 +77,89 @@ impl Setup {
 
     async fn write(&self, subscription: &Subscription) -> Result<bool, FlushError> {
         let (bucket, secret) = (&self.bucket, &self.secret);
-        document_subscription(&self.store, bucket, secret, self.nonce, subscription).await
+        back_up_subscription(&self.store, bucket, secret, self.nonce, subscription).await
     }
 
-    fn file(&self) -> std::path::PathBuf {
+    fn head_path(&self) -> std::path::PathBuf {
         let names = self.name.split('/').map(encode_file_name);
         let bucket = self.folder.path().join("bucket");
         names.fold(bucket, |folder, name| folder.join(name))
     }
 
-    fn there(&self) -> String {
-        std::fs::read_to_string(self.file()).unwrap()
+    fn read_head(&self) -> String {
+        std::fs::read_to_string(self.head_path()).unwrap()
     }
 
-    async fn waits(&self) -> bool {
-        let waiting = self.store.subscriptions_to_document(None, 9).await;
-        !waiting.unwrap().is_empty()
+    async fn is_backup_pending(&self) -> bool {
+        let pending = self.store.subscriptions_to_back_up(None, 9).await;
+        !pending.unwrap().is_empty()
     }
 }
 
 #[tokio::test]
-async fn a_subscription_is_written_sealed_under_its_name_and_noted() {
-    let it = Setup::new().await;
-    assert!(it.waits().await);
-    assert!(it.write(&it.subscription).await.unwrap());
-    assert_eq!(it.there(), it.document);
-    assert!(!it.waits().await);
+async fn backup_is_sealed_and_marked_done() {
+    let setup = Setup::new().await;
+    assert!(setup.is_backup_pending().await);
+    assert!(setup.write(&setup.subscription).await.unwrap());
+    assert_eq!(setup.read_head(), setup.document);
+    assert!(!setup.is_backup_pending().await);
 }
 
 #[tokio::test]
-async fn the_buckets_copy_never_goes_back() {
-    let it = Setup::new().await;
+async fn backup_revision_never_decreases() {
+    let setup = Setup::new().await;
     let later = Subscription {
-        revision: it.subscription.revision + 1,
-        ..it.subscription.clone()
+        revision: setup.subscription.revision + 1,
+        ..setup.subscription.clone()
     };
-    assert!(it.write(&later).await.unwrap());
-    let before = it.there();
-    assert!(!it.write(&it.subscription).await.unwrap());
-    assert_eq!(it.there(), before);
-    // What is stored isn't what the bucket has.
-    assert!(it.waits().await);
+    assert!(setup.write(&later).await.unwrap());
+    let before = setup.read_head();
+    assert!(!setup.write(&setup.subscription).await.unwrap());
+    assert_eq!(setup.read_head(), before);
+    // The row still differs from the backup.
+    assert!(setup.is_backup_pending().await);
 }
 
 #[tokio::test]
-async fn a_damaged_copy_is_made_good() {
-    let it = Setup::new().await;
-    std::fs::create_dir_all(it.file().parent().unwrap()).unwrap();
-    std::fs::write(it.file(), &it.document[..it.document.len() / 2]).unwrap();
-    assert!(it.write(&it.subscription).await.unwrap());
-    assert_eq!(it.there(), it.document);
-    let quarantine = std::fs::read_dir(it.folder.path().join("bucket/host/quarantine"));
+async fn corrupt_backup_is_quarantined_and_replaced() {
+    let setup = Setup::new().await;
+    std::fs::create_dir_all(setup.head_path().parent().unwrap()).unwrap();
+    std::fs::write(
+        setup.head_path(),
+        &setup.document[..setup.document.len() / 2],
+    )
+    .unwrap();
+    assert!(setup.write(&setup.subscription).await.unwrap());
+    assert_eq!(setup.read_head(), setup.document);
+    let quarantine = std::fs::read_dir(setup.folder.path().join("bucket/host/quarantine"));
     let copy = std::fs::read_to_string(quarantine.unwrap().next().unwrap().unwrap().path());
-    assert_eq!(copy.unwrap(), it.document[..it.document.len() / 2]);
+    assert_eq!(copy.unwrap(), setup.document[..setup.document.len() / 2]);
 }
 
 #[tokio::test]
-async fn what_the_bucket_or_the_store_didnt_take_still_waits() {
-    let it = Setup::new().await;
-    // A file where a folder has to be.
-    let host = it.folder.path().join("bucket/host");
+async fn failed_backup_stays_pending() {
+    let setup = Setup::new().await;
+    // Put a file where a directory is needed.
+    let host = setup.folder.path().join("bucket/host");
     std::fs::write(&host, b"").unwrap();
     assert!(matches!(
-        it.write(&it.subscription).await,
+        setup.write(&setup.subscription).await,
         Err(FlushError::Bucket(_))
     ));
-    assert!(it.waits().await);
+    assert!(setup.is_backup_pending().await);
     std::fs::remove_file(&host).unwrap();
-    it.store.close().await;
+    setup.store.close().await;
     assert!(matches!(
-        it.write(&it.subscription).await,
+        setup.write(&setup.subscription).await,
         Err(FlushError::Store(_))
     ));
-    let again = SqliteStore::open(&it.folder.path().join("data")).await;
-    let waiting = again.unwrap().subscriptions_to_document(None, 9).await;
-    assert_eq!(waiting.unwrap(), std::slice::from_ref(&it.subscription));
+    let reopened = SqliteStore::open(&setup.folder.path().join("data")).await;
+    let pending = reopened.unwrap().subscriptions_to_back_up(None, 9).await;
+    assert_eq!(pending.unwrap(), std::slice::from_ref(&setup.subscription));
 }
 
 impl Setup {
-    fn at(&self, revision: u64) -> Subscription {
+    fn at_revision(&self, revision: u64) -> Subscription {
         Subscription {
             revision,
             ..self.subscription.clone()
@@ -164,17 +169,21 @@ impl Setup {
     async fn apply(&self, revision: u64, deletes: bool) {
         if deletes {
             let id = &self.subscription.id;
-            delete_document(&self.store, &self.bucket, &self.secret, id, revision)
+            delete_subscription_backup(&self.store, &self.bucket, &self.secret, id, revision)
                 .await
                 .unwrap();
         } else {
-            self.write(&self.at(revision)).await.unwrap();
+            self.write(&self.at_revision(revision)).await.unwrap();
         }
     }
 
     async fn restorable(&self) -> Vec<u64> {
         let listed = self.bucket.list_subscriptions(&self.secret);
-        listed.map_ok(|it| it.revision).try_collect().await.unwrap()
+        listed
+            .map_ok(|subscription| subscription.revision)
+            .try_collect()
+            .await
+            .unwrap()
     }
 }
 
@@ -224,7 +233,11 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
                 Ok(head) => head.bytes().await.ok(),
                 Err(_) => None,
             };
-            let head = head.map(|it| read(&leader.name, &it, &leader.secret).unwrap().revision);
+            let head = head.map(|bytes| {
+                decode(&leader.name, &bytes, &leader.secret)
+                    .unwrap()
+                    .revision
+            });
             assert_eq!(head, expected, "stalled at {stall_at}");
         }
     }
@@ -232,27 +245,30 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
 
 #[tokio::test]
 async fn a_subscription_recreated_below_its_tombstone_is_renumbered_on_garage() {
-    let mut it = Setup::new().await;
-    it.bucket = Bucket::new(crate::support::on_garage(), "").unwrap();
-    it.apply(50, false).await;
-    it.apply(50, true).await;
-    assert!(!it.write(&it.at(3)).await.unwrap());
-    let backup = it
+    let mut setup = Setup::new().await;
+    setup.bucket = Bucket::new(crate::support::on_garage(), "").unwrap();
+    setup.apply(50, false).await;
+    setup.apply(50, true).await;
+    assert!(!setup.write(&setup.at_revision(3)).await.unwrap());
+    let backup = setup
         .bucket
-        .subscription_backup(&it.subscription.id, &it.secret)
+        .subscription_backup(&setup.subscription.id, &setup.secret)
         .await
         .unwrap();
     assert_eq!(backup, SubscriptionBackup::Deleted(50));
-    let merged = backup.merge_into(&it.at(3), &it.store).await.unwrap();
-    assert!(it.write(&merged.unwrap()).await.unwrap());
-    assert_eq!(it.restorable().await, [51]);
+    let merged = backup
+        .merge_into(&setup.at_revision(3), &setup.store)
+        .await
+        .unwrap();
+    assert!(setup.write(&merged.unwrap()).await.unwrap());
+    assert_eq!(setup.restorable().await, [51]);
 }
 
 #[tokio::test]
 async fn an_unreadable_document_is_never_deleted() {
-    let it = Setup::new().await;
-    it.apply(5, false).await;
-    std::fs::write(it.file(), r#"{"v":2}"#).unwrap();
-    it.apply(5, true).await;
-    assert_eq!(it.there(), r#"{"v":2}"#);
+    let setup = Setup::new().await;
+    setup.apply(5, false).await;
+    std::fs::write(setup.head_path(), r#"{"v":2}"#).unwrap();
+    setup.apply(5, true).await;
+    assert_eq!(setup.read_head(), r#"{"v":2}"#);
 }

@@ -1,104 +1,100 @@
-//! What goes between an engine and its driver about files.
+//! File effects and events exchanged with the driver.
 
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{ChunkList, NamedFile};
+use minca_record::files::{ChunkList, FileRef};
 use minca_sync::message::{Part, WantFile};
 
 use super::serving::FileFrame;
 use crate::event::{JobId, PeerId, StoreFailure};
-use crate::party::Party;
-use crate::rows::{FileToFetch, FilesToFetch, StoredVersion};
+use crate::principal::Principal;
+use crate::rows::{PendingFile, PendingFiles, StoredVersion};
 
-/// What the driver is to do.
+/// A file operation for the driver to perform.
 #[derive(Debug)]
 pub enum FileEffect {
-    /// Read which files are to be fetched, at most so many, wanted last first.
-    Wanted {
+    /// List up to `max` pending files following `after`, most recently wanted first.
+    ListPending {
         job: JobId,
-        after: Option<FileToFetch>,
-        most: usize,
+        after: Option<PendingFile>,
+        max: usize,
     },
-    /// Read versions whose files are withheld (`Batch::withheld`), in the order they were written:
-    /// the next after this one, at most so many, of at most so many bytes but at least one.
-    Withheld {
+    /// Read up to `max` withheld versions (`Batch::withheld`) following `after`, in write order.
+    /// Stop at `max_bytes`, but return at least one.
+    ReadWithheld {
         job: JobId,
         after: Option<ContentId>,
-        most: usize,
+        max: usize,
         max_bytes: usize,
     },
-    /// Read the chunk list that is in the bucket beside a file's parts.
-    ReadList { job: JobId, file: NamedFile },
-    /// Find room in memory for so many bytes of a file, and answer once there is. It is this
-    /// space's until it is left, or the part that was put together in it is kept.
-    FindRoom { job: JobId, bytes: usize },
-    /// Answer as soon as others wait for room: the space has some that it can do without. Asked
-    /// once at a time.
-    WatchRoom,
-    /// The room isn't needed, or not any more.
-    LeaveRoom { job: JobId },
-    /// Put a part of a file in the bucket: up to 20 chunks, which were checked, in pieces as they
-    /// came. `job` is that of its room. The part of a file that has no other makes it whole.
-    KeepPart {
+    /// Read the chunk list stored with a file's parts in the bucket.
+    ReadChunkList { job: JobId, file: FileRef },
+    /// Reserve `bytes` bytes of upload budget, waiting if necessary. The reservation lasts until it
+    /// is released or its part is uploaded.
+    ReserveBudget { job: JobId, bytes: usize },
+    /// Report when others are waiting for upload budget, because this space has some to spare. At
+    /// most one watch is active.
+    WatchBudget,
+    /// Release a reservation.
+    ReleaseBudget { job: JobId },
+    /// Upload one part of up to 20 verified chunks, in the pieces in which they arrived. `job`
+    /// identifies its reservation. This also completes a single-part file.
+    UploadPart {
         job: JobId,
-        file: NamedFile,
+        file: FileRef,
         list: Arc<ChunkList>,
         part: u32,
         pieces: Vec<Vec<u8>>,
     },
-    /// All parts of a file are in the bucket: make it whole there, and note it as kept.
-    Complete {
-        file: NamedFile,
-        list: Arc<ChunkList>,
-    },
-    /// Look up what a peer asks for of a file, and read the first of it. `party` is who takes turns
-    /// for this and for all that is read of it later.
+    /// Complete a multi-part upload and mark the file as stored.
+    CompleteUpload { file: FileRef, list: Arc<ChunkList> },
+    /// Start a download for a peer and read its first frames. All its reads are queued under
+    /// `principal`.
     Open {
-        party: Party,
+        principal: Principal,
         peer: PeerId,
         job: JobId,
         want: WantFile,
     },
-    /// Read on.
+    /// Read the next frames of a download.
     Read { peer: PeerId, job: JobId },
-    /// No more is needed.
+    /// End a download.
     Close { job: JobId },
 }
 
-/// What came of it.
+/// The result of a [`FileEffect`].
 #[derive(Debug)]
 pub enum FileEvent {
-    /// The answer to [`FileEffect::Wanted`].
-    Wanted {
+    /// The result of [`FileEffect::ListPending`].
+    PendingListed {
         job: JobId,
-        files: Result<FilesToFetch, StoreFailure>,
-        /// How many bytes the space may take beyond those it had then, if there is a limit: what is
-        /// over it isn't fetched.
-        room: Option<u64>,
+        files: Result<PendingFiles, StoreFailure>,
+        /// Bytes of quota that the space had left at that time, if it has a quota.
+        remaining_quota: Option<u64>,
     },
-    /// The answer to [`FileEffect::Withheld`]; empty once there are no more.
-    Withheld {
+    /// The result of [`FileEffect::ReadWithheld`]; empty at the end.
+    WithheldRead {
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
     },
-    /// The answer to [`FileEffect::ReadList`]; `None` where it isn't there or isn't the file's.
-    List { job: JobId, list: Option<ChunkList> },
-    /// The answer to [`FileEffect::FindRoom`].
-    Room { job: JobId },
-    /// The answer to [`FileEffect::WatchRoom`].
-    RoomWanted,
-    /// The answer to [`FileEffect::KeepPart`].
-    PartKept {
+    /// The result of [`FileEffect::ReadChunkList`]; `None` if the list is missing or invalid.
+    ChunkListRead { job: JobId, list: Option<ChunkList> },
+    /// The result of [`FileEffect::ReserveBudget`].
+    BudgetReserved { job: JobId },
+    /// The result of [`FileEffect::WatchBudget`].
+    BudgetContended,
+    /// The result of [`FileEffect::UploadPart`].
+    PartUploaded {
         job: JobId,
-        outcome: Result<FileKept, StoreFailure>,
+        outcome: Result<UploadOutcome, StoreFailure>,
     },
-    /// The answer to [`FileEffect::Complete`].
-    Completed {
-        file: NamedFile,
-        outcome: Result<FileKept, StoreFailure>,
+    /// The result of [`FileEffect::CompleteUpload`].
+    UploadCompleted {
+        file: FileRef,
+        outcome: Result<UploadOutcome, StoreFailure>,
     },
-    /// The answer to [`FileEffect::Open`] and to each [`FileEffect::Read`].
+    /// The result of [`FileEffect::Open`] and of each [`FileEffect::Read`].
     Read {
         peer: PeerId,
         job: JobId,
@@ -106,22 +102,22 @@ pub enum FileEvent {
     },
 }
 
-/// Whether something of a file is in the bucket.
+/// The outcome of uploading a part or completing a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileKept {
-    /// It is, for good.
-    Yes,
-    /// No version kept whole names the file any more.
+pub enum UploadOutcome {
+    /// The data is durable.
+    Stored,
+    /// No whole version names the file any more.
     NotWanted,
-    /// What was put of it before is gone: it is to be begun anew.
-    Gone,
+    /// The parts uploaded earlier are gone, so the file must be fetched from the start.
+    Expired,
 }
 
-/// Some of what a peer asked for of a file.
+/// The next frames of a download.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileRead {
-    /// Data messages, ready to be sent, in order.
+    /// Encoded messages, in order.
     pub messages: Vec<FileFrame>,
-    /// Once all that is held was read: what is missing of what was asked for.
+    /// Set by the last read: the requested parts that are not stored.
     pub missing: Option<Vec<Part>>,
 }

@@ -1,151 +1,152 @@
-//! One file being fetched: its chunk list, its parts, and who is asked for what (05 §16.6).
+//! The state of one file fetch: its chunk list, its parts and its requests in flight (05 §16.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use minca_record::files::{CHUNK, ChunkList, NamedFile, chunk_count};
-use minca_sync::files::{FileFetch, Took};
-use minca_sync::message::{Asked, FileBytes, Part as FilePart, RequestId};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileRef, chunk_count};
+use minca_sync::files::{FetchProgress, FileFetch};
+use minca_sync::message::{FileBytes, Part as FilePart, PartSelection, RequestId};
 
-use super::giver::Place;
+use super::source::FileKey;
 use crate::event::{JobId, Millis, PeerId};
-use crate::rows::{FILE_PART, FileToFetch, part_bytes};
+use crate::rows::{FILE_PART_BYTES, PendingFile, part_bytes};
 
-/// Chunks of a part: what is gathered in memory, and goes to the bucket in one piece.
-const PART_CHUNKS: u32 = (FILE_PART / CHUNK) as u32;
+/// Chunks per part. A part is buffered in memory and uploaded in one request.
+const PART_CHUNKS: u32 = (FILE_PART_BYTES / CHUNK_SIZE) as u32;
 
-/// Chunks asked for at once. What is on its way waits in the peer's socket, and whatever else
-/// the peer says behind it: with two requests that is 1 MiB at most.
-const ASKED_AT_ONCE: usize = 2;
+/// Chunks per request. Chunks in flight delay the peer's other messages; with two requests that is
+/// at most 1 MiB.
+const CHUNKS_PER_REQUEST: usize = 2;
 
-/// A part that isn't whole so long after there was room for it makes way where others need that,
-/// whoever is asked for it: a device that brings a chunk a minute fills it in that time.
-const PART_TIME: Millis = 20 * 60 * 1_000;
+/// A part that is still incomplete this long after its reservation may be evicted, even with
+/// requests in flight. It allows for one chunk per minute.
+const PART_TIMEOUT: Millis = 20 * 60 * 1_000;
 
-/// What a peer owes for so long is asked of others as well, once nothing else is to be asked of them.
-const OWED: Millis = 2 * 1_000;
+/// Chunks outstanding for this long are also requested from an idle source.
+const HEDGE_DELAY: Millis = 2 * 1_000;
 
-/// Peers that bring one file at once, and peers asked only whether they have it.
-const GIVERS: usize = 4;
-const TRIES: usize = 16;
+/// Probing stops once a file has this many sources.
+const MAX_SOURCES: usize = 4;
+/// Maximum peers probed per file.
+const MAX_PROBES: usize = 16;
 
-/// A file somebody is asked for.
+/// A file being fetched.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    pub(super) named: NamedFile,
-    since: u64,
-    list: List,
-    parts: Vec<Part>,
+    pub(super) named: FileRef,
+    wanted_since: u64,
+    list: ListState,
+    parts: Vec<PartState>,
     requests: Vec<Request>,
-    /// Who brought something of it.
-    givers: BTreeSet<PeerId>,
-    /// How many were asked only whether they have it.
-    tried: usize,
-    /// The bucket has all parts and is told so.
+    /// Peers that delivered a chunk or the list.
+    sources: BTreeSet<PeerId>,
+    probes: usize,
+    /// `CompleteUpload` is in flight.
     is_completing: bool,
-    /// What of it the space's bytes include, as the store last said them.
-    pub(super) counted: u64,
+    /// Bytes of this file included in the usage that the store last reported.
+    pub(super) counted_bytes: u64,
 }
 
-/// The file's chunk list, by which chunks are checked.
+/// The state of the chunk list, against which chunks are verified.
 #[derive(Debug)]
-enum List {
-    /// It may be beside the parts that are in the bucket.
+enum ListState {
+    /// It may be in the bucket, with the parts uploaded earlier.
     InBucket,
     Reading(JobId),
-    /// A peer is to be asked for it. A file of one chunk needs none until that came.
-    Wanted,
+    /// It must be requested from a peer. For a single chunk it is derived from that chunk.
+    Missing,
     Known(Arc<ChunkList>),
 }
 
-/// Up to [`PART_CHUNKS`] chunks.
+/// The state of one part of up to [`PART_CHUNKS`] chunks.
 #[derive(Debug)]
-enum Part {
+enum PartState {
     Missing,
-    /// There is to be room in memory first. Then this peer is asked, whose turn is kept.
-    WaitsForRoom(JobId, PeerId),
-    Begun {
-        room: JobId,
+    /// Waiting for upload budget. One of the peer's request slots is reserved for it.
+    Reserving(JobId, PeerId),
+    Filling {
+        reservation: JobId,
         since: Millis,
-        /// Each in pieces, as they came.
+        /// Each chunk in the pieces in which it arrived.
         chunks: BTreeMap<u32, Vec<Vec<u8>>>,
     },
-    Keeping(JobId),
-    Kept,
+    Uploading(JobId),
+    Stored,
 }
 
-/// A `want-file` a peer hasn't answered to the end.
+/// A `want-file` in flight.
 #[derive(Debug)]
 struct Request {
     peer: PeerId,
     id: RequestId,
-    since: Millis,
-    asked: Asked,
+    sent_at: Millis,
+    parts: PartSelection,
     transfer: FileFetch,
     is_corrupt: bool,
 }
 
-/// What is to be done next for a file.
+/// The next action for a fetch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Read the list that is in the bucket.
+    /// Read the chunk list from the bucket.
     ReadList,
-    /// Ask a peer for some chunks, or for the list.
-    Ask(Asked),
-    /// Find room for so many bytes, for a part.
-    TakeRoom(u32, usize),
-    /// Put a whole part in the bucket.
-    Keep(u32),
-    /// All parts are there.
+    /// Request chunks or the list from a peer.
+    Request(PartSelection),
+    /// Reserve this many bytes of upload budget for a part.
+    Reserve(u32, usize),
+    /// Upload a complete part.
+    Upload(u32),
+    /// Complete the multi-part upload.
     Complete,
 }
 
-/// What became of bytes that came.
+/// The result of receiving a `file` message.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Came {
-    /// Nothing that changes what is to be done.
-    Bytes,
-    /// A chunk or the list is whole and good.
-    Whole,
-    /// One is whole and isn't the file's.
-    Garbage,
+pub(super) enum Progress {
+    /// No chunk or list was completed.
+    Partial,
+    /// A chunk or the list is complete and valid.
+    Verified,
+    /// A chunk or the list failed verification.
+    Corrupt,
 }
 
-/// A whole part, on its way to the bucket.
-pub(super) struct WholePart {
-    pub(super) room: JobId,
+/// A part that is ready to upload.
+pub(super) struct CompletePart {
+    pub(super) reservation: JobId,
     pub(super) list: Arc<ChunkList>,
     pub(super) pieces: Vec<Vec<u8>>,
 }
 
 impl Fetch {
-    /// `None` where no file has that size.
-    pub(super) fn new(file: &FileToFetch) -> Option<Fetch> {
+    /// `None` if the file's size is invalid.
+    pub(super) fn new(file: &PendingFile) -> Option<Fetch> {
         let count = u32::try_from(chunk_count(file.named.size)?).ok()?;
-        let parts = (0..count.div_ceil(PART_CHUNKS)).map(|part| match file.parts.contains(&part) {
-            true => Part::Kept,
-            false => Part::Missing,
-        });
-        let list = match file.parts.is_empty() {
-            true => List::Wanted,
-            false => List::InBucket,
+        let parts =
+            (0..count.div_ceil(PART_CHUNKS)).map(|part| match file.stored_parts.contains(&part) {
+                true => PartState::Stored,
+                false => PartState::Missing,
+            });
+        let list = match file.stored_parts.is_empty() {
+            true => ListState::Missing,
+            false => ListState::InBucket,
         };
         Some(Fetch {
             named: file.named,
-            since: file.since,
+            wanted_since: file.wanted_since,
             list,
             parts: parts.collect(),
             requests: Vec::new(),
-            givers: BTreeSet::new(),
-            tried: 0,
+            sources: BTreeSet::new(),
+            probes: 0,
             is_completing: false,
-            counted: file.named.with_list() - file.lacks_room_for(),
+            counted_bytes: file.named.size_with_list() - file.remaining_bytes(),
         })
     }
 
-    pub(super) fn place(&self) -> Place {
-        (self.since, self.named)
+    pub(super) fn key(&self) -> FileKey {
+        (self.wanted_since, self.named)
     }
 
     fn chunk_count(&self) -> u32 {
@@ -154,259 +155,267 @@ impl Fetch {
             .unwrap_or(0)
     }
 
-    /// Whether what goes to the bucket at once is all of it.
-    pub(super) fn has_one_part(&self) -> bool {
+    pub(super) fn is_single_part(&self) -> bool {
         self.parts.len() == 1
     }
 
-    fn chunks_of(&self, part: u32) -> RangeInclusive<u32> {
+    fn chunk_range(&self, part: u32) -> RangeInclusive<u32> {
         let first = part * PART_CHUNKS;
         first..=(first + PART_CHUNKS).min(self.chunk_count()) - 1
     }
 
-    fn is_whole(&self, part: u32, chunks: &BTreeMap<u32, Vec<Vec<u8>>>) -> bool {
-        chunks.len() == self.chunks_of(part).count()
+    fn is_part_complete(&self, part: u32, chunks: &BTreeMap<u32, Vec<Vec<u8>>>) -> bool {
+        chunks.len() == self.chunk_range(part).count()
     }
 
-    /// What to do next, if anything can be done now. What takes nobody's answer comes first. At most
-    /// `most` parts are on their way to the bucket.
-    pub(super) fn next_step(&self, most: usize) -> Option<Step> {
+    /// The next possible action, preferring those that need no peer. At most `max_parts` parts are
+    /// buffered.
+    pub(super) fn next_step(&self, max_parts: usize) -> Option<Step> {
         let parts = || (0_u32..).zip(&self.parts);
-        let whole = parts().find(|(part, state)| match state {
-            Part::Begun { chunks, .. } => self.is_whole(*part, chunks),
+        let complete = parts().find(|(part, state)| match state {
+            PartState::Filling { chunks, .. } => self.is_part_complete(*part, chunks),
             _ => false,
         });
-        if let Some((part, _)) = whole {
-            return Some(Step::Keep(part));
+        if let Some((part, _)) = complete {
+            return Some(Step::Upload(part));
         }
         match &self.list {
-            List::InBucket => return Some(Step::ReadList),
-            List::Reading(_) => return None,
-            List::Known(_) if self.parts.iter().all(|part| matches!(part, Part::Kept)) => {
+            ListState::InBucket => return Some(Step::ReadList),
+            ListState::Reading(_) => return None,
+            ListState::Known(_)
+                if self
+                    .parts
+                    .iter()
+                    .all(|part| matches!(part, PartState::Stored)) =>
+            {
                 return (!self.is_completing).then_some(Step::Complete);
             }
-            List::Wanted if self.chunk_count() > 1 => {
-                let is_asked = self
+            ListState::Missing if self.chunk_count() > 1 => {
+                let is_requested = self
                     .requests
                     .iter()
-                    .any(|request| request.asked == Asked::List);
-                return (!is_asked).then_some(Step::Ask(Asked::List));
+                    .any(|request| request.parts == PartSelection::List);
+                return (!is_requested).then_some(Step::Request(PartSelection::List));
             }
-            List::Wanted | List::Known(_) => {}
+            ListState::Missing | ListState::Known(_) => {}
         }
-        // A part is filled before the next is begun: whoever goes on after a restart has the most of
-        // it, and little is in memory.
+        // Filling one part before starting the next minimizes memory and the data lost in a
+        // restart.
         for (part, state) in parts() {
-            if let Part::Begun { chunks, .. } = state
-                && let Some(asked) = self.lacking(part, chunks)
+            if let PartState::Filling { chunks, .. } = state
+                && let Some(parts) = self.next_chunks(part, chunks)
             {
-                return Some(Step::Ask(asked));
+                return Some(Step::Request(parts));
             }
         }
-        let is_waiting = parts().any(|(_, state)| matches!(state, Part::WaitsForRoom(..)));
-        if is_waiting || self.parts_in_memory() >= most {
+        let is_waiting = parts().any(|(_, state)| matches!(state, PartState::Reserving(..)));
+        if is_waiting || self.buffered_parts() >= max_parts {
             return None;
         }
-        let (part, _) = parts().find(|(_, state)| matches!(state, Part::Missing))?;
-        let bytes = self.chunks_of(part).count() * CHUNK as usize;
+        let (part, _) = parts().find(|(_, state)| matches!(state, PartState::Missing))?;
+        let bytes = self.chunk_range(part).count() * CHUNK_SIZE as usize;
         let size = usize::try_from(self.named.size).unwrap_or(usize::MAX);
-        Some(Step::TakeRoom(part, bytes.min(size)))
+        Some(Step::Reserve(part, bytes.min(size)))
     }
 
-    /// The first few chunks in a row that another peer may be asked for too, since one alone was so long
-    /// ago; or when there will be some.
-    pub(super) fn owed(&self, now: Millis) -> Option<Result<Asked, Millis>> {
-        let is_owed = |index: &u32| self.lacks(*index) && self.times_asked(*index) == 1;
-        let owed = self.requests.iter().filter_map(|request| {
-            let Asked::Chunks(chunks) = &request.asked else {
+    /// The chunks that have been outstanding at a single peer for [`HEDGE_DELAY`], or the time at
+    /// which some will have been.
+    pub(super) fn overdue_chunks(&self, now: Millis) -> Option<Result<PartSelection, Millis>> {
+        let is_outstanding =
+            |index: &u32| self.is_missing(*index) && self.request_count(*index) == 1;
+        let outstanding = self.requests.iter().filter_map(|request| {
+            let PartSelection::Chunks(chunks) = &request.parts else {
                 return None;
             };
-            let first = chunks.clone().find(is_owed)?;
-            let last = (first..=*chunks.end()).take_while(is_owed).last()?;
-            Some((request.since + OWED, first..=last))
+            let first = chunks.clone().find(is_outstanding)?;
+            let last = (first..=*chunks.end()).take_while(is_outstanding).last()?;
+            Some((request.sent_at + HEDGE_DELAY, first..=last))
         });
-        let (due, chunks) = owed.min_by_key(|(due, _)| *due)?;
+        let (due, chunks) = outstanding.min_by_key(|(due, _)| *due)?;
         Some(match due <= now {
-            true => Ok(Asked::Chunks(chunks)),
+            true => Ok(PartSelection::Chunks(chunks)),
             false => Err(due),
         })
     }
 
-    /// Whether a part that there is room for has yet to get this chunk.
-    fn lacks(&self, index: u32) -> bool {
+    /// Whether the chunk is missing from a part that is being filled.
+    fn is_missing(&self, index: u32) -> bool {
         let part = self.parts.get((index / PART_CHUNKS) as usize);
-        matches!(part, Some(Part::Begun { chunks, .. }) if !chunks.contains_key(&index))
+        matches!(part, Some(PartState::Filling { chunks, .. }) if !chunks.contains_key(&index))
     }
 
-    fn times_asked(&self, index: u32) -> usize {
+    fn request_count(&self, index: u32) -> usize {
         let requests = self.requests.iter();
-        let asked = requests.filter(|request| request.asked.includes(FilePart::Chunk(index)));
-        asked.count()
+        let parts = requests.filter(|request| request.parts.includes(FilePart::Chunk(index)));
+        parts.count()
     }
 
-    fn is_part_asked(&self, part: u32) -> bool {
-        self.chunks_of(part).any(|index| self.is_chunk_asked(index))
+    fn is_part_requested(&self, part: u32) -> bool {
+        self.chunk_range(part)
+            .any(|index| self.is_chunk_requested(index))
     }
 
-    fn is_chunk_asked(&self, index: u32) -> bool {
-        self.times_asked(index) > 0
+    fn is_chunk_requested(&self, index: u32) -> bool {
+        self.request_count(index) > 0
     }
 
-    /// The first chunks in a row that a part lacks and nobody is asked for, a few of them.
-    fn lacking(&self, part: u32, chunks: &BTreeMap<u32, Vec<Vec<u8>>>) -> Option<Asked> {
-        let all = self.chunks_of(part);
-        let is_lacking = |index: &u32| !chunks.contains_key(index) && !self.is_chunk_asked(*index);
-        let first = all.clone().find(is_lacking)?;
-        let in_a_row = (first..=*all.end()).take_while(is_lacking);
-        let last = in_a_row.take(ASKED_AT_ONCE).last()?;
-        Some(Asked::Chunks(first..=last))
+    /// The first few consecutive chunks of a part that are neither received nor requested.
+    fn next_chunks(
+        &self,
+        part: u32,
+        chunks: &BTreeMap<u32, Vec<Vec<u8>>>,
+    ) -> Option<PartSelection> {
+        let all = self.chunk_range(part);
+        let is_unrequested =
+            |index: &u32| !chunks.contains_key(index) && !self.is_chunk_requested(*index);
+        let first = all.clone().find(is_unrequested)?;
+        let consecutive = (first..=*all.end()).take_while(is_unrequested);
+        let last = consecutive.take(CHUNKS_PER_REQUEST).last()?;
+        Some(PartSelection::Chunks(first..=last))
     }
 
-    /// A peer was asked.
-    pub(super) fn asked(
+    pub(super) fn record_request(
         &mut self,
         peer: PeerId,
-        asked: Asked,
+        parts: PartSelection,
         transfer: FileFetch,
         id: RequestId,
         now: Millis,
     ) {
-        if asked == Asked::List && matches!(self.list, List::Known(_)) {
-            self.tried += 1;
+        if parts == PartSelection::List && matches!(self.list, ListState::Known(_)) {
+            self.probes += 1;
         }
         self.requests.push(Request {
             peer,
             id,
-            since: now,
-            asked,
+            sent_at: now,
+            parts,
             transfer,
             is_corrupt: false,
         });
     }
 
-    /// Who brought something of it.
-    pub(super) fn givers(&self) -> impl Iterator<Item = PeerId> {
-        self.givers.iter().copied()
+    /// Peers that delivered a chunk or the list.
+    pub(super) fn sources(&self) -> impl Iterator<Item = PeerId> {
+        self.sources.iter().copied()
     }
 
-    /// Whether a peer brought something of it, or is being asked.
-    pub(super) fn is_known(&self, peer: PeerId) -> bool {
-        self.givers.contains(&peer) || self.requests().any(|(asked, _)| asked == peer)
+    /// Whether the peer is a source or has a request in flight.
+    pub(super) fn involves(&self, peer: PeerId) -> bool {
+        self.sources.contains(&peer) || self.requests().any(|(parts, _)| parts == peer)
     }
 
-    /// Whether another peer may be asked only to learn if it has the file: one at a time, while
-    /// somebody brings parts of it, and others are left.
-    pub(super) fn may_try_another(&self) -> bool {
-        let is_left = |part: &Part| matches!(part, Part::Missing | Part::WaitsForRoom(..));
-        self.tried < TRIES
-            && self.givers.len() < GIVERS
-            && matches!(self.list, List::Known(_))
-            && self.parts.iter().any(is_left)
+    /// Whether to probe another peer: one at a time, while a transfer is running and parts remain.
+    pub(super) fn can_probe(&self) -> bool {
+        let is_remaining =
+            |part: &PartState| matches!(part, PartState::Missing | PartState::Reserving(..));
+        self.probes < MAX_PROBES
+            && self.sources.len() < MAX_SOURCES
+            && matches!(self.list, ListState::Known(_))
+            && self.parts.iter().any(is_remaining)
             && !self.requests.is_empty()
             && self
                 .requests
                 .iter()
-                .all(|request| request.asked != Asked::List)
+                .all(|request| request.parts != PartSelection::List)
     }
 
-    /// Whether a message with this request belongs here.
-    pub(super) fn is_asked(&self, peer: PeerId, id: RequestId) -> bool {
+    pub(super) fn has_request(&self, peer: PeerId, id: RequestId) -> bool {
         let mut requests = self.requests.iter();
         requests.any(|request| request.peer == peer && request.id == id)
     }
 
-    /// Takes bytes that a peer sent.
-    pub(super) fn take(&mut self, peer: PeerId, message: FileBytes) -> Came {
+    /// Adds the bytes of a `file` message.
+    pub(super) fn receive(&mut self, peer: PeerId, message: FileBytes) -> Progress {
         let mut requests = self.requests.iter_mut();
         let request = requests.find(|request| request.peer == peer && request.id == message.id);
         let Some(request) = request else {
-            return Came::Bytes;
+            return Progress::Partial;
         };
         let list = match &self.list {
-            List::Known(list) => Some(&**list),
+            ListState::Known(list) => Some(&**list),
             _ => None,
         };
-        let (part, pieces, digest) = match request.transfer.take(message, list) {
-            Took::Dropped | Took::Bytes => return Came::Bytes,
-            Took::Discarded(_) => {
+        let (part, pieces, digest) = match request.transfer.receive(message, list) {
+            FetchProgress::Dropped | FetchProgress::Partial => return Progress::Partial,
+            FetchProgress::Corrupt(_) => {
                 request.is_corrupt = true;
-                return Came::Garbage;
+                return Progress::Corrupt;
             }
-            Took::Whole {
+            FetchProgress::Complete {
                 part,
                 pieces,
                 digest,
             } => (part, pieces, digest),
         };
-        self.givers.insert(peer);
+        self.sources.insert(peer);
         match part {
             FilePart::List => {
-                match ChunkList::read(&self.named.id, self.named.size, &pieces.concat()) {
-                    Ok(list) => self.list = List::Known(Arc::new(list)),
-                    Err(_) => return Came::Garbage,
+                match ChunkList::parse(&self.named.id, self.named.size, &pieces.concat()) {
+                    Ok(list) => self.list = ListState::Known(Arc::new(list)),
+                    Err(_) => return Progress::Corrupt,
                 }
             }
             FilePart::Chunk(index) => {
                 if self.chunk_count() == 1
-                    && let Some(list) = ChunkList::of_digests(self.named.size, digest.to_vec())
+                    && let Some(list) = ChunkList::from_digests(self.named.size, digest.to_vec())
                 {
-                    self.list = List::Known(Arc::new(list));
+                    self.list = ListState::Known(Arc::new(list));
                 }
-                if let Some(Part::Begun { chunks, .. }) =
+                if let Some(PartState::Filling { chunks, .. }) =
                     self.parts.get_mut((index / PART_CHUNKS) as usize)
                 {
                     chunks.insert(index, pieces);
                 }
             }
         }
-        Came::Whole
+        Progress::Verified
     }
 
     /// Ends a request and returns whether it brought data, all valid. If so, the peer is asked again:
     /// `missing` also lists chunks that did not fit in the reply. `None` for an unknown request.
-    pub(super) fn done(&mut self, peer: PeerId, id: RequestId) -> Option<bool> {
+    pub(super) fn finish_request(&mut self, peer: PeerId, id: RequestId) -> Option<bool> {
         let mut requests = self.requests.iter();
-        let at = requests.position(|request| request.peer == peer && request.id == id)?;
-        let request = self.requests.swap_remove(at);
-        Some(!request.is_corrupt && !request.transfer.end().have.is_empty())
+        let index = requests.position(|request| request.peer == peer && request.id == id)?;
+        let request = self.requests.swap_remove(index);
+        Some(!request.is_corrupt && !request.transfer.summary().received.is_empty())
     }
 
-    /// Takes back what was asked of a peer that is gone.
-    pub(super) fn left(&mut self, peer: PeerId) {
+    pub(super) fn cancel_requests(&mut self, peer: PeerId) {
         self.requests.retain(|request| request.peer != peer);
     }
 
-    /// The list in the bucket is being read.
-    pub(super) fn reads_list(&mut self, job: JobId) {
-        self.list = List::Reading(job);
+    pub(super) fn start_list_read(&mut self, job: JobId) {
+        self.list = ListState::Reading(job);
     }
 
-    /// It was read, if it is there and good. False where another job was asked for it.
-    pub(super) fn list_read(&mut self, job: JobId, list: Option<ChunkList>) -> bool {
-        if !matches!(self.list, List::Reading(reading) if reading == job) {
+    /// Applies the result of reading the list. Returns false if `job` belongs to another fetch.
+    pub(super) fn finish_list_read(&mut self, job: JobId, list: Option<ChunkList>) -> bool {
+        if !matches!(self.list, ListState::Reading(reading) if reading == job) {
             return false;
         }
-        let fits = |list: &ChunkList| list.id() == self.named.id && list.size() == self.named.size;
-        self.list = match list.filter(fits) {
-            Some(list) => List::Known(Arc::new(list)),
-            None => List::Wanted,
+        let matches_file =
+            |list: &ChunkList| list.id() == self.named.id && list.size() == self.named.size;
+        self.list = match list.filter(matches_file) {
+            Some(list) => ListState::Known(Arc::new(list)),
+            None => ListState::Missing,
         };
         true
     }
 
-    /// Room in memory is asked for, in which a part goes that this peer is to bring.
-    pub(super) fn waits_for_room(&mut self, part: u32, job: JobId, peer: PeerId) {
+    /// Marks a part as waiting for budget, to be requested from `peer` afterwards.
+    pub(super) fn start_reservation(&mut self, part: u32, job: JobId, peer: PeerId) {
         if let Some(slot) = self.parts.get_mut(part as usize) {
-            *slot = Part::WaitsForRoom(job, peer);
+            *slot = PartState::Reserving(job, peer);
         }
     }
 
-    /// There is room, for what this peer is to bring. `None` where nobody waits for it.
-    pub(super) fn room_came(&mut self, job: JobId, now: Millis) -> Option<PeerId> {
+    /// Starts filling the part that waited for `job`, and returns the peer whose slot it reserved.
+    pub(super) fn finish_reservation(&mut self, job: JobId, now: Millis) -> Option<PeerId> {
         self.parts.iter_mut().find_map(|part| match *part {
-            Part::WaitsForRoom(it, peer) if it == job => {
-                *part = Part::Begun {
-                    room: job,
+            PartState::Reserving(reserving, peer) if reserving == job => {
+                *part = PartState::Filling {
+                    reservation: job,
                     since: now,
                     chunks: BTreeMap::new(),
                 };
@@ -416,18 +425,26 @@ impl Fetch {
         })
     }
 
-    /// A whole part, which is being kept from now on.
-    pub(super) fn take_part(&mut self, part: u32) -> Option<WholePart> {
-        let List::Known(list) = &self.list else {
+    /// Takes the data of a complete part and marks it as uploading.
+    pub(super) fn start_upload(&mut self, part: u32) -> Option<CompletePart> {
+        let ListState::Known(list) = &self.list else {
             return None;
         };
         let list = Arc::clone(list);
         let slot = self.parts.get_mut(part as usize)?;
-        match std::mem::replace(slot, Part::Missing) {
-            Part::Begun { room, chunks, .. } => {
-                *slot = Part::Keeping(room);
+        match std::mem::replace(slot, PartState::Missing) {
+            PartState::Filling {
+                reservation,
+                chunks,
+                ..
+            } => {
+                *slot = PartState::Uploading(reservation);
                 let pieces = chunks.into_values().flatten().collect();
-                Some(WholePart { room, list, pieces })
+                Some(CompletePart {
+                    reservation,
+                    list,
+                    pieces,
+                })
             }
             other => {
                 *slot = other;
@@ -436,138 +453,142 @@ impl Fetch {
         }
     }
 
-    /// A part is in the bucket, or couldn't be put there. False where it isn't this file's.
-    pub(super) fn part_kept(&mut self, job: JobId, is_kept: bool) -> bool {
-        let keeps = |part: &&mut Part| matches!(part, Part::Keeping(it) if *it == job);
-        let Some(part) = self.parts.iter_mut().find(keeps) else {
+    /// Applies the result of an upload. Returns false if `job` belongs to another fetch.
+    pub(super) fn finish_upload(&mut self, job: JobId, is_stored: bool) -> bool {
+        let is_uploading = |part: &&mut PartState| matches!(part, PartState::Uploading(reserving) if *reserving == job);
+        let Some(part) = self.parts.iter_mut().find(is_uploading) else {
             return false;
         };
-        *part = match is_kept {
-            true => Part::Kept,
-            false => Part::Missing,
+        *part = match is_stored {
+            true => PartState::Stored,
+            false => PartState::Missing,
         };
         true
     }
 
-    /// The bucket is told that all parts are there.
-    pub(super) fn completes(&mut self) -> Option<Arc<ChunkList>> {
-        let List::Known(list) = &self.list else {
+    /// Marks the multi-part upload as completing.
+    pub(super) fn start_completion(&mut self) -> Option<Arc<ChunkList>> {
+        let ListState::Known(list) = &self.list else {
             return None;
         };
         self.is_completing = true;
         Some(Arc::clone(list))
     }
 
-    /// That failed.
-    pub(super) fn not_completed(&mut self) {
+    pub(super) fn end_completion(&mut self) {
         self.is_completing = false;
     }
 
-    /// Bytes of it that are in the bucket, which the store counts.
-    pub(super) fn kept_bytes(&self) -> u64 {
+    /// Bytes already in the bucket, which the store counts as usage.
+    pub(super) fn stored_bytes(&self) -> u64 {
         let parts = (0..).zip(&self.parts);
-        let kept = parts.filter(|(_, part)| matches!(part, Part::Kept));
-        kept.map(|(part, _)| part_bytes(&self.named, part)).sum()
+        let stored = parts.filter(|(_, part)| matches!(part, PartState::Stored));
+        stored.map(|(part, _)| part_bytes(&self.named, part)).sum()
     }
 
-    /// Bytes that it takes beyond those which count already.
-    pub(super) fn lacks_room_for(&self) -> u64 {
-        self.named.with_list().saturating_sub(self.counted)
+    /// Bytes of quota needed in addition to `counted_bytes`.
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        self.named
+            .size_with_list()
+            .saturating_sub(self.counted_bytes)
     }
 
-    /// Whether somebody is known to have it: something of it came.
-    pub(super) fn is_somewhere(&self) -> bool {
-        !self.givers.is_empty() || self.parts.iter().any(|part| matches!(part, Part::Kept))
+    /// Whether any of the file has been received, which shows that it exists.
+    pub(super) fn has_progress(&self) -> bool {
+        !self.sources.is_empty()
+            || self
+                .parts
+                .iter()
+                .any(|part| matches!(part, PartState::Stored))
     }
 
-    /// Whether something is under way for it: an answer will come.
+    /// Whether a request or effect is in flight.
     pub(super) fn is_busy(&self) -> bool {
-        let is_waiting = |part: &Part| matches!(part, Part::WaitsForRoom(..) | Part::Keeping(_));
+        let is_waiting =
+            |part: &PartState| matches!(part, PartState::Reserving(..) | PartState::Uploading(_));
         !self.requests.is_empty()
             || self.is_completing
-            || matches!(self.list, List::Reading(_))
+            || matches!(self.list, ListState::Reading(_))
             || self.parts.iter().any(is_waiting)
     }
 
-    /// Parts for which there is room in memory, or is to be.
-    pub(super) fn parts_in_memory(&self) -> usize {
-        let is_in_memory = |part: &&Part| !matches!(part, Part::Missing | Part::Kept);
+    /// Parts that hold or await upload budget.
+    pub(super) fn buffered_parts(&self) -> usize {
+        let is_in_memory =
+            |part: &&PartState| !matches!(part, PartState::Missing | PartState::Stored);
         self.parts.iter().filter(is_in_memory).count()
     }
 
-    /// Whether there is room for a part that others may have it for.
+    /// Whether a part could give up its budget.
     pub(super) fn has_spare_part(&self, now: Millis) -> bool {
         self.spare_part(now).is_some()
     }
 
-    /// Whether some of a part came that isn't on its way to the bucket.
+    /// Whether chunks are buffered that are not being uploaded.
     pub(super) fn has_chunks(&self) -> bool {
-        let has_chunks =
-            |part: &Part| matches!(part, Part::Begun { chunks, .. } if !chunks.is_empty());
+        let has_chunks = |part: &PartState| matches!(part, PartState::Filling { chunks, .. } if !chunks.is_empty());
         self.parts.iter().any(has_chunks)
     }
 
-    /// One that nobody is asked for, or that takes too long. Not one that is whole: it only waits for
-    /// the bucket.
+    /// An incomplete part that has no request in flight or has exceeded [`PART_TIMEOUT`].
     fn spare_part(&self, now: Millis) -> Option<(u32, JobId)> {
         let mut parts = (0..).zip(&self.parts);
         parts.find_map(|(part, state)| match state {
-            Part::Begun {
-                room,
+            PartState::Filling {
+                reservation,
                 since,
                 chunks,
-            } if !self.is_whole(part, chunks) => {
-                let is_spare = since + PART_TIME <= now || !self.is_part_asked(part);
-                is_spare.then_some((part, *room))
+            } if !self.is_part_complete(part, chunks) => {
+                let is_spare = since + PART_TIMEOUT <= now || !self.is_part_requested(part);
+                is_spare.then_some((part, *reservation))
             }
             _ => None,
         })
     }
 
-    /// Gives up a part for others; what came of it is fetched again. Gives its room.
-    pub(super) fn leave_spare_part(&mut self, now: Millis) -> Option<JobId> {
-        let (part, room) = self.spare_part(now)?;
-        *self.parts.get_mut(part as usize)? = Part::Missing;
-        Some(room)
+    /// Discards a spare part and returns its reservation. Its chunks are fetched again.
+    pub(super) fn evict_spare_part(&mut self, now: Millis) -> Option<JobId> {
+        let (part, reservation) = self.spare_part(now)?;
+        *self.parts.get_mut(part as usize)? = PartState::Missing;
+        Some(reservation)
     }
 
-    /// Whether the bucket is being given something.
-    pub(super) fn is_being_kept(&self) -> bool {
+    pub(super) fn is_uploading(&self) -> bool {
         self.is_completing
             || self
                 .parts
                 .iter()
-                .any(|part| matches!(part, Part::Keeping(_)))
+                .any(|part| matches!(part, PartState::Uploading(_)))
     }
 
-    /// The room in memory that it has, given up with it. What it waits for is left once it
-    /// is there.
-    pub(super) fn rooms(&self) -> impl Iterator<Item = JobId> {
+    /// The reservations to release when the fetch is dropped. Pending ones are released when
+    /// granted.
+    pub(super) fn reservations(&self) -> impl Iterator<Item = JobId> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Begun { room, .. } => Some(*room),
+            PartState::Filling { reservation, .. } => Some(*reservation),
             _ => None,
         })
     }
 
-    /// What is asked for, and of whom.
+    /// The requests in flight.
     pub(super) fn requests(&self) -> impl Iterator<Item = (PeerId, RequestId)> {
         self.requests
             .iter()
             .map(|request| (request.peer, request.id))
     }
 
-    /// Whose turn is kept until there is room.
-    pub(super) fn peers_waiting(&self) -> impl Iterator<Item = PeerId> {
+    /// Peers with a request slot reserved for a part that awaits budget.
+    pub(super) fn reserved_peers(&self) -> impl Iterator<Item = PeerId> {
         self.parts.iter().filter_map(|part| match part {
-            Part::WaitsForRoom(_, peer) => Some(*peer),
+            PartState::Reserving(_, peer) => Some(*peer),
             _ => None,
         })
     }
 
-    /// Bytes of its list in memory. For parts the driver found room.
-    pub(super) fn bytes(&self) -> usize {
+    /// Memory used by the chunk list, in bytes. Parts are covered by the upload budget.
+    pub(super) fn memory(&self) -> usize {
         match &self.list {
-            List::Known(list) => list.as_bytes().len(),
+            ListState::Known(list) => list.as_bytes().len(),
             _ => 0,
         }
     }

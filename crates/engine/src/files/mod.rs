@@ -1,20 +1,20 @@
-//! Files: fetched from peers and put in the bucket, and served from there (05 §16.6).
+//! Fetches files from peers into the bucket, and serves them from there (05 §16.6).
 //!
-//! The store knows which files a space's versions name and how far each is; the bucket has
-//! their bytes. Of those only what is on its way is in memory: parts of 20 chunks coming in,
-//! for which the driver finds room first, and a few messages going out to each peer.
+//! The store tracks which files are named and how much of each is uploaded. Memory holds only data
+//! in transit: inbound parts of 20 chunks, covered by the driver's upload budget, and a few
+//! outbound frames per peer.
 
-mod asking;
-mod choosing;
+mod driving;
 mod event;
 mod fetch;
-mod fetching;
-mod giver;
+mod fetcher;
+mod selection;
 mod serving;
+mod source;
 mod withheld;
 
-pub use event::{FileEffect, FileEvent, FileKept, FileRead};
-pub(crate) use fetching::Fetching;
-pub(crate) use serving::Serving;
+pub use event::{FileEffect, FileEvent, FileRead, UploadOutcome};
+pub(crate) use fetcher::Fetcher;
+pub(crate) use serving::Downloads;
 pub use serving::{FileFrame, file_frames};
-pub(crate) use withheld::Withheld;
+pub(crate) use withheld::WithheldScan;

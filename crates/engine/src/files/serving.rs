@@ -9,14 +9,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use minca_record::did::Did;
-use minca_record::files::CHUNK;
+use minca_record::files::CHUNK_SIZE;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
 
 use super::event::{FileEffect, FileRead};
 use crate::Engine;
-use crate::allowance::WORK;
-use crate::event::{Count, Effect, JobId, Millis, PeerId};
+use crate::cpu_limiter::CPU_LIMIT;
+use crate::event::{Effect, JobId, Metric, Millis, PeerId};
 
 /// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
 /// slow link.
@@ -40,36 +40,36 @@ pub struct FileFrame {
     next: (Part, u64),
 }
 
-/// Encodes `bytes`, which start at byte offset `at` of `part`, as messages from the host `node`.
+/// Encodes `bytes`, which start at byte `offset` of `part`, as messages from the host `node`.
 pub fn file_frames(
     node: &Did,
     want: &WantFile,
     part: Part,
-    mut at: u64,
+    mut offset: u64,
     bytes: &[u8],
 ) -> Vec<FileFrame> {
     let frames = bytes.chunks(MAX_FILE_BYTES).map(|piece| {
-        let message = file_message(node, want, (part, at), piece);
-        at += piece.len() as u64;
+        let message = file_message(node, want, (part, offset), piece);
+        offset += piece.len() as u64;
         let next = match part {
-            Part::Chunk(index) if at == CHUNK => (Part::Chunk(index + 1), 0),
-            _ => (part, at),
+            Part::Chunk(index) if offset == CHUNK_SIZE => (Part::Chunk(index + 1), 0),
+            _ => (part, offset),
         };
         FileFrame { message, next }
     });
     frames.collect()
 }
 
-fn file_message(node: &Did, want: &WantFile, (part, at): (Part, u64), bytes: &[u8]) -> Bytes {
+fn file_message(node: &Did, want: &WantFile, (part, offset): (Part, u64), bytes: &[u8]) -> Bytes {
     write_sync(node, |out| {
-        write_file_bytes(out, want.id, &want.file, part, at, bytes)
+        write_file_bytes(out, want.id, &want.file, part, offset, bytes)
     })
     .into()
 }
 
 /// A peer's open file requests.
 #[derive(Debug, Default)]
-pub(crate) struct Serving {
+pub(crate) struct Downloads {
     /// Not started yet, oldest first.
     queued: VecDeque<Reply>,
     /// Being streamed, in round-robin order.
@@ -120,7 +120,7 @@ impl Reply {
     }
 }
 
-impl Serving {
+impl Downloads {
     /// When the next timer fires.
     pub(crate) fn due(&self) -> Option<Millis> {
         let timers = [self.throttled_until, self.sweep_at];
@@ -143,12 +143,13 @@ impl Engine {
     /// Queues a file request, or reports everything as missing if the peer has too many open.
     pub(crate) fn answer_file(&mut self, id: PeerId, want: WantFile, now: Millis) {
         let job = self.next_job();
-        let (Some(peer), Some(first)) = (self.peers.get_mut(&id), want.asked.parts().next()) else {
+        let (Some(peer), Some(first)) = (self.peers.get_mut(&id), want.selection.parts().next())
+        else {
             return;
         };
         if peer.serving.len() >= self.config.max_open_file_requests {
-            self.count(Count::Limited("file_requests"));
-            let missing: Vec<Part> = want.asked.parts().collect();
+            self.record(Metric::Limited("file_requests"));
+            let missing: Vec<Part> = want.selection.parts().collect();
             return self.send_file_done(id, &want, &missing);
         }
         peer.serving.queued.push_back(Reply {
@@ -162,7 +163,7 @@ impl Engine {
             ready: VecDeque::new(),
             missing: None,
         });
-        self.to_pump.insert(id);
+        self.to_poll.insert(id);
     }
 
     /// Advances a peer's replies as far as its socket and rate limits allow.
@@ -190,12 +191,12 @@ impl Engine {
     }
 
     /// Sends data only while the socket is nearly drained, so that files never delay sync.
-    fn send_frames(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+    fn send_frames(&mut self, id: PeerId, serving: &mut Downloads, now: Millis) {
         let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
         while let Some(peer) = self.peers.get(&id)
-            && peer.unsent < self.config.file_bytes_ahead
-            && let Some(at) = serving.active.iter().position(can_send)
-            && let Some(mut reply) = serving.active.remove(at)
+            && peer.backlog < self.config.file_backlog_bytes
+            && let Some(index) = serving.active.iter().position(can_send)
+            && let Some(mut reply) = serving.active.remove(index)
         {
             if let Some(message) = reply.next_frame(now) {
                 self.send_priority(id, message);
@@ -204,11 +205,11 @@ impl Engine {
         }
     }
 
-    fn finish_replies(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
-        while let Some(at) = serving.active.iter().position(|reply| reply.is_over(now))
-            && let Some(reply) = serving.active.remove(at)
+    fn finish_replies(&mut self, id: PeerId, serving: &mut Downloads, now: Millis) {
+        while let Some(index) = serving.active.iter().position(|reply| reply.is_over(now))
+            && let Some(reply) = serving.active.remove(index)
         {
-            self.do_with_file(FileEffect::Close { job: reply.job });
+            self.emit_file_effect(FileEffect::Close { job: reply.job });
             self.finish_reply(id, reply);
         }
         while let Some(reply) = serving.queued.pop_front_if(|reply| reply.is_over(now)) {
@@ -220,26 +221,26 @@ impl Engine {
         let missing = if reply.is_complete() {
             reply.missing.unwrap_or_default()
         } else {
-            self.count(Count::Limited("file_reply_timeout"));
-            let asked = reply.want.asked.parts();
+            self.record(Metric::Limited("file_reply_timeout"));
+            let asked = reply.want.selection.parts();
             asked.filter(|part| *part >= reply.next.0).collect()
         };
         self.send_file_done(id, &reply.want, &missing);
     }
 
-    fn start_replies(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+    fn start_replies(&mut self, id: PeerId, serving: &mut Downloads, now: Millis) {
         let was_throttled = serving.throttled_until.take().is_some();
         while serving.active.len() < MAX_ACTIVE && !serving.queued.is_empty() {
-            let payer = self.payer(id);
+            let requester = self.requester(id);
             let Some(peer) = self.peers.get_mut(&id) else {
                 return;
             };
             let by_rate = (peer.rates.file_wants.free_at(), "request_rate");
-            let (free_at, limit) = by_rate.max((self.allowances.free_at(&payer), WORK));
+            let (free_at, limit) = by_rate.max((self.cpu.free_at(&requester), CPU_LIMIT));
             if free_at > now {
                 serving.throttled_until = Some(free_at);
                 if !was_throttled {
-                    self.count(Count::Limited(limit));
+                    self.record(Metric::Limited(limit));
                 }
                 return;
             }
@@ -247,12 +248,12 @@ impl Engine {
             let Some(mut reply) = serving.queued.pop_front() else {
                 return;
             };
-            self.do_with_file(FileEffect::Open {
-                party: payer.party,
+            self.emit_file_effect(FileEffect::Open {
+                principal: requester.principal,
                 peer: id,
                 job: reply.job,
                 want: WantFile {
-                    asked: reply.want.asked.capped(),
+                    selection: reply.want.selection.capped(),
                     ..reply.want
                 },
             });
@@ -261,17 +262,17 @@ impl Engine {
         }
     }
 
-    fn read_ahead(&mut self, id: PeerId, serving: &mut Serving) {
+    fn read_ahead(&mut self, id: PeerId, serving: &mut Downloads) {
         for reply in &mut serving.active {
             if reply.ready.is_empty() && !reply.is_reading {
                 reply.is_reading = true;
                 let job = reply.job;
-                self.do_with_file(FileEffect::Read { peer: id, job });
+                self.emit_file_effect(FileEffect::Read { peer: id, job });
             }
         }
     }
 
-    fn send_keepalives(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+    fn send_keepalives(&mut self, id: PeerId, serving: &mut Downloads, now: Millis) {
         for reply in serving.active.iter_mut().chain(&mut serving.queued) {
             if reply.last_frame_at + KEEPALIVE_AFTER <= now {
                 reply.last_frame_at = now;
@@ -288,13 +289,13 @@ impl Engine {
     /// Every frame of a reply has priority, which keeps them in order among themselves.
     fn send_priority(&mut self, id: PeerId, message: Bytes) {
         if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_open()) {
-            peer.unsent += message.len();
+            peer.backlog += message.len();
             self.effects
                 .push(Effect::SendPriority { peer: id, message });
         }
     }
 
-    /// Takes the result of a read. Ignored if the reply has ended meanwhile.
+    /// Applies the result of a read, unless the reply has already ended.
     pub(super) fn file_read(&mut self, id: PeerId, job: JobId, read: FileRead) {
         let peer = self.peers.get_mut(&id);
         let mut active = peer.into_iter().flat_map(|peer| &mut peer.serving.active);
@@ -304,19 +305,19 @@ impl Engine {
         reply.is_reading = false;
         reply.missing = read.missing;
         if let Some(missing) = &mut reply.missing {
-            let capped = reply.want.asked.capped();
+            let capped = reply.want.selection.capped();
             missing.extend(
                 reply
                     .want
-                    .asked
+                    .selection
                     .parts()
                     .filter(|part| !capped.includes(*part)),
             );
         }
         let bytes = read.messages.iter().map(|frame| frame.message.len()).sum();
         reply.ready.extend(read.messages);
-        self.served_file(id, bytes);
-        self.to_pump.insert(id);
+        self.charge_file_bytes(id, bytes);
+        self.to_poll.insert(id);
     }
 
     /// Drops the requests of a peer that left or may no longer be sent anything.
@@ -325,7 +326,7 @@ impl Engine {
             return;
         };
         for reply in std::mem::take(&mut peer.serving).active {
-            self.do_with_file(FileEffect::Close { job: reply.job });
+            self.emit_file_effect(FileEffect::Close { job: reply.job });
         }
     }
 }

@@ -1,145 +1,148 @@
-//! Versions that name files and didn't stand when they came: they are judged again once access
-//! changed, and their files are fetched if they stand then (05 §16.6).
+//! Re-judges versions whose files were withheld because they did not stand (05 §16.6).
 //!
-//! Nothing is taken back the other way round. What withdraws a version may be struck in turn, and
-//! by then the host may be the only one left that has its files.
+//! After each access change they are judged again, and the files of those that now stand are
+//! fetched. The reverse never happens: the change that withdraws a version may itself be struck
+//! later, and by then the host may have the only copy of the files.
 
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
-use minca_record::did::Dids;
+use minca_record::did::DidCache;
 
 use super::event::FileEffect;
 use crate::Engine;
 use crate::event::{JobId, Millis, StoreFailure};
-use crate::intake::Candidate;
+use crate::judge::decode_stored;
+use crate::pipeline::Candidate;
 use crate::rows::StoredVersion;
-use crate::standing::kept;
-use crate::vetting::Vetted;
+use crate::validator::ValidatedVersion;
 
-/// Access changes that come within so long are followed together.
-const CHANGES_TOGETHER: Millis = 1_000;
+/// Access changes within this window share one scan.
+const DEBOUNCE: Millis = 1_000;
 
-/// Versions judged again in one go, at most.
-const AT_ONCE: usize = 64;
+/// Versions per read.
+const PAGE_SIZE: usize = 64;
 
-/// How far the versions whose files are withheld were judged again.
+/// A paged scan over the withheld versions.
 #[derive(Debug, Default)]
-pub(crate) struct Withheld {
-    pass: Pass,
-    /// Something changed since this pass began: another is to follow it. None is begun anew, so that
-    /// each comes to its end however often access changes.
-    again: bool,
+pub(crate) struct WithheldScan {
+    state: ScanState,
+    /// Access changed during this scan, so another must follow. A scan is never restarted, so it
+    /// ends however often access changes.
+    repeat: bool,
 }
 
 #[derive(Debug, Default)]
-enum Pass {
-    /// All were judged.
+enum ScanState {
     #[default]
-    Over,
-    /// From then on those after this one are to be.
+    Idle,
+    /// The page after this id is to be read at this time.
     Due(Millis, Option<ContentId>),
-    /// They are being read.
+    /// The page after this id is being read.
     Reading(JobId, Option<ContentId>),
-    /// So many are yet to be judged of those that were read, of which this one is the last.
+    /// This many versions remain to be judged of the page that ends with this id.
     Judging(usize, ContentId),
 }
 
-impl Withheld {
-    /// Access changed, by which any of them may come to stand.
+impl WithheldScan {
+    /// Schedules a scan, since any withheld version may now stand.
     pub(crate) fn access_changed(&mut self, now: Millis) {
-        self.judge_all(now + CHANGES_TOGETHER);
+        self.schedule(now + DEBOUNCE);
     }
 
-    /// Has all of them judged again, from then on.
-    pub(crate) fn judge_all(&mut self, due: Millis) {
-        match self.pass {
-            Pass::Over => self.pass = Pass::Due(due, None),
-            Pass::Due(earlier, None) => self.pass = Pass::Due(earlier.min(due), None),
-            Pass::Due(_, Some(_)) | Pass::Reading(..) | Pass::Judging(..) => self.again = true,
-        }
-    }
-
-    /// When some are to be read.
-    pub(crate) fn due(&self) -> Option<Millis> {
-        match self.pass {
-            Pass::Due(at, _) => Some(at),
-            _ => None,
-        }
-    }
-
-    /// One of those that were read is judged. One whose commit failed is judged twice; then the
-    /// next are read a little early.
-    pub(crate) fn judged(&mut self) {
-        if let Pass::Judging(left, last) = &mut self.pass {
-            *left = left.saturating_sub(1);
-            if *left == 0 {
-                self.pass = Pass::Due(0, Some(*last));
+    /// Schedules a scan for `due`.
+    pub(crate) fn schedule(&mut self, due: Millis) {
+        match self.state {
+            ScanState::Idle => self.state = ScanState::Due(due, None),
+            ScanState::Due(earlier, None) => self.state = ScanState::Due(earlier.min(due), None),
+            ScanState::Due(_, Some(_)) | ScanState::Reading(..) | ScanState::Judging(..) => {
+                self.repeat = true
             }
         }
     }
 
-    fn all_judged(&mut self, now: Millis) {
-        self.pass = Pass::Over;
-        if std::mem::take(&mut self.again) {
+    /// When the next page is to be read.
+    pub(crate) fn due(&self) -> Option<Millis> {
+        match self.state {
+            ScanState::Due(at, _) => Some(at),
+            _ => None,
+        }
+    }
+
+    /// Counts one version as judged. A failed commit makes it count twice, which only starts the
+    /// next read early.
+    pub(crate) fn judged(&mut self) {
+        if let ScanState::Judging(remaining, last) = &mut self.state {
+            *remaining = remaining.saturating_sub(1);
+            if *remaining == 0 {
+                self.state = ScanState::Due(0, Some(*last));
+            }
+        }
+    }
+
+    fn finish(&mut self, now: Millis) {
+        self.state = ScanState::Idle;
+        if std::mem::take(&mut self.repeat) {
             self.access_changed(now);
         }
     }
 }
 
 impl Engine {
-    /// Has the next versions read whose files are withheld, if they are to be judged again.
+    /// Starts reading the next page, if it is due.
     pub(crate) fn read_withheld(&mut self, now: Millis) {
-        let Pass::Due(at, after) = self.withheld.pass else {
+        let ScanState::Due(at, after) = self.withheld.state else {
             return;
         };
-        if at > now || !self.reading.is_over() || !self.judge.is_settled() {
+        if at > now || !self.read_backoff.is_ready() || !self.judge.is_settled() {
             return;
         }
         let job = self.next_job();
-        self.withheld.pass = Pass::Reading(job, after);
-        self.do_with_file(FileEffect::Withheld {
+        self.withheld.state = ScanState::Reading(job, after);
+        self.emit_file_effect(FileEffect::ReadWithheld {
             job,
             after,
-            most: AT_ONCE,
+            max: PAGE_SIZE,
             max_bytes: self.config.offer_bytes,
         });
     }
 
-    /// They were read: they are judged like what comes, against the rows there are then.
-    pub(super) fn withheld_came(
+    /// Queues a page of withheld versions to be judged against the current rows.
+    pub(super) fn on_withheld_read(
         &mut self,
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
         now: Millis,
     ) {
-        let after = match self.withheld.pass {
-            Pass::Reading(reading, after) if reading == job => after,
+        let after = match self.withheld.state {
+            ScanState::Reading(reading, after) if reading == job => after,
             _ => return,
         };
-        let Some(versions) = self.worked(versions, now) else {
-            self.withheld.pass = Pass::Due(0, after);
+        let Some(versions) = self.check_read(versions, now) else {
+            self.withheld.state = ScanState::Due(0, after);
             return;
         };
         let Some(last) = versions.last().map(|version| version.id) else {
-            return self.withheld.all_judged(now);
+            return self.withheld.finish(now);
         };
-        let mut dids = Dids::default();
-        let checked = versions.iter().filter_map(|it| kept(it, &mut dids));
+        let mut dids = DidCache::default();
+        let checked = versions
+            .iter()
+            .filter_map(|it| decode_stored(it, &mut dids));
         let candidates: Vec<Candidate> = checked
             .map(|checked| {
-                let vetted = Vetted {
+                let validated = ValidatedVersion {
                     checked,
                     event: None,
                     definition: None,
                 };
-                Candidate::withheld(Arc::new(vetted), self.node, now)
+                Candidate::withheld(Arc::new(validated), self.node, now)
             })
             .collect();
-        self.withheld.pass = match candidates.len() {
-            0 => Pass::Due(0, Some(last)),
-            count => Pass::Judging(count, last),
+        self.withheld.state = match candidates.len() {
+            0 => ScanState::Due(0, Some(last)),
+            count => ScanState::Judging(count, last),
         };
-        self.intake.try_again(candidates);
+        self.pipeline.requeue(candidates);
     }
 }

@@ -17,11 +17,11 @@ pub use rows::{WaitingRow, WaitingWrites};
 pub(crate) use set::WaitingSet;
 
 use crate::Engine;
-use crate::allowance::Payer;
-use crate::event::{Answer, Count, Lane, Millis, PeerId};
-use crate::intake::{Candidate, Landing};
-use crate::reads::ReadFor;
-use crate::rows::{Found, Takes};
+use crate::cpu_limiter::Requester;
+use crate::event::{Lane, Metric, Millis, PeerId, Verdict};
+use crate::pipeline::{Candidate, InFlightCommit};
+use crate::reads::ReadPurpose;
+use crate::rows::{IngestMode, RowSet};
 
 /// Bytes of waiting versions read for one retry, plus at most one version.
 const RETRY_BYTES: usize = 1 << 20;
@@ -40,14 +40,17 @@ pub enum Stall {
 pub(crate) struct Sender {
     pub(crate) peer: PeerId,
     pub(crate) did: Did,
-    pub(crate) payer: Payer,
+    pub(crate) payer: Requester,
 }
 
 /// The empty waiting set of a space, given the configured limit in bytes.
-pub(crate) fn for_space(limit: usize, takes: Takes, is_private: bool) -> WaitingSet {
-    let limit = match takes {
+pub(crate) fn for_space(limit: usize, mode: IngestMode, is_private: bool) -> WaitingSet {
+    let limit = match mode {
         // Waiting must not be a way around a carry space's size limit.
-        Takes::System { most_bytes, .. } => limit.min(most_bytes.try_into().unwrap_or(limit)),
+        IngestMode::SystemOnly {
+            max_bytes: most_bytes,
+            ..
+        } => limit.min(most_bytes.try_into().unwrap_or(limit)),
         _ => limit,
     };
     // Strangers can send versions to a public space only.
@@ -56,19 +59,19 @@ pub(crate) fn for_space(limit: usize, takes: Takes, is_private: bool) -> Waiting
 
 impl Engine {
     /// Loads the waiting versions of a space that was just opened. Call before the first event.
-    pub fn restore_waiting(&mut self, rows: Vec<WaitingRow>) {
+    pub fn load_waiting(&mut self, rows: Vec<WaitingRow>) {
         let ids = WaitingRow::outside_dependencies(&rows);
         for row in rows {
             let is_named = self.judge.names_author(&row);
             self.waiting.restore(row, is_named);
         }
         if !ids.is_empty() {
-            self.read(ReadFor::Dependencies { ids });
+            self.read(ReadPurpose::Dependencies { ids });
         }
     }
 
     /// The number of waiting versions, and the bytes they are charged as.
-    pub fn waiting(&self) -> (usize, usize) {
+    pub fn waiting_usage(&self) -> (usize, usize) {
         (self.waiting.len(), self.waiting.cost())
     }
 
@@ -84,10 +87,13 @@ impl Engine {
         mut missing: Vec<ContentId>,
         reason: &'static str,
     ) {
-        self.count(Count::Answer(Answer::Later));
-        self.count(Count::Later(reason));
+        self.record(Metric::Judged(Verdict::Later));
+        self.record(Metric::Later(reason));
         let Candidate {
-            peer, did, payer, ..
+            peer,
+            did,
+            requester: payer,
+            ..
         } = candidate;
         let version = candidate.version();
         missing.extend(self.judge.unknown_changes(version.seen()));
@@ -97,14 +103,14 @@ impl Engine {
             let absent = missing.iter().filter(|id| !self.waiting.contains(id));
             sender.wants.note_dependencies(absent.copied());
         }
-        let event = candidate.vetted.event.as_ref();
+        let event = candidate.validated.event.as_ref();
         let refusal = |id: &ContentId| Some((*id, self.refusals.reason(did, *id)?.into()));
         let row = WaitingRow {
             id: version.id(),
-            root: candidate.vetted.checked.root,
+            root: candidate.validated.checked.root,
             invite: event.and_then(|event| match &event.as_ref().ok()?.kind {
                 Kind::Assign { via_invite, .. } => {
-                    via_invite.filter(|_| !self.judge.names(&candidate.vetted.checked.root))
+                    via_invite.filter(|_| !self.judge.names(&candidate.validated.checked.root))
                 }
                 _ => None,
             }),
@@ -119,14 +125,14 @@ impl Engine {
             .waiting
             .insert(row, sender, is_named, || version.canonical())
         {
-            self.count(Count::Limited("waiting"));
+            self.record(Metric::Limited("waiting"));
         }
         // Holding the message until the commit gives backpressure.
-        self.intake.group.deferred.extend(candidate.take);
+        self.pipeline.group.deferred.extend(candidate.batch);
     }
 
     /// Updates the waiting set after a commit.
-    pub(crate) fn resolve_waiting(&mut self, commit: &Landing, access_changed: bool) {
+    pub(crate) fn resolve_waiting(&mut self, commit: &InFlightCommit, access_changed: bool) {
         for candidate in &commit.stored {
             // After a crash a version can be both waiting and stored.
             if self.waiting.settle(&candidate.id(), candidate.bytes) {
@@ -147,18 +153,19 @@ impl Engine {
             .waiting
             .start_retry(self.config.versions_per_commit, RETRY_BYTES);
         if !ids.is_empty() {
-            self.read(ReadFor::Retry { ids });
+            self.read(ReadPurpose::Retry { ids });
         }
-        self.intake
+        self.pipeline
             .group
             .batch
             .set_waiting(self.waiting.take_writes());
     }
 
     /// Ingests the versions read for a retry, in the order of `ids`.
-    pub(crate) fn retry_waiting(&mut self, ids: &[ContentId], found: &Found, now: Millis) {
+    pub(crate) fn retry_waiting(&mut self, ids: &[ContentId], found: &RowSet, now: Millis) {
         let stored = ids.iter().filter_map(|id| found.waiting.get(id));
-        let versions = stored.filter_map(|bytes| json::read(bytes, json::MESSAGE_DEPTH).ok());
+        let versions =
+            stored.filter_map(|bytes| json::from_slice(bytes, json::MAX_MESSAGE_DEPTH).ok());
         let bytes = found.waiting.values().map(Vec::len).sum();
         self.verify(PeerId::WAITING, versions.collect(), Lane::Bulk, bytes, now);
     }
@@ -167,6 +174,6 @@ impl Engine {
     pub(crate) fn finish_retry(&mut self) {
         self.waiting.finish_retry();
         let senders = self.peers.iter().filter(|(_, peer)| peer.sent_waiting);
-        self.to_pump.extend(senders.map(|(id, _)| *id));
+        self.to_poll.extend(senders.map(|(id, _)| *id));
     }
 }

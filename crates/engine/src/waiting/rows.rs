@@ -1,4 +1,4 @@
-//! Waiting versions as the store keeps them.
+//! The stored form of waiting versions.
 
 use std::collections::BTreeSet;
 

@@ -1,68 +1,72 @@
-//! Access changes on their way in, and what they change for what comes after.
+//! Ingesting access changes, and their effect on later versions and on the read key.
 
 use crate::support::host::Host;
-use engine::{Answer, Count, EngineConfig, StoreFailure};
+use engine::{EngineConfig, Metric, StoreFailure, Verdict};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
-use testkit::pen::{Draft, Pen, id_of, key, private_space, space, stub_of};
+use testkit::signer::{Draft, VersionSigner, key, private_space, space, to_stub, version_id};
 
-/// A host, its space's founder, and someone it has never heard of.
-fn host_and_pens() -> (Host, Pen, Pen) {
+/// Returns a host and pens for the space's founder and for an unknown account.
+fn host_and_pens() -> (Host, VersionSigner, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
     host.take_sent(1);
-    (host, Pen::new(founder, &space), Pen::new(key(2), &space))
+    (
+        host,
+        VersionSigner::new(founder, &space),
+        VersionSigner::new(key(2), &space),
+    )
 }
 
-/// Has peer 1 push versions in one message, and says how many were acknowledged.
+/// Sends versions from peer 1 in one message. Returns the number acknowledged.
 fn push(host: &mut Host, versions: &[Object]) -> usize {
-    host.hear_versions(1, versions);
+    host.receive_versions(1, versions);
     host.settle();
     host.acknowledged(1).len()
 }
 
-fn answers(host: &mut Host) -> Vec<Answer> {
-    let counts = std::mem::take(&mut host.counts);
-    let answers = counts.into_iter().filter_map(|count| match count {
-        Count::Answer(answer) => Some(answer),
+fn take_verdicts(host: &mut Host) -> Vec<Verdict> {
+    let metrics = std::mem::take(&mut host.metrics);
+    let verdicts = metrics.into_iter().filter_map(|metric| match metric {
+        Metric::Judged(verdict) => Some(verdict),
         _ => None,
     });
-    answers.collect()
+    verdicts.collect()
 }
 
-fn note(words: &str) -> Draft<'_> {
-    Draft::first(words, words)
+fn note(text: &str) -> Draft<'_> {
+    Draft::first(text, text)
 }
 
 #[test]
-fn an_assignment_lets_in_what_it_allows_in_the_same_message() {
+fn an_assignment_authorizes_versions_in_the_same_message() {
     let (mut host, mut founder, mut guest) = host_and_pens();
     let unseen = guest.write(&note("unseen"));
     assert_eq!(push(&mut host, &[unseen]), 0);
-    assert_eq!(answers(&mut host), [Answer::Refused]);
+    assert_eq!(take_verdicts(&mut host), [Verdict::Refused]);
     let assign = founder.assign(&guest.did, "guest", true, &[]);
-    let seen = [id_of(&assign)];
-    let allowed = guest.write_seeing(&note("a"), &seen);
+    let seen = [version_id(&assign)];
+    let allowed = guest.write_with_seen(&note("a"), &seen);
     let elsewhere = Draft {
         collection: "app.other",
         ..note("b")
     };
-    let elsewhere = guest.write_seeing(&elsewhere, &seen);
+    let elsewhere = guest.write_with_seen(&elsewhere, &seen);
     assert_eq!(push(&mut host, &[assign, allowed, elsewhere]), 2);
-    let stands = Answer::Stands;
-    assert_eq!(answers(&mut host), [stands, stands, Answer::Refused]);
+    let stands = Verdict::Stands;
+    assert_eq!(take_verdicts(&mut host), [stands, stands, Verdict::Refused]);
 }
 
 #[test]
-fn what_saw_a_change_that_is_still_to_come_waits_for_it() {
+fn a_version_waits_for_a_missing_access_change() {
     let (mut host, mut founder, mut guest) = host_and_pens();
     let assign = founder.assign(&guest.did, "guest", true, &[]);
-    let record = guest.write_seeing(&note("a"), &[id_of(&assign)]);
+    let record = guest.write_with_seen(&note("a"), &[version_id(&assign)]);
     assert_eq!(push(&mut host, &[record]), 0);
-    assert_eq!(answers(&mut host), [Answer::Later]);
+    assert_eq!(take_verdicts(&mut host), [Verdict::Later]);
     assert_eq!(push(&mut host, &[assign]), 2);
 }
 
@@ -71,78 +75,84 @@ fn a_strangers_change_waits_until_the_history_names_it() {
     let (mut host, mut founder, mut guest) = host_and_pens();
     let leave = guest.remove(&guest.did.clone(), &[]);
     assert_eq!(push(&mut host, &[leave]), 0);
-    assert_eq!(answers(&mut host), [Answer::Later]);
+    assert_eq!(take_verdicts(&mut host), [Verdict::Later]);
     let assign = founder.assign(&guest.did, "guest", true, &[]);
     assert_eq!(push(&mut host, &[assign]), 2);
-    // It left before it had a place, as it saw it: stored, and counts for nothing.
-    assert!(answers(&mut host).contains(&Answer::Withdrawn));
+    // The guest's leave had not seen its assignment, so it is stored as withdrawn.
+    assert!(take_verdicts(&mut host).contains(&Verdict::Withdrawn));
 }
 
 #[test]
-fn what_a_removed_member_wrote_unseen_is_stored_and_counts_for_nothing() {
+fn a_write_concurrent_with_a_removal_is_stored_as_withdrawn() {
     let (mut host, mut founder, mut guest) = host_and_pens();
     let assign = founder.assign(&guest.did, "guest", true, &[]);
-    let seen = [id_of(&assign)];
-    let before = guest.write_seeing(&note("before"), &seen);
+    let seen = [version_id(&assign)];
+    let before = guest.write_with_seen(&note("before"), &seen);
     let removal = founder.remove(&guest.did, &seen);
-    let unseen = guest.write_seeing(&note("unseen"), &seen);
-    let after = guest.write_seeing(&note("after"), &[id_of(&removal)]);
+    let unseen = guest.write_with_seen(&note("unseen"), &seen);
+    let after = guest.write_with_seen(&note("after"), &[version_id(&removal)]);
     assert_eq!(push(&mut host, &[assign, before]), 2);
     assert_eq!(push(&mut host, &[removal]), 1);
-    answers(&mut host);
+    take_verdicts(&mut host);
     assert_eq!(push(&mut host, &[unseen, after]), 1);
-    assert_eq!(answers(&mut host), [Answer::Withdrawn, Answer::Refused]);
+    assert_eq!(
+        take_verdicts(&mut host),
+        [Verdict::Withdrawn, Verdict::Refused]
+    );
 }
 
 #[test]
-fn what_can_never_stand_is_refused_while_its_chain_is_missing() {
+fn an_unauthorized_version_is_refused_without_waiting_for_its_chain() {
     let (mut host, _, mut guest) = host_and_pens();
     let first = guest.write(&note("a"));
     let second = guest.write(&Draft::after(&first, Some("b")));
     assert_eq!(push(&mut host, &[second]), 0);
-    assert_eq!(answers(&mut host), [Answer::Refused]);
-    assert_eq!(host.engine.waiting(), (0, 0));
+    assert_eq!(take_verdicts(&mut host), [Verdict::Refused]);
+    assert_eq!(host.engine.waiting_usage(), (0, 0));
 }
 
 #[test]
-fn changes_that_did_not_land_let_nothing_in() {
-    for lands_anyway in [false, true] {
+fn uncommitted_access_changes_authorize_nothing() {
+    for persist_on_failure in [false, true] {
         let (mut host, mut founder, mut guest) = host_and_pens();
         host.failing_commits = 2;
         host.failure = StoreFailure::Unavailable;
-        host.lands_anyway = lands_anyway;
+        host.persist_on_failure = persist_on_failure;
         let assign = founder.assign(&guest.did, "guest", true, &[]);
-        let record = guest.write_seeing(&note("a"), &[id_of(&assign)]);
+        let record = guest.write_with_seen(&note("a"), &[version_id(&assign)]);
         assert_eq!(push(&mut host, &[assign, record]), 2);
         assert_eq!(host.rows.versions.len(), 2);
     }
-    // A change no store takes is gone, and so is what it would have allowed.
+    // A change that cannot be committed is dropped, along with the versions it would authorize.
     let (mut host, mut founder, mut guest) = host_and_pens();
     let assign = founder.assign(&guest.did, "guest", true, &[]);
-    let record = guest.write_seeing(&note("a"), &[id_of(&assign)]);
-    host.unfit = Some(id_of(&assign));
+    let record = guest.write_with_seen(&note("a"), &[version_id(&assign)]);
+    host.conflicting = Some(version_id(&assign));
     assert_eq!(push(&mut host, &[assign, record]), 0);
     assert_eq!(host.rows.versions.len(), 0);
 }
 
 #[test]
-fn a_host_that_starts_again_judges_as_before() {
+fn verdicts_are_unchanged_after_a_restart() {
     let (mut host, mut founder, mut guest) = host_and_pens();
     let assign = founder.assign(&guest.did, "guest", true, &[]);
-    let removal = founder.remove(&guest.did, &[id_of(&assign)]);
-    let back = founder.assign(&guest.did, "guest", true, &[id_of(&removal)]);
-    let changes = [assign.clone(), removal, back.clone()];
+    let removal = founder.remove(&guest.did, &[version_id(&assign)]);
+    let reassign = founder.assign(&guest.did, "guest", true, &[version_id(&removal)]);
+    let changes = [assign.clone(), removal, reassign.clone()];
     assert_eq!(push(&mut host, &changes), 3);
     host.engine = host
         .rows
         .engine(key(900).did(), &host.space.clone(), EngineConfig::default());
     host.join(1, founder.did);
     host.take_sent(1);
-    answers(&mut host);
-    let old = guest.write_seeing(&note("old"), &[id_of(&assign)]);
-    let new = guest.write_seeing(&note("new"), &[id_of(&back)]);
+    take_verdicts(&mut host);
+    let old = guest.write_with_seen(&note("old"), &[version_id(&assign)]);
+    let new = guest.write_with_seen(&note("new"), &[version_id(&reassign)]);
     assert_eq!(push(&mut host, &[old, new]), 2);
-    assert_eq!(answers(&mut host), [Answer::Withdrawn, Answer::Stands]);
+    assert_eq!(
+        take_verdicts(&mut host),
+        [Verdict::Withdrawn, Verdict::Stands]
+    );
 }
 
 fn definition(name: &str, rules: Object) -> Object {
@@ -155,59 +165,59 @@ fn definition(name: &str, rules: Object) -> Object {
 }
 
 #[test]
-fn fixed_fields_are_held_against_a_first_version_on_its_way_in_or_stored() {
-    for at_once in [true, false] {
+fn fixed_fields_are_checked_against_an_in_flight_or_stored_first_version() {
+    for in_one_message in [true, false] {
         let (mut host, mut founder, _) = host_and_pens();
         let rules = Object::from([("fixed", Value::from(vec!["text".into()]))]);
         let define = founder.define("app.note", definition("app.note", rules), &[]);
-        let seen = [id_of(&define)];
-        let kept = Draft {
+        let seen = [version_id(&define)];
+        let retained = Draft {
             retain: true,
             ..note("a")
         };
-        let first = founder.write_seeing(&kept, &seen);
-        let same = founder.write_seeing(&Draft::after(&first, Some("a")), &seen);
-        let other = founder.write_seeing(&Draft::after(&same, Some("b")), &seen);
-        let gone = founder.write_seeing(&Draft::after(&same, None), &seen);
-        let not_kept = founder.write_seeing(&note("c"), &seen);
-        let versions = [define, first, same, other, gone, not_kept];
-        let stored: usize = match at_once {
+        let first = founder.write_with_seen(&retained, &seen);
+        let same = founder.write_with_seen(&Draft::after(&first, Some("a")), &seen);
+        let other = founder.write_with_seen(&Draft::after(&same, Some("b")), &seen);
+        let delete = founder.write_with_seen(&Draft::after(&same, None), &seen);
+        let not_retained = founder.write_with_seen(&note("c"), &seen);
+        let versions = [define, first, same, other, delete, not_retained];
+        let stored: usize = match in_one_message {
             true => push(&mut host, &versions),
             false => versions.chunks(1).map(|one| push(&mut host, one)).sum(),
         };
         assert_eq!(
             stored, 4,
-            "all but what changed the field, and what isn't kept"
+            "all except the field change and the unretained version"
         );
-        assert!(host.counts.contains(&Count::Refused("fixed")));
-        assert!(host.counts.contains(&Count::Refused("not-retained")));
+        assert!(host.metrics.contains(&Metric::Refused("fixed")));
+        assert!(host.metrics.contains(&Metric::Refused("not-retained")));
     }
 }
 
 #[test]
-fn a_final_collection_takes_no_later_versions() {
+fn a_final_collection_refuses_later_versions() {
     let (mut host, mut founder, _) = host_and_pens();
     let rules = Object::from([("final", true)]);
     let define = founder.define("app.note", definition("app.note", rules), &[]);
-    let seen = [id_of(&define)];
-    let first = founder.write_seeing(&note("a"), &seen);
-    let second = founder.write_seeing(&Draft::after(&first, Some("b")), &seen);
-    // It binds what saw it.
-    let unseeing = founder.write(&Draft::after(&first, Some("c")));
-    assert_eq!(push(&mut host, &[define, first, second, unseeing]), 3);
-    assert!(host.counts.contains(&Count::Refused("final")));
+    let seen = [version_id(&define)];
+    let first = founder.write_with_seen(&note("a"), &seen);
+    let second = founder.write_with_seen(&Draft::after(&first, Some("b")), &seen);
+    // The rule applies only to versions that saw it.
+    let concurrent = founder.write(&Draft::after(&first, Some("c")));
+    assert_eq!(push(&mut host, &[define, first, second, concurrent]), 3);
+    assert!(host.metrics.contains(&Metric::Refused("final")));
 }
 
 #[test]
-fn a_stub_that_its_body_must_settle_is_kept_and_judged_when_it_is_whole() {
+fn an_unsettled_stub_is_stored_and_judged_when_its_body_arrives() {
     let (mut host, mut founder, mut guest) = host_and_pens();
-    let about = Value::from(vec!["==".into(), ".body.text".into(), "hi".into()]);
+    let condition = Value::from(vec!["==".into(), ".body.text".into(), "hi".into()]);
     let grant = Object::from([
         ("iss", Value::from(founder.did.to_string())),
         ("aud", "role:guest".into()),
         ("sub", format!("space:{}", host.space.id()).into()),
         ("cmd", "/record/write".into()),
-        ("pol", vec![about].into()),
+        ("pol", vec![condition].into()),
         ("nonce", "AAAA".into()),
     ]);
     let role = Object::from([
@@ -215,116 +225,126 @@ fn a_stub_that_its_body_must_settle_is_kept_and_judged_when_it_is_whole() {
         ("grants", vec![Value::from(grant)].into()),
     ]);
     let role = founder.change("sys.role", "role:guest", role, &[]);
-    let assign = founder.assign(&guest.did, "guest", true, &[id_of(&role)]);
-    let seen = [id_of(&assign)];
-    let good = guest.write_seeing(&Draft::first("a", "hi"), &seen);
-    let bad = guest.write_seeing(&Draft::first("b", "ho"), &seen);
+    let assign = founder.assign(&guest.did, "guest", true, &[version_id(&role)]);
+    let seen = [version_id(&assign)];
+    let good = guest.write_with_seen(&Draft::first("a", "hi"), &seen);
+    let bad = guest.write_with_seen(&Draft::first("b", "ho"), &seen);
     assert_eq!(push(&mut host, &[role, assign]), 2);
-    answers(&mut host);
-    assert_eq!(push(&mut host, &[stub_of(&good), stub_of(&bad)]), 2);
-    assert_eq!(answers(&mut host), [Answer::Unsettled, Answer::Unsettled]);
+    take_verdicts(&mut host);
+    assert_eq!(push(&mut host, &[to_stub(&good), to_stub(&bad)]), 2);
+    assert_eq!(
+        take_verdicts(&mut host),
+        [Verdict::Unsettled, Verdict::Unsettled]
+    );
     assert_eq!(push(&mut host, &[good, bad]), 1);
-    assert_eq!(answers(&mut host), [Answer::Stands, Answer::Refused]);
+    assert_eq!(
+        take_verdicts(&mut host),
+        [Verdict::Stands, Verdict::Refused]
+    );
 }
 
 #[test]
-fn a_long_replay_is_taken_in_turns_with_the_peers() {
+fn a_long_replay_is_interleaved_with_peer_messages() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = Pen::new(founder, &space);
+    let mut pen = VersionSigner::new(founder, &space);
     let guests: Vec<_> = (0..40).map(|number| key(10 + number).did()).collect();
     let mut versions: Vec<Object> = Vec::new();
     let mut ids: Vec<ContentId> = Vec::new();
     for round in 0..30 {
-        // Each names all of the round before, and strikes what it hasn't seen.
+        // Each change sees the whole previous round and strikes the changes it has not seen.
         let seen: Vec<ContentId> = ids.iter().rev().take(40).copied().collect();
         for guest in &guests {
             let assigned = round % 2 == 0;
             let change = pen.assign(guest, "guest", assigned, &seen);
-            ids.push(id_of(&change));
+            ids.push(version_id(&change));
             versions.push(change);
         }
     }
     host.join(1, pen.did);
     host.take_sent(1);
     for chunk in versions.chunks(200) {
-        host.hear_versions(1, chunk);
+        host.receive_versions(1, chunk);
     }
     host.settle();
     assert_eq!(host.acknowledged(1).len(), versions.len());
 }
 
-/// A private space with one founder, and a guest that may change its key.
-fn private_host_and_pens() -> (Host, Pen, Pen) {
+/// A private space with one founder and a guest who may change the read key.
+fn private_host_and_pens() -> (Host, VersionSigner, VersionSigner) {
     let (founder, guest) = (key(1), key(2));
     let space = private_space(&[&founder], &[&guest], &key(50).did());
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
     host.take_sent(1);
-    (host, Pen::new(founder, &space), Pen::new(guest, &space))
+    (
+        host,
+        VersionSigner::new(founder, &space),
+        VersionSigner::new(guest, &space),
+    )
 }
 
 #[test]
-fn a_key_change_lands_with_the_read_key_it_makes() {
+fn a_key_change_and_its_read_key_commit_together() {
     let (mut host, mut founder, mut guest) = private_host_and_pens();
     let change = founder.change_key(&key(51).did(), &[]);
     assert_eq!(push(&mut host, std::slice::from_ref(&change)), 1);
     assert_eq!(host.commits, 1);
     assert_eq!(host.read_key, Some(key(51).did()));
-    let next = guest.change_key(&key(52).did(), &[id_of(&change)]);
-    let next_but_one = founder.change_key(&key(53).did(), &[id_of(&next)]);
-    assert_eq!(push(&mut host, &[next, next_but_one]), 2);
+    let next = guest.change_key(&key(52).did(), &[version_id(&change)]);
+    let last = founder.change_key(&key(53).did(), &[version_id(&next)]);
+    assert_eq!(push(&mut host, &[next, last]), 2);
     assert_eq!(host.read_key, Some(key(53).did()));
     assert_eq!(host.rows.read_key, host.read_key);
 }
 
 #[test]
-fn a_key_change_whose_commit_seemed_to_fail_is_told_once_it_is_found() {
+fn a_key_change_is_reported_after_an_ambiguous_commit() {
     let (mut host, mut founder, _) = private_host_and_pens();
     host.failing_commits = 1;
-    host.lands_anyway = true;
+    host.persist_on_failure = true;
     let change = founder.change_key(&key(51).did(), &[]);
     assert_eq!(push(&mut host, &[change]), 1);
     assert_eq!(host.read_key, Some(key(51).did()));
 }
 
 #[test]
-fn a_key_change_that_does_not_land_changes_no_read_key() {
+fn an_uncommitted_key_change_leaves_the_read_key_unchanged() {
     let (mut host, mut founder, _) = private_host_and_pens();
     let change = founder.change_key(&key(51).did(), &[]);
-    host.unfit = Some(id_of(&change));
+    host.conflicting = Some(version_id(&change));
     assert_eq!(push(&mut host, std::slice::from_ref(&change)), 0);
     assert_eq!((host.read_key, host.rows.read_key), (None, None));
-    host.unfit = None;
+    host.conflicting = None;
     host.failing_commits = 3;
     assert_eq!(push(&mut host, &[change]), 1);
     assert_eq!(host.read_key, Some(key(51).did()));
 }
 
 #[test]
-fn a_key_whose_change_is_struck_gives_way_to_the_one_before_it() {
+fn striking_a_key_change_restores_the_previous_read_key() {
     let (mut host, mut founder, mut guest) = private_host_and_pens();
     let change = guest.change_key(&key(51).did(), &[]);
     assert_eq!(push(&mut host, &[change]), 1);
     assert_eq!(host.read_key, Some(key(51).did()));
-    // It had not seen the guest's change, so the change goes with its author.
-    let taken = founder.assign(&guest.did, "guest", false, &[]);
-    assert_eq!(push(&mut host, &[taken]), 1);
+    // The unassignment did not see the guest's key change, so it strikes that change.
+    let unassign = founder.assign(&guest.did, "guest", false, &[]);
+    assert_eq!(push(&mut host, &[unassign]), 1);
     assert_eq!(host.read_key, Some(key(50).did()));
     assert_eq!(host.rows.read_key, host.read_key);
 }
 
 #[test]
-fn a_read_key_the_history_knows_nothing_of_stays_until_it_does() {
+fn an_unknown_read_key_is_kept_until_the_history_catches_up() {
     let (mut host, mut founder, _) = private_host_and_pens();
     // The operator supplied the key before the change arrived (08 §10.3).
     host.rows.read_key = Some(key(52).did());
     host.restart(key(900).did(), EngineConfig::default());
     host.join(1, founder.did);
     let first = founder.change_key(&key(51).did(), &[]);
-    let second = founder.change_key(&key(52).did(), &[id_of(&first)]);
-    let third = founder.change_key(&key(53).did(), &[id_of(&second)]);
+    let second = founder.change_key(&key(52).did(), &[version_id(&first)]);
+    let third = founder.change_key(&key(53).did(), &[version_id(&second)]);
     assert_eq!(push(&mut host, &[first]), 1);
     assert_eq!(host.rows.read_key, Some(key(52).did()));
     assert_eq!(push(&mut host, &[second]), 1);
@@ -334,12 +354,12 @@ fn a_read_key_the_history_knows_nothing_of_stays_until_it_does() {
 }
 
 #[test]
-fn a_read_key_stored_that_is_an_earlier_one_is_set_right_as_soon_as_somebody_comes() {
+fn a_stale_read_key_is_corrected_when_a_peer_joins() {
     for failing_commits in [0, 1] {
         let (mut host, mut founder, _) = private_host_and_pens();
         let change = founder.change_key(&key(51).did(), &[]);
         assert_eq!(push(&mut host, &[change]), 1);
-        // As after the space was given up, and taken up again with its first key.
+        // Simulates a space that was orphaned and then hosted again with its first key.
         host.rows.read_key = Some(key(50).did());
         host.read_key = None;
         host.failing_commits = failing_commits;
@@ -352,13 +372,13 @@ fn a_read_key_stored_that_is_an_earlier_one_is_set_right_as_soon_as_somebody_com
 }
 
 #[test]
-fn a_store_that_cannot_take_a_read_key_is_left_alone_for_a_while() {
+fn a_failed_read_key_commit_is_retried_with_backoff() {
     let (mut host, mut founder, _) = private_host_and_pens();
     let change = founder.change_key(&key(51).did(), &[]);
     assert_eq!(push(&mut host, &[change]), 1);
     host.rows.read_key = Some(key(50).did());
     host.failing_commits = 20;
-    host.failure = StoreFailure::DoesNotFit;
+    host.failure = StoreFailure::Conflict;
     host.restart(key(900).did(), EngineConfig::default());
     host.join(1, founder.did);
     while host.step() {}
@@ -368,64 +388,67 @@ fn a_store_that_cannot_take_a_read_key_is_left_alone_for_a_while() {
 }
 
 #[test]
-fn what_was_refused_by_a_change_that_never_lands_is_judged_again() {
+fn a_version_refused_under_an_uncommitted_change_is_judged_again() {
     let (mut host, mut founder, mut guest) = private_host_and_pens();
     let is_final = Object::from([("final", true)]);
     let strict = founder.define("app.note", definition("app.note", is_final), &[]);
-    let strict_id = [id_of(&strict)];
+    let strict_id = [version_id(&strict)];
     let lax = guest.define(
         "app.note",
         definition("app.note", Object::new()),
         &strict_id,
     );
-    let seen = [id_of(&lax)];
-    let first = founder.write_seeing(&note("a"), &seen);
-    let edit = founder.write_seeing(&Draft::after(&first, Some("b")), &seen);
+    let seen = [version_id(&lax)];
+    let first = founder.write_with_seen(&note("a"), &seen);
+    let edit = founder.write_with_seen(&Draft::after(&first, Some("b")), &seen);
     assert_eq!(push(&mut host, &[strict, lax, first]), 3);
-    answers(&mut host);
-    // With its author the guest's definition goes, and the one before it is in force.
-    let taken = founder.assign(&guest.did, "guest", false, &[]);
-    host.unfit = Some(id_of(&taken));
-    assert_eq!(push(&mut host, &[taken.clone(), edit]), 1);
-    assert_eq!(answers(&mut host).last(), Some(&Answer::Stands));
-    host.unfit = None;
-    let next = founder.write_seeing(&note("c"), &seen);
-    let next_edit = founder.write_seeing(&Draft::after(&next, Some("d")), &seen);
-    let handled = host.handled;
-    assert_eq!(push(&mut host, &[taken, next, next_edit]), 2);
-    assert!(host.counts.contains(&Count::Refused("final")));
-    assert_eq!(host.handled, handled + 1);
+    take_verdicts(&mut host);
+    // Unassigning the guest strikes its definition, so the strict one applies again.
+    let unassign = founder.assign(&guest.did, "guest", false, &[]);
+    host.conflicting = Some(version_id(&unassign));
+    assert_eq!(push(&mut host, &[unassign.clone(), edit]), 1);
+    assert_eq!(take_verdicts(&mut host).last(), Some(&Verdict::Stands));
+    host.conflicting = None;
+    let next = founder.write_with_seen(&note("c"), &seen);
+    let next_edit = founder.write_with_seen(&Draft::after(&next, Some("d")), &seen);
+    let handled = host.handled_bytes;
+    assert_eq!(push(&mut host, &[unassign, next, next_edit]), 2);
+    assert!(host.metrics.contains(&Metric::Refused("final")));
+    assert_eq!(host.handled_bytes, handled + 1);
 }
 
 #[test]
-fn what_could_not_be_checked_is_given_back_and_may_be_said_again() {
+fn a_failed_validation_returns_credit_and_allows_a_resend() {
     let (mut host, mut founder, _) = host_and_pens();
     let record = founder.write(&note("a"));
-    let handled = host.handled;
-    host.failing_checks = 1;
+    let handled = host.handled_bytes;
+    host.failing_validations = 1;
     assert_eq!(push(&mut host, std::slice::from_ref(&record)), 0);
-    assert_eq!(host.handled, handled + 1);
+    assert_eq!(host.handled_bytes, handled + 1);
     assert_eq!(push(&mut host, &[record]), 1);
 }
 
-/// A host that goes on with its replay one step at a time.
-fn slowly(space: &Constitution) -> Host {
+/// A host that replays access history one step at a time.
+fn slow_replay_host(space: &Constitution) -> Host {
     let config = EngineConfig {
         replay_steps: 1,
         ..EngineConfig::default()
     };
-    Host::with(key(900).did(), space, config)
+    Host::with_config(key(900).did(), space, config)
 }
 
 #[test]
-fn however_slow_a_replay_nothing_lands_before_what_it_was_judged_by() {
+fn versions_never_commit_before_the_changes_they_were_judged_by() {
     let (founder, guest) = (key(1), key(2));
     let space = private_space(&[&founder], &[&guest], &key(50).did());
-    let (mut founder, mut guest) = (Pen::new(founder, &space), Pen::new(guest, &space));
+    let (mut founder, mut guest) = (
+        VersionSigner::new(founder, &space),
+        VersionSigner::new(guest, &space),
+    );
     let struck = guest.change_key(&key(51).did(), &[]);
-    let taken = founder.assign(&guest.did, "guest", false, &[]);
+    let unassign = founder.assign(&guest.did, "guest", false, &[]);
     let other = founder.assign(&key(3).did(), "guest", true, &[]);
-    let record = founder.write_seeing(&note("a"), &[id_of(&taken), id_of(&other)]);
+    let record = founder.write_with_seen(&note("a"), &[version_id(&unassign), version_id(&other)]);
     for replay_steps in (1..100).step_by(3) {
         for versions_per_commit in [1, 2, 1_000] {
             let config = EngineConfig {
@@ -433,109 +456,112 @@ fn however_slow_a_replay_nothing_lands_before_what_it_was_judged_by() {
                 versions_per_commit,
                 ..EngineConfig::default()
             };
-            let mut host = Host::with(key(900).did(), &space, config);
+            let mut host = Host::with_config(key(900).did(), &space, config);
             host.join(1, founder.did);
             host.take_sent(1);
             assert_eq!(push(&mut host, &[record.clone(), struck.clone()]), 1);
             assert_eq!(host.read_key, Some(key(51).did()));
-            assert_eq!(push(&mut host, &[other.clone(), taken.clone()]), 3);
+            assert_eq!(push(&mut host, &[other.clone(), unassign.clone()]), 3);
             assert_eq!(host.read_key, Some(key(50).did()));
         }
     }
 }
 
 #[test]
-fn what_takes_long_to_judge_is_judged_in_several_goes() {
+fn slow_judging_is_split_across_events() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut host = slowly(&space);
+    let mut host = slow_replay_host(&space);
     host.join(1, founder.did());
     host.take_sent(1);
-    let mut founder = Pen::new(founder, &space);
+    let mut founder = VersionSigner::new(founder, &space);
     let notes: Vec<Object> = (0..100)
         .map(|n| founder.write(&note(&format!("n{n}"))))
         .collect();
     assert_eq!(push(&mut host, &notes), 100);
-    assert!(host.most_judged < 5, "{} in one go", host.most_judged);
-    assert!(host.reads < 5, "what was read is not read again");
+    assert!(host.max_judged < 5, "{} in one event", host.max_judged);
+    assert!(host.reads < 5, "rows must not be read twice");
 }
 
 #[test]
-fn a_commit_that_fails_has_nothing_replayed_but_what_it_was_to_write() {
+fn a_failed_commit_replays_only_its_own_batch() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut host = slowly(&space);
+    let mut host = slow_replay_host(&space);
     host.join(1, founder.did());
     host.take_sent(1);
-    let mut founder = Pen::new(founder, &space);
+    let mut founder = VersionSigner::new(founder, &space);
     let mut seen = Vec::new();
     let changes: Vec<Object> = (0..30)
         .map(|n| {
             let change = founder.assign(&key(100 + n).did(), "guest", true, &seen);
-            seen = vec![id_of(&change)];
+            seen = vec![version_id(&change)];
             change
         })
         .collect();
     assert_eq!(push(&mut host, &changes), 30);
-    assert!(host.went_on > 20, "replayed in {} goes", host.went_on);
-    host.went_on = 0;
+    assert!(host.resumes > 20, "replayed in {} slices", host.resumes);
+    host.resumes = 0;
     host.failing_commits = 3;
-    let record = founder.write_seeing(&note("a"), &seen);
+    let record = founder.write_with_seen(&note("a"), &seen);
     assert_eq!(push(&mut host, &[record]), 1);
-    assert!(host.went_on < 10, "went on {} times", host.went_on);
+    assert!(host.resumes < 10, "resumed {} times", host.resumes);
 }
 
 #[test]
-fn the_bodies_of_first_versions_are_read_a_few_at_a_time() {
+fn first_version_bodies_are_read_in_bounded_batches() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let config = EngineConfig {
         first_bodies_per_read: 3,
         ..EngineConfig::default()
     };
-    let mut host = Host::with(key(900).did(), &space, config);
+    let mut host = Host::with_config(key(900).did(), &space, config);
     host.join(1, founder.did());
     host.take_sent(1);
-    let mut founder = Pen::new(founder, &space);
+    let mut founder = VersionSigner::new(founder, &space);
     let rules = Object::from([("fixed", Value::from(vec!["text".into()]))]);
     let define = founder.define("app.note", definition("app.note", rules), &[]);
-    let seen = [id_of(&define)];
+    let seen = [version_id(&define)];
     let names: Vec<String> = (0..10).map(|n| format!("r{n}")).collect();
-    let kept = |name| Draft {
+    let retained = |name| Draft {
         retain: true,
         ..Draft::first(name, "a")
     };
     let firsts: Vec<Object> = names
         .iter()
-        .map(|name| founder.write_seeing(&kept(name), &seen))
+        .map(|name| founder.write_with_seen(&retained(name), &seen))
         .collect();
     assert_eq!(push(&mut host, &[define]), 1);
     assert_eq!(push(&mut host, &firsts), 10);
     let edits: Vec<Object> = firsts
         .iter()
         .flat_map(|first| {
-            let same = founder.write_seeing(&Draft::after(first, Some("a")), &seen);
-            let other = founder.write_seeing(&Draft::after(&same, Some("b")), &seen);
+            let same = founder.write_with_seen(&Draft::after(first, Some("a")), &seen);
+            let other = founder.write_with_seen(&Draft::after(&same, Some("b")), &seen);
             [same, other]
         })
         .collect();
     assert_eq!(push(&mut host, &edits), 10);
-    assert_eq!(host.most_bodies, 3);
+    assert_eq!(host.max_bodies_read, 3);
 }
 
 #[test]
-fn a_stranger_who_waits_is_not_judged_again_by_changes_that_name_others() {
+fn a_strangers_waiting_change_is_judged_again_only_once_it_is_named() {
     let (mut host, mut founder, mut guest) = host_and_pens();
-    let mut stranger = Pen::new(key(3), &host.space.clone());
+    let mut stranger = VersionSigner::new(key(3), &host.space.clone());
     let leave = guest.remove(&guest.did.clone(), &[]);
-    let knock = stranger.remove(&stranger.did.clone(), &[]);
-    assert_eq!(push(&mut host, &[leave, knock]), 0);
-    answers(&mut host);
+    let stranger_leave = stranger.remove(&stranger.did.clone(), &[]);
+    assert_eq!(push(&mut host, &[leave, stranger_leave]), 0);
+    take_verdicts(&mut host);
     let other = founder.assign(&key(4).did(), "guest", true, &[]);
     assert_eq!(push(&mut host, &[other]), 1);
-    assert_eq!(answers(&mut host), [Answer::Stands]);
+    assert_eq!(take_verdicts(&mut host), [Verdict::Stands]);
     let assign = founder.assign(&guest.did, "guest", true, &[]);
     assert_eq!(push(&mut host, &[assign]), 2);
-    assert_eq!(answers(&mut host), [Answer::Stands, Answer::Withdrawn]);
-    assert_eq!(host.engine.waiting().0, 1);
+    assert_eq!(
+        take_verdicts(&mut host),
+        [Verdict::Stands, Verdict::Withdrawn]
+    );
+    assert_eq!(host.engine.waiting_usage().0, 1);
 }

@@ -1,21 +1,21 @@
-//! A client never counts a write as kept that the host discarded (05 §9).
+//! A client never treats a write as stored if the host discarded it (05 §9).
 
 use engine::EngineConfig;
-use engine::rows::{Takes, Terms};
+use engine::rows::{IngestMode, IngestPolicy};
 use minca_record::json::Object;
 use minca_sync::message::Holds;
-use testkit::pen::{Draft, Pen, id_of, stub_of};
+use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 
 use crate::support::client::Client;
 use crate::support::host::Host;
 use crate::support::host_and_pen;
 
-const FULL_CARRY_SPACE: Takes = Takes::System {
-    most_bytes: 0,
-    bytes: 0,
+const FULL_CARRY_SPACE: IngestMode = IngestMode::SystemOnly {
+    max_bytes: 0,
+    used_bytes: 0,
 };
 
-fn record(pen: &mut Pen, collection: &str, name: &str) -> Object {
+fn record(pen: &mut VersionSigner, collection: &str, name: &str) -> Object {
     pen.write(&Draft {
         collection,
         ..Draft::first(name, "one")
@@ -23,16 +23,16 @@ fn record(pen: &mut Pen, collection: &str, name: &str) -> Object {
 }
 
 /// A host that stored two records before its ingest was restricted.
-fn restricted_host(takes: Takes, collection: &str) -> (Host, Pen, [Object; 2]) {
+fn restricted_host(mode: IngestMode, collection: &str) -> (Host, VersionSigner, [Object; 2]) {
     let (mut host, mut pen) = host_and_pen(EngineConfig::default());
     let stored = ["a", "b"].map(|name| record(&mut pen, collection, name));
-    host.hear_versions(1, &stored);
+    host.receive_versions(1, &stored);
     host.settle();
-    let is_carry_space = takes != Takes::Frozen;
-    host.restart_on(
-        Terms {
+    let is_carry_space = mode != IngestMode::Frozen;
+    host.restart_with_policy(
+        IngestPolicy {
             is_carry_space,
-            takes,
+            mode,
         },
         host.node,
         EngineConfig::default(),
@@ -42,9 +42,12 @@ fn restricted_host(takes: Takes, collection: &str) -> (Host, Pen, [Object; 2]) {
 
 #[test]
 fn a_discarded_write_stays_pending_and_is_not_resent() {
-    for (takes, collection) in [(Takes::Frozen, "app.note"), (FULL_CARRY_SPACE, "sys.pass")] {
+    for (mode, collection) in [
+        (IngestMode::Frozen, "app.note"),
+        (FULL_CARRY_SPACE, "sys.pass"),
+    ] {
         for initiates in [true, false] {
-            let (mut host, mut pen, stored) = restricted_host(takes, collection);
+            let (mut host, mut pen, stored) = restricted_host(mode, collection);
             let mut client = Client::connect(&mut host, 2, initiates);
             client.write_offline(&record(&mut pen, collection, "offline"));
             client.run(&mut host, 1_000);
@@ -66,11 +69,11 @@ fn a_discarded_write_stays_pending_and_is_not_resent() {
 #[test]
 fn a_carry_space_confirms_only_system_collections() {
     for initiates in [true, false] {
-        let takes = Takes::System {
-            most_bytes: 1 << 20,
-            bytes: 0,
+        let mode = IngestMode::SystemOnly {
+            max_bytes: 1 << 20,
+            used_bytes: 0,
         };
-        let (mut host, mut pen, _) = restricted_host(takes, "app.note");
+        let (mut host, mut pen, _) = restricted_host(mode, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         let note = record(&mut pen, "app.note", "note");
         client.write(&note);
@@ -78,7 +81,7 @@ fn a_carry_space_confirms_only_system_collections() {
         client.run(&mut host, 120_000);
         assert_eq!(
             (client.pending, client.versions_sent),
-            ([id_of(&note)].into(), 1)
+            ([version_id(&note)].into(), 1)
         );
     }
 }
@@ -86,26 +89,28 @@ fn a_carry_space_confirms_only_system_collections() {
 #[test]
 fn a_reader_of_a_frozen_space_becomes_synced() {
     for (initiates, known) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
-        let (mut host, _, stored) = restricted_host(Takes::Frozen, "app.note");
+        let (mut host, _, stored) = restricted_host(IngestMode::Frozen, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         client.holds = Holds::Only(["app.note".into()].into());
-        stored[..known].iter().for_each(|it| client.store(it));
+        stored[..known]
+            .iter()
+            .for_each(|version| client.store(version));
         client.run(&mut host, 10);
-        client.want("app.note", &[id_of(&stored[1])]);
+        client.want("app.note", &[version_id(&stored[1])]);
         client.run(&mut host, 1_000);
-        assert!(client.is_synced && stored.iter().all(|it| client.has(it)));
+        assert!(client.is_synced && stored.iter().all(|version| client.has(version)));
     }
 }
 
 #[test]
 fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
     for initiates in [true, false] {
-        let (mut host, mut pen, stored) = restricted_host(Takes::Frozen, "app.note");
+        let (mut host, mut pen, stored) = restricted_host(IngestMode::Frozen, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         client.holds = Holds::Only(["app.note".into()].into());
         client.run(&mut host, 1_000);
         client.write(&record(&mut pen, "app.note", "live"));
-        client.want("app.note", &[id_of(&stored[0])]);
+        client.want("app.note", &[version_id(&stored[0])]);
         client.run(&mut host, 1_000);
         assert_eq!((client.pending.len(), client.versions_received), (1, 3));
     }
@@ -114,12 +119,12 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
 #[test]
 fn a_record_can_be_deleted_after_its_edit_was_discarded() {
     for initiates in [true, false] {
-        let (mut host, mut pen, stored) = restricted_host(Takes::Frozen, "app.note");
+        let (mut host, mut pen, stored) = restricted_host(IngestMode::Frozen, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         let edit = pen.write(&Draft::after(&stored[0], Some("two")));
         client.write(&edit);
         client.run(&mut host, 1_000);
-        client.store(&stub_of(&edit));
+        client.store(&to_stub(&edit));
         client.write_offline(&pen.write(&Draft::after(&edit, None)));
         client.run(&mut host, 60_000);
         assert_eq!(host.rows.versions.len(), 4);

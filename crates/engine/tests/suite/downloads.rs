@@ -3,20 +3,20 @@
 use std::collections::VecDeque;
 
 use engine::{Effect, EngineConfig, Event, FileEffect, Millis, PeerId, PeerMessage};
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use minca_sync::message::{Message, Want};
 use testkit::file_client::FileClient;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
-use crate::support::files::{run, stored};
-use crate::support::host::{Host, read};
+use crate::support::files::{file_content, run_ready};
+use crate::support::host::{Host, parse_message};
 
 const PEER: u64 = 7;
 const BYTES_PER_MILLI: usize = 375;
 
 struct Simulation {
     host: Host,
-    pen: Pen,
+    pen: VersionSigner,
     client: FileClient,
     /// Messages queued at the front-end, with their lengths.
     queue: VecDeque<(PeerMessage, usize)>,
@@ -27,19 +27,19 @@ struct Simulation {
 impl Simulation {
     fn new(config: EngineConfig) -> Simulation {
         let space = space(&[&key(1)], &[]);
-        let mut host = Host::with(key(901).did(), &space, config);
+        let mut host = Host::with_config(key(901).did(), &space, config);
         host.join(PEER, key(1).did());
         Simulation {
             host,
-            pen: Pen::new(key(1), &space),
+            pen: VersionSigner::new(key(1), &space),
             client: FileClient::default(),
             queue: VecDeque::new(),
             writing: None,
         }
     }
 
-    fn download(&mut self, size: usize, delay: Millis) -> NamedFile {
-        let file = self.host.files.hold(&stored(size, 1));
+    fn download(&mut self, size: usize, delay: Millis) -> FileRef {
+        let file = self.host.files.insert(&file_content(size, 1));
         self.client.download(file, self.host.now + delay);
         file
     }
@@ -51,22 +51,22 @@ impl Simulation {
         let now = host.now;
         if let Some(((message, bytes), _)) = self.writing.take_if(|(_, at)| *at <= now) {
             let peer = PeerId(PEER);
-            host.event(Event::Room { peer, bytes });
+            host.event(Event::Credit { peer, bytes });
             if let PeerMessage::Sync(message) = message {
                 self.client.receive(message, now);
             }
         }
         for want in self.client.poll(now) {
-            host.hear_sync(PEER, Message::WantFile(want));
+            host.receive_sync(PEER, Message::WantFile(want));
         }
         if host.engine.next_wake().is_some_and(|at| at <= now) {
             host.event(Event::Tick);
         }
-        host.do_all_but(is_stalled);
+        host.run_except(is_stalled);
         self.queue.extend(
             host.sent
                 .drain(..)
-                .map(|(_, bytes)| (read(&bytes), bytes.len())),
+                .map(|(_, bytes)| (parse_message(&bytes), bytes.len())),
         );
         if self.writing.is_none() {
             let priority = self.queue.iter().position(|(message, _)| {
@@ -87,7 +87,7 @@ impl Simulation {
     }
 
     #[track_caller]
-    fn completes_within(&mut self, file: &NamedFile, duration: Millis) {
+    fn completes_within(&mut self, file: &FileRef, duration: Millis) {
         let deadline = self.host.now + duration;
         while !self.client.has(file) {
             assert!(self.host.now < deadline, "the download is incomplete");
@@ -126,7 +126,7 @@ fn a_slow_bucket_delays_a_reply_and_a_hung_one_ends_it() {
             sim.stall(head_start, |_| false);
             sim.stall(stall, is_bucket_read);
             sim.completes_within(&file, 10_000);
-            assert_eq!(sim.host.limited("file_reply_timeout"), timeouts);
+            assert_eq!(sim.host.limit_hits("file_reply_timeout"), timeouts);
         }
     }
 }
@@ -138,14 +138,14 @@ fn rate_limits_delay_replies_without_silence() {
         ..EngineConfig::default()
     };
     let by_work = EngineConfig {
-        work_per_minute: 700,
+        cpu_micros_per_minute: 700,
         ..EngineConfig::default()
     };
     for (config, limit) in [(by_requests, "request_rate"), (by_work, "cpu")] {
         let mut sim = Simulation::new(config);
         let file = sim.download(3 << 20, 0);
         sim.completes_within(&file, 200_000);
-        assert!(sim.host.limited(limit) > 0, "{limit}");
+        assert!(sim.host.limit_hits(limit) > 0, "{limit}");
     }
 }
 
@@ -159,14 +159,14 @@ fn requests_beyond_the_limit_are_refused_at_once_and_succeed_on_retry() {
         sim.completes_within(file, 16_000);
     }
     assert_eq!(sim.client.empty_replies(), 10);
-    assert_eq!(sim.host.limited("file_requests"), 10);
+    assert_eq!(sim.host.limit_hits("file_requests"), 10);
 }
 
 #[test]
 fn a_request_does_not_wait_for_the_peers_upload_to_commit() {
     let mut sim = Simulation::new(EngineConfig::default());
     let version = sim.pen.write(&Draft::first("a", "one"));
-    sim.host.hear_versions(PEER, &[version]);
+    sim.host.receive_versions(PEER, &[version]);
     let file = sim.download(50_000, 0);
     sim.stall(1_000, |effect| matches!(effect, Effect::Commit { .. }));
     assert!(sim.client.has(&file) && sim.host.commits == 0);
@@ -179,12 +179,12 @@ fn a_request_survives_a_backlog_of_versions() {
     let versions: Vec<_> = (0..10)
         .map(|n| sim.pen.write(&Draft::first(&format!("r{n}"), &text)))
         .collect();
-    sim.host.hear_versions(PEER, &versions);
+    sim.host.receive_versions(PEER, &versions);
     for id in 0..6 {
-        let (id, ids) = (id.into(), versions.iter().map(id_of).collect());
-        sim.host.hear_sync(PEER, Message::Want(Want { id, ids }));
+        let (id, ids) = (id.into(), versions.iter().map(version_id).collect());
+        sim.host.receive_sync(PEER, Message::Want(Want { id, ids }));
     }
-    run(&mut sim.host);
+    run_ready(&mut sim.host);
     let backlog: usize = sim.host.sent.iter().map(|(_, bytes)| bytes.len()).sum();
     assert!(backlog > 15_000 * BYTES_PER_MILLI);
     let file = sim.download(50_000, 100);

@@ -1,56 +1,59 @@
-//! Files served to peers, between everything else (05 §16.6), and hosts that give each other
-//! theirs.
+//! Serving files to peers alongside other traffic (05 §16.6), and file replication between hosts.
 
-use crate::support::files::{named, run, stored, write};
-use crate::support::host::{Host, talk_all};
+use crate::support::files::{file_content, named_file, run_ready, write_with_files};
+use crate::support::host::{Host, sync_all};
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::did::Did;
 use minca_record::files::FileId;
-use minca_sync::message::{Asked, Message, Part, RequestId, WantFile};
+use minca_sync::message::{Message, Part, PartSelection, RequestId, WantFile};
 use proptest::prelude::*;
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space};
 
-/// A host, and somebody who writes to it as its peer 7.
-fn host_and_pen() -> (Host, Pen) {
+/// A host with a writer connected as peer 7.
+fn host_and_pen() -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(901).did(), &space);
     host.join(7, founder.did());
-    (host, Pen::new(founder, &space))
+    (host, VersionSigner::new(founder, &space))
 }
 
-fn want(id: u32, file: FileId, asked: Asked) -> Message {
+fn want(id: u32, file: FileId, requested: PartSelection) -> Message {
     let id = RequestId::from(id);
-    Message::WantFile(WantFile { id, file, asked })
+    Message::WantFile(WantFile {
+        id,
+        file,
+        selection: requested,
+    })
 }
 
-/// The messages about files that a peer got, as its bytes are taken.
-fn heard(host: &mut Host, peer: u64) -> Vec<Message> {
-    let mut heard = Vec::new();
+/// Drains a peer's messages until idle and returns the file messages.
+fn drain_file_messages(host: &mut Host, peer: u64) -> Vec<Message> {
+    let mut received = Vec::new();
     loop {
-        run(host);
+        run_ready(host);
         let sent = host.take_sent(peer);
         if sent.is_empty() {
-            return heard;
+            return received;
         }
         let files = sent.into_iter().filter_map(|message| match message {
             PeerMessage::Sync(message @ (Message::File(_) | Message::FileDone(_))) => Some(message),
             _ => None,
         });
-        heard.extend(files);
+        received.extend(files);
     }
 }
 
 #[test]
-fn a_request_is_answered_with_what_is_held_and_what_is_missing() {
-    let file = stored(600_000, 14);
+fn a_response_contains_stored_parts_and_lists_missing_ones() {
+    let file = file_content(600_000, 14);
     let (mut host, _) = host_and_pen();
-    let held = host.files.hold(&file);
-    host.hear_sync(7, want(1, held.id, Asked::Chunks(1..=4)));
-    host.hear_sync(7, want(2, held.id, Asked::List));
-    host.hear_sync(7, want(3, named(b"unknown").id, Asked::List));
-    let heard = heard(&mut host, 7);
-    let mut done: Vec<_> = heard
+    let held = host.files.insert(&file);
+    host.receive_sync(7, want(1, held.id, PartSelection::Chunks(1..=4)));
+    host.receive_sync(7, want(2, held.id, PartSelection::List));
+    host.receive_sync(7, want(3, named_file(b"unknown").id, PartSelection::List));
+    let received = drain_file_messages(&mut host, 7);
+    let mut done: Vec<_> = received
         .iter()
         .filter_map(|message| match message {
             Message::FileDone(done) => Some(done.missing.clone()),
@@ -61,7 +64,7 @@ fn a_request_is_answered_with_what_is_held_and_what_is_missing() {
     done.sort();
     assert_eq!(done, [vec![], beyond, vec![Part::List]]);
     let mut bytes = Vec::new();
-    for message in &heard {
+    for message in &received {
         if let Message::File(message) = message
             && matches!(message.part, Part::Chunk(_))
         {
@@ -72,75 +75,77 @@ fn a_request_is_answered_with_what_is_held_and_what_is_missing() {
 }
 
 #[test]
-fn a_file_never_keeps_other_messages_waiting() {
-    let file = stored(16 << 20, 15);
+fn a_download_does_not_block_other_messages() {
+    let file = file_content(16 << 20, 15);
     let (mut host, mut pen) = host_and_pen();
-    let held = host.files.hold(&file);
+    let held = host.files.insert(&file);
     host.take_sent(7);
-    host.hear_sync(7, want(1, held.id, Asked::Chunks(0..=63)));
+    host.receive_sync(7, want(1, held.id, PartSelection::Chunks(0..=63)));
     while host.step() {}
-    let most = EngineConfig::default().file_bytes_ahead + 33_000;
-    let ahead = |host: &Host| {
+    let max = EngineConfig::default().file_backlog_bytes + 33_000;
+    let backlog = |host: &Host| {
         host.sent
             .iter()
             .map(|(_, bytes)| bytes.len())
             .sum::<usize>()
     };
-    assert!((1..most).contains(&ahead(&host)));
-    // It takes nothing: no more is read for it, and what it says is handled.
+    assert!((1..max).contains(&backlog(&host)));
+    // The peer is not reading: file reads stop, but its messages are still handled.
     let version = pen.write(&Draft::first("a", "one"));
-    host.hear_versions(7, &[version]);
+    host.receive_versions(7, &[version]);
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
-    assert!(ahead(&host) < most + 1_000);
+    assert!(backlog(&host) < max + 1_000);
     host.event(Event::PeerLeft { peer: PeerId(7) });
-    assert!(host.files.is_quiet());
+    assert!(host.files.is_idle());
 }
 
-/// Lets each host do what it has due within a second. Whether any had something.
-fn do_what_is_due_soon(hosts: &mut [Host]) -> bool {
-    let mut any = false;
+/// Fires each host's timer if it is due within a second. Returns whether any fired.
+fn fire_imminent_timers(hosts: &mut [Host]) -> bool {
+    let mut fired = false;
     for host in hosts {
         let soon = host.now + 1_000;
         if let Some(wake) = host.engine.next_wake().filter(|wake| *wake < soon) {
             host.now = host.now.max(wake);
             host.event(Event::Tick);
-            any = true;
+            fired = true;
         }
     }
-    any
+    fired
 }
 
-/// Hosts that are peers of each other, of which the first holds files.
-fn spread(hosts: usize, seed: u64, sizes: &[usize]) {
+/// Connects hosts in a full mesh and checks that the first one's files reach all of them.
+fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut pen = Pen::new(founder.clone(), &space);
-    let dids: Vec<Did> = (0..hosts as u64).map(|at| key(900 + at).did()).collect();
-    let mut all: Vec<Host> = dids.iter().map(|did| Host::new(*did, &space)).collect();
+    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let dids: Vec<Did> = (0..host_count as u64)
+        .map(|at| key(900 + at).did())
+        .collect();
+    let mut hosts: Vec<Host> = dids.iter().map(|did| Host::new(*did, &space)).collect();
     let files: Vec<Vec<u8>> = (0_u8..)
         .zip(sizes)
-        .map(|(at, size)| stored(*size, at))
+        .map(|(at, size)| file_content(*size, at))
         .collect();
-    all[0].join(99, founder.did());
+    hosts[0].join(99, founder.did());
     for (at, file) in files.iter().enumerate() {
-        let version = write(
+        let version = write_with_files(
             &mut pen,
             &Draft::first(&format!("r{at}"), "one"),
-            &[named(file)],
+            &[named_file(file)],
         );
-        all[0].hear_versions(99, &[version]);
+        hosts[0].receive_versions(99, &[version]);
     }
-    all[0].event(Event::PeerLeft { peer: PeerId(99) });
-    all[0].settle();
-    all[0].sent.clear();
+    hosts[0].event(Event::PeerLeft { peer: PeerId(99) });
+    hosts[0].settle();
+    hosts[0].sent.clear();
     for file in &files {
-        all[0].files.hold(file);
+        hosts[0].files.insert(file);
     }
-    for host in &mut all {
+    for host in &mut hosts {
         host.shuffle(seed);
     }
-    for (at, host) in all.iter_mut().enumerate() {
+    for (at, host) in hosts.iter_mut().enumerate() {
         for (other, did) in (0..).zip(&dids) {
             if at as u64 != other {
                 host.join(other, *did);
@@ -148,18 +153,18 @@ fn spread(hosts: usize, seed: u64, sizes: &[usize]) {
         }
     }
     for _ in 0..20 {
-        talk_all(&mut all);
-        while do_what_is_due_soon(&mut all) {
-            talk_all(&mut all);
+        sync_all(&mut hosts);
+        while fire_imminent_timers(&mut hosts) {
+            sync_all(&mut hosts);
         }
-        for host in &mut all {
+        for host in &mut hosts {
             host.now += 31_000;
             host.event(Event::Tick);
         }
     }
-    for host in &all {
-        assert_eq!(host.files.kept.len(), files.len());
-        assert!(host.files.is_quiet());
+    for host in &hosts {
+        assert_eq!(host.files.stored.len(), files.len());
+        assert!(host.files.is_idle());
     }
 }
 
@@ -167,11 +172,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn whatever_the_order_every_host_gets_every_file(
+    fn every_host_gets_every_file_in_any_order(
         hosts in 2_usize..4,
         seed in any::<u64>(),
         sizes in proptest::collection::vec(1_usize..800_000, 1..6),
     ) {
-        spread(hosts, seed, &sizes);
+        check_replication(hosts, seed, &sizes);
     }
 }

@@ -3,19 +3,22 @@
 use engine::{EngineConfig, Event, Millis, PeerMessage};
 use minca_record::json::Object;
 use minca_sync::message::{Message, RequestId, Want};
-use testkit::pen::{Draft, id_of};
+use testkit::signer::{Draft, version_id};
 
 use crate::support::client::Client;
-use crate::support::host::{Host, read};
+use crate::support::host::{Host, parse_message};
 use crate::support::host_and_pen;
 use crate::support::responder::{did_after, hello};
 
 /// The `reply` flag of each hello sent to peer 2 since the last call.
 fn hellos(host: &mut Host) -> Vec<bool> {
-    let flags = host.take_sent(2).into_iter().filter_map(|it| match it {
-        PeerMessage::Sync(Message::Hello(hello)) => Some(hello.reply),
-        _ => None,
-    });
+    let flags = host
+        .take_sent(2)
+        .into_iter()
+        .filter_map(|message| match message {
+            PeerMessage::Sync(Message::Hello(hello)) => Some(hello.reply),
+            _ => None,
+        });
     flags.collect()
 }
 
@@ -37,12 +40,12 @@ fn every_hello_except_a_reply_is_answered() {
         assert_eq!(hellos(&mut host), [false]);
         // Ten a second for three minutes.
         for _ in 0..1_800 {
-            host.hear_sync(2, hello(&[], false));
-            host.hear_sync(2, hello(&[], true));
+            host.receive_sync(2, hello(&[], false));
+            host.receive_sync(2, hello(&[], true));
             assert_eq!(hellos(&mut host), [true]);
             advance(&mut host, 100);
         }
-        host.hear_sync(2, hello(&[("app.note", None)], false));
+        host.receive_sync(2, hello(&[("app.note", None)], false));
         assert_eq!(hellos(&mut host), [true]);
     }
 }
@@ -68,18 +71,18 @@ fn throttled_hellos_get_one_late_answer_and_block_nothing() {
     host.join(2, did_after(host.node, false));
     host.take_sent(2);
     for _ in 0..500 {
-        host.hear_sync(2, hello(&[], false));
+        host.receive_sync(2, hello(&[], false));
     }
     assert_eq!(
-        (hellos(&mut host).len(), host.limited("hello_rate")),
+        (hellos(&mut host).len(), host.limit_hits("hello_rate")),
         (30, 470)
     );
-    // A reply does not cancel the answer that is owed.
-    host.hear_sync(2, hello(&[], true));
+    // A reply does not cancel the pending answer.
+    host.receive_sync(2, hello(&[], true));
     let version = pen.write(&Draft::first("a", "one"));
     host.push(2, &version);
     while host.step() {}
-    assert_eq!(host.acknowledged(2), [id_of(&version)]);
+    assert_eq!(host.acknowledged(2), [version_id(&version)]);
     advance(&mut host, 10_000);
     assert_eq!(hellos(&mut host), [false, true]);
 }
@@ -90,8 +93,8 @@ fn differing_hellos_during_a_download_share_an_answer() {
     host.join(2, did_after(host.node, false));
     host.take_sent(2);
     for id in (0..70).map(RequestId::from) {
-        host.hear_sync(2, Message::Want(Want { id, ids: vec![] }));
-        host.hear_sync(2, hello(&[("app.note", None)], false));
+        host.receive_sync(2, Message::Want(Want { id, ids: vec![] }));
+        host.receive_sync(2, hello(&[("app.note", None)], false));
         advance(&mut host, 100);
     }
     assert_eq!(hellos(&mut host), [true], "after five seconds");
@@ -112,12 +115,13 @@ fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
         })
         .collect();
     for batch in versions.chunks(30) {
-        host.hear_versions(1, batch);
+        host.receive_versions(1, batch);
         advance(&mut host, 200);
     }
     advance(&mut host, 3_000);
     assert_eq!(host.rows.versions.len(), versions.len());
-    let is_hello = |it: &&Vec<u8>| matches!(read(it), PeerMessage::Sync(Message::Hello(_)));
+    let is_hello =
+        |message: &&Vec<u8>| matches!(parse_message(message), PeerMessage::Sync(Message::Hello(_)));
     let sent = host.sent.iter().map(|(_, message)| message);
     assert!(sent.clone().next_back().is_some_and(|last| is_hello(&last)));
     let bytes: usize = sent.filter(is_hello).map(Vec::len).sum();
@@ -138,17 +142,17 @@ fn long_collection_names_lower_the_hello_rate() {
     host.settle();
     host.join(2, did_after(host.node, false));
     for _ in 0..100 {
-        host.hear_sync(2, hello(&[], false));
+        host.receive_sync(2, hello(&[], false));
         host.take_sent(2);
     }
-    assert!(host.limited("hello_rate") > 0);
+    assert!(host.limit_hits("hello_rate") > 0);
 }
 
 #[test]
 fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
     let (mut host, _) = host_and_pen(EngineConfig::default());
     host.join(2, did_after(host.node, false));
-    host.hear_sync(2, hello(&[("app.note", None)], false));
+    host.receive_sync(2, hello(&[("app.note", None)], false));
     assert_eq!(hellos(&mut host), [false]);
     advance(&mut host, 500);
     assert_eq!(hellos(&mut host), [true]);

@@ -1,21 +1,21 @@
-//! Every case of `judged` in records.json, arriving at a host that holds what it says
-//! (02 §9): taken in, refused or made to wait as the case has it.
+//! Runs every `judged` case in `records.json` (02 §9) against a host preloaded with the case's
+//! versions, and checks the verdict and its reason.
 
 use crate::support::host::Host;
 use engine::rows::VersionRow;
-use engine::{Answer, Count, EngineConfig, PeerMessage};
+use engine::{EngineConfig, Metric, PeerMessage, Verdict};
 use minca_record::constitution::Constitution;
-use minca_record::did::Dids;
+use minca_record::did::DidCache;
 use minca_record::json::{self, Value};
-use minca_record::version::{Checked, Parts, Version};
-use testkit::pen::key;
+use minca_record::version::{VerifiedVersion, Version, VersionParts};
+use testkit::signer::key;
 
 fn vectors() -> Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/vectors/records.json"
     );
-    json::read(&std::fs::read(path).unwrap(), json::MESSAGE_DEPTH).unwrap()
+    json::from_slice(&std::fs::read(path).unwrap(), json::MAX_MESSAGE_DEPTH).unwrap()
 }
 
 fn member<'a>(value: &'a Value, name: &str) -> &'a Value {
@@ -30,8 +30,8 @@ fn string<'a>(value: &'a Value, name: &str) -> &'a str {
     member(value, name).as_str().unwrap()
 }
 
-/// The string there, or nothing: arriving versions may be anything.
-fn string_or<'a>(value: &'a Value, name: &str) -> &'a str {
+/// Returns a string member, or `""` if there is none: test versions may be malformed.
+fn string_or_empty<'a>(value: &'a Value, name: &str) -> &'a str {
     let member = value.as_object().and_then(|value| value.get(name));
     member.and_then(Value::as_str).unwrap_or_default()
 }
@@ -42,11 +42,11 @@ fn space(case: &Value) -> Constitution {
     Constitution::check(space.into()).unwrap()
 }
 
-/// A version as it is stored, held as it is given.
+/// The stored row of a version, in the form given (whole or stub).
 fn row(version: &Value) -> VersionRow {
-    let version = Version::shape(version.clone()).unwrap();
-    let parts = Parts::split(&version);
-    let checked = Checked::kept(version, &mut Dids::default()).unwrap();
+    let version = Version::from_json(version.clone()).unwrap();
+    let parts = VersionParts::split(&version);
+    let checked = VerifiedVersion::from_stored(version, &mut DidCache::default()).unwrap();
     let version = &checked.version;
     VersionRow {
         id: version.id(),
@@ -65,7 +65,7 @@ fn row(version: &Value) -> VersionRow {
 }
 
 #[test]
-fn every_version_gets_the_answer_its_case_has() {
+fn every_case_gets_its_expected_verdict() {
     let vectors = vectors();
     let spaces = list(&vectors, "spaces");
     let (public, private) = (space(&spaces[0]), space(&spaces[1]));
@@ -76,7 +76,7 @@ fn every_version_gets_the_answer_its_case_has() {
     .concat();
     let cases = list(member(&vectors, "judged"), "cases");
     assert_eq!(cases.len(), 239);
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for case in cases {
         let space = match string(case, "space") {
             "public" => &public,
@@ -92,9 +92,10 @@ fn every_version_gets_the_answer_its_case_has() {
                 }
             };
             let row = row(version);
-            // One held whole would only be acknowledged again.
-            let is_this = string(version, "id") == string_or(member(case, "version"), "id");
-            if is_this && row.is_whole() {
+            // A version that is already stored whole would only be acknowledged as a duplicate.
+            let is_under_test =
+                string(version, "id") == string_or_empty(member(case, "version"), "id");
+            if is_under_test && row.is_whole() {
                 continue;
             }
             host.rows.versions.insert(row.id, row);
@@ -105,7 +106,7 @@ fn every_version_gets_the_answer_its_case_has() {
         host.join(1, key(1).did());
         host.take_sent(1);
         let version = member(case, "version").clone();
-        host.hear_sync(
+        host.receive_sync(
             1,
             minca_sync::message::Message::Versions(minca_sync::message::Versions {
                 id: None,
@@ -113,35 +114,35 @@ fn every_version_gets_the_answer_its_case_has() {
             }),
         );
         while host.step() {}
-        let stored = host.take_sent(1).iter().any(|said| {
+        let stored = host.take_sent(1).iter().any(|message| {
             matches!(
-                said,
+                message,
                 PeerMessage::Sync(minca_sync::message::Message::Stored(_))
             )
         });
-        let reason = host.counts.iter().find_map(|count| match count {
-            Count::Refused(reason) | Count::Later(reason) | Count::Withdrawn(reason) => {
+        let reason = host.metrics.iter().find_map(|metric| match metric {
+            Metric::Refused(reason) | Metric::Later(reason) | Metric::Withdrawn(reason) => {
                 Some(*reason)
             }
             _ => None,
         });
-        let answer = host.counts.iter().find_map(|count| match count {
-            Count::Answer(answer) => Some(*answer),
+        let verdict = host.metrics.iter().find_map(|metric| match metric {
+            Metric::Judged(verdict) => Some(*verdict),
             _ => None,
         });
         let expected = string(case, "answer");
-        let is_right = match (expected, answer) {
-            ("stands", Some(Answer::Stands)) | ("withdrawn", Some(Answer::Withdrawn)) => stored,
-            ("later", Some(Answer::Later)) | ("refused", Some(Answer::Refused)) => !stored,
+        let is_right = match (expected, verdict) {
+            ("stands", Some(Verdict::Stands)) | ("withdrawn", Some(Verdict::Withdrawn)) => stored,
+            ("later", Some(Verdict::Later)) | ("refused", Some(Verdict::Refused)) => !stored,
             _ => false,
         };
-        let wanted = case.as_object().unwrap().get("reason");
-        if !is_right || reason != wanted.and_then(Value::as_str) {
+        let expected_reason = case.as_object().unwrap().get("reason");
+        if !is_right || reason != expected_reason.and_then(Value::as_str) {
             let name = string(case, "name");
-            wrong.push(format!(
-                "{name}: {answer:?} {reason:?} stored {stored}, not {expected}"
+            failures.push(format!(
+                "{name}: {verdict:?} {reason:?} stored {stored}, not {expected}"
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

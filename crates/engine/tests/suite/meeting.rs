@@ -1,15 +1,15 @@
-//! Sessions: two hosts that meet, and what a peer may expect of one.
+//! Sync sessions between two hosts, and a host's responses to a single peer.
 
-use crate::support::host::{Host, talk};
-use engine::{Count, EngineConfig, Event, PeerId, PeerMessage, StoreFailure};
+use crate::support::host::{Host, sync_pair};
+use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage, StoreFailure};
 use minca_record::did::Did;
 use minca_record::json::Object;
-use minca_sync::message::{Hello, Holds, Message, Reconcile, RequestId, Says, Want};
+use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, RequestId, Want};
 use minca_sync::shallow::Depth;
 use proptest::prelude::*;
-use testkit::pen::{Draft, Pen, id_of, key, space, stub_of};
+use testkit::signer::{Draft, VersionSigner, key, space, to_stub, version_id};
 
-/// Two keys' DIDs, the lower first.
+/// Two DIDs, the lower first.
 fn nodes() -> (Did, Did) {
     let (a, b) = (key(901).did(), key(902).did());
     if a.to_string() < b.to_string() {
@@ -20,7 +20,7 @@ fn nodes() -> (Did, Did) {
 }
 
 /// Records with edits and deletes among them, oldest first.
-fn history(pen: &mut Pen, records: u64) -> Vec<Object> {
+fn history(pen: &mut VersionSigner, records: u64) -> Vec<Object> {
     let mut versions = Vec::new();
     for n in 0..records {
         let name = format!("r{n}");
@@ -46,16 +46,16 @@ fn history(pen: &mut Pen, records: u64) -> Vec<Object> {
     versions
 }
 
-fn meet(lower_has_them: bool) {
+fn sync_late_joiner(lower_has_history: bool) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
     let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
-    let mut pen = Pen::new(founder.clone(), &space);
-    let holder = if lower_has_them { &mut a } else { &mut b };
+    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let holder = if lower_has_history { &mut a } else { &mut b };
     holder.join(7, founder.did());
     for chunk in history(&mut pen, 500).chunks(200) {
-        holder.hear_versions(7, chunk);
+        holder.receive_versions(7, chunk);
         holder.settle();
     }
     holder.event(Event::PeerLeft { peer: PeerId(7) });
@@ -64,34 +64,34 @@ fn meet(lower_has_them: bool) {
 
     a.join(1, higher);
     b.join(1, lower);
-    talk(&mut a, &mut b);
+    sync_pair(&mut a, &mut b);
     assert_eq!(a.rows, b.rows);
     assert_eq!(b.rows.versions.len(), 650);
-    assert_eq!(a.engine.waiting(), (0, 0));
-    assert_eq!(b.engine.waiting(), (0, 0));
+    assert_eq!(a.engine.waiting_usage(), (0, 0));
+    assert_eq!(b.engine.waiting_usage(), (0, 0));
 }
 
 #[test]
 fn a_late_joiner_gets_everything_when_the_holder_initiates() {
-    meet(true);
+    sync_late_joiner(true);
 }
 
 #[test]
 fn a_late_joiner_gets_everything_when_it_initiates() {
-    meet(false);
+    sync_late_joiner(false);
 }
 
 #[test]
-fn what_each_has_apart_comes_across_both_ways() {
+fn missing_versions_sync_in_both_directions() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
     let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
-    let mut pen = Pen::new(founder.clone(), &space);
+    let mut pen = VersionSigner::new(founder.clone(), &space);
     let common = history(&mut pen, 60);
     for (host, extra) in [(&mut a, 40), (&mut b, 30)] {
         host.join(7, founder.did());
-        host.hear_versions(7, &common);
+        host.receive_versions(7, &common);
         let own: Vec<Object> = (0..extra)
             .map(|n| {
                 pen.write(&Draft {
@@ -100,27 +100,27 @@ fn what_each_has_apart_comes_across_both_ways() {
                 })
             })
             .collect();
-        host.hear_versions(7, &own);
+        host.receive_versions(7, &own);
         host.settle();
         host.event(Event::PeerLeft { peer: PeerId(7) });
         host.sent.clear();
     }
     a.join(1, higher);
     b.join(1, lower);
-    talk(&mut a, &mut b);
+    sync_pair(&mut a, &mut b);
     assert_eq!(a.rows, b.rows);
     assert_eq!(a.rows.versions.len(), common.len() + 70);
 }
 
 #[test]
-fn a_reconcile_that_cannot_be_parsed_is_answered_empty_at_once() {
+fn a_malformed_reconcile_gets_an_immediate_empty_answer() {
     let founder = key(1);
     let mut host = Host::new(key(900).did(), &space(&[&founder], &[]));
     host.join(1, founder.did());
     host.take_sent(1);
     for message in [None, Some(vec![0x61, 0x00, 0x00, 0x09]), Some(vec![])] {
         let id = RequestId::from(7);
-        host.hear_sync(
+        host.receive_sync(
             1,
             Message::Reconcile(Reconcile {
                 id,
@@ -129,32 +129,35 @@ fn a_reconcile_that_cannot_be_parsed_is_answered_empty_at_once() {
                 depth: Depth::Full,
             }),
         );
-        let said = host.take_sent(1);
-        let [PeerMessage::Sync(Message::Reconciled(answer))] = &said[..] else {
-            panic!("expected one answer, got {said:?}");
+        let sent = host.take_sent(1);
+        let [PeerMessage::Sync(Message::Reconciled(answer))] = &sent[..] else {
+            panic!("expected one answer, got {sent:?}");
         };
-        assert_eq!((answer.id, &answer.says), (id, &Says::Message(vec![])));
+        assert_eq!(
+            (answer.id, &answer.reply),
+            (id, &ReconcileReply::Message(vec![]))
+        );
     }
-    assert_eq!(host.limited("reconcile_malformed"), 3);
+    assert_eq!(host.limit_hits("reconcile_malformed"), 3);
 }
 
 #[test]
-fn a_want_is_always_answered_with_what_fits() {
+fn a_want_is_always_answered_within_the_size_limit() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let config = EngineConfig {
-        answer_bytes: 2_000,
+        response_bytes: 2_000,
         ..EngineConfig::default()
     };
-    let mut host = Host::with(key(900).did(), &space, config);
-    let mut pen = Pen::new(founder.clone(), &space);
+    let mut host = Host::with_config(key(900).did(), &space, config);
+    let mut pen = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
     let versions = history(&mut pen, 20);
-    host.hear_versions(1, &versions);
+    host.receive_versions(1, &versions);
     host.settle();
     host.take_sent(1);
-    let ask = |host: &mut Host, ids: Vec<_>| {
-        host.hear_sync(
+    let request = |host: &mut Host, ids: Vec<_>| {
+        host.receive_sync(
             1,
             Message::Want(Want {
                 id: RequestId::from(3),
@@ -162,19 +165,19 @@ fn a_want_is_always_answered_with_what_fits() {
             }),
         );
         while host.step() {}
-        let said = host.take_sent(1);
-        let [PeerMessage::Sync(Message::Versions(answer))] = &said[..] else {
-            panic!("expected one answer, got {said:?}");
+        let sent = host.take_sent(1);
+        let [PeerMessage::Sync(Message::Versions(answer))] = &sent[..] else {
+            panic!("expected one answer, got {sent:?}");
         };
         assert_eq!(answer.id, Some(RequestId::from(3)));
         answer.versions.len()
     };
-    let ids: Vec<_> = versions.iter().map(id_of).collect();
-    let given = ask(&mut host, ids.clone());
-    assert!(given >= 1 && given < ids.len());
-    assert_eq!(ask(&mut host, vec![]), 0);
-    let unknown = id_of(&pen.write(&Draft::first("nowhere", "x")));
-    assert_eq!(ask(&mut host, vec![unknown]), 0);
+    let ids: Vec<_> = versions.iter().map(version_id).collect();
+    let returned = request(&mut host, ids.clone());
+    assert!(returned >= 1 && returned < ids.len());
+    assert_eq!(request(&mut host, vec![]), 0);
+    let unknown = version_id(&pen.write(&Draft::first("nowhere", "x")));
+    assert_eq!(request(&mut host, vec![unknown]), 0);
 }
 
 #[test]
@@ -183,20 +186,24 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
-    let only = |names: &[&str]| Some(Holds::Only(names.iter().map(|it| (*it).into()).collect()));
-    let all_hold = [
+    let only = |names: &[&str]| {
+        Some(Holds::Only(
+            names.iter().map(|name| (*name).into()).collect(),
+        ))
+    };
+    let peer_holds = [
         None,
         Some(Holds::All),
         only(&["app.other", "app.note"]),
         only(&["app.other"]),
         only(&[]),
     ];
-    for (peer, holds) in (2..).zip(all_hold) {
+    for (peer, holds) in (2..).zip(peer_holds) {
         host.join(peer, key(peer).did());
         if let Some(holds) = holds {
             let sums = [].into();
             let reply = true;
-            host.hear_sync(
+            host.receive_sync(
                 peer,
                 Message::Hello(Hello {
                     holds,
@@ -211,34 +218,39 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         for peer in 1..=6 {
             host.take_sent(peer);
         }
-        host.hear_versions(1, &[version]);
+        host.receive_versions(1, &[version]);
         while host.step() {}
-        let is_push = |it: &PeerMessage| matches!(it, PeerMessage::Sync(Message::PushUpdate(_)));
+        let is_push =
+            |message: &PeerMessage| matches!(message, PeerMessage::Sync(Message::PushUpdate(_)));
         let mut peers = Vec::from_iter(1..=6);
         peers.retain(|peer| host.take_sent(*peer).iter().any(is_push));
         peers
     };
-    let mut pen = Pen::new(founder, &space);
+    let mut pen = VersionSigner::new(founder, &space);
     let record = pen.write(&Draft::first("a", "one"));
-    assert_eq!(reached(record), [2, 3, 4], "one that said no hello yet too");
+    assert_eq!(
+        reached(record),
+        [2, 3, 4],
+        "including the peer that sent no hello"
+    );
     let change = pen.assign(&key(20).did(), "guest", true, &[]);
     assert_eq!(reached(change), [2, 3, 4, 5, 6]);
 }
 
 #[test]
-fn a_peer_that_takes_nothing_costs_its_buffer_and_is_told_by_a_hello() {
+fn a_stalled_peer_has_a_bounded_backlog_and_gets_a_hello_later() {
     let (writer, reader) = (key(1), key(2));
     let space = space(&[&writer], &[]);
     let config = EngineConfig {
-        unsent_bytes: 4_000,
+        max_backlog_bytes: 4_000,
         ..EngineConfig::default()
     };
-    let mut host = Host::with(key(900).did(), &space, config);
+    let mut host = Host::with_config(key(900).did(), &space, config);
     host.join(1, writer.did());
     host.join(2, reader.did());
-    let mut pen = Pen::new(writer, &space);
+    let mut pen = VersionSigner::new(writer, &space);
     for n in 0..100 {
-        host.hear_versions(1, &[pen.write(&Draft::first(&format!("r{n}"), "one"))]);
+        host.receive_versions(1, &[pen.write(&Draft::first(&format!("r{n}"), "one"))]);
         host.settle();
         host.take_sent(1);
     }
@@ -250,29 +262,29 @@ fn a_peer_that_takes_nothing_costs_its_buffer_and_is_told_by_a_hello() {
     let unread: usize = host.sent.iter().map(|(_, message)| message.len()).sum();
     assert!(
         unread < 8_000,
-        "{unread} bytes wait for a peer that takes none"
+        "{unread} bytes are queued for a stalled peer"
     );
-    assert!(host.counts.contains(&Count::Limited("send_backlog")));
+    assert!(host.metrics.contains(&Metric::Limited("send_backlog")));
 
     host.take_sent(2);
     host.now += 2_000;
     host.event(Event::Tick);
-    let said = host.take_sent(2);
+    let sent = host.take_sent(2);
     assert!(
-        matches!(&said[..], [PeerMessage::Sync(Message::Hello(_))]),
-        "told once it has room: {said:?}"
+        matches!(&sent[..], [PeerMessage::Sync(Message::Hello(_))]),
+        "expected a hello once it has credit: {sent:?}"
     );
 }
 
 #[test]
-fn what_a_slow_peer_says_waits_until_it_takes_what_it_asked_for() {
+fn a_slow_peers_requests_wait_until_its_backlog_drains() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let config = EngineConfig {
-        unsent_bytes: 100,
+        max_backlog_bytes: 100,
         ..EngineConfig::default()
     };
-    let mut host = Host::with(key(900).did(), &space, config);
+    let mut host = Host::with_config(key(900).did(), &space, config);
     host.join(1, founder.did());
     let want = || {
         Message::Want(Want {
@@ -280,29 +292,29 @@ fn what_a_slow_peer_says_waits_until_it_takes_what_it_asked_for() {
             ids: vec![],
         })
     };
-    let before = host.handled;
-    host.hear_sync(1, want());
-    assert_eq!(host.handled, before, "its greeting was not taken yet");
+    let before = host.handled_bytes;
+    host.receive_sync(1, want());
+    assert_eq!(host.handled_bytes, before, "the greeting is still unread");
     host.take_sent(1);
-    assert_eq!(host.handled, before + 1);
+    assert_eq!(host.handled_bytes, before + 1);
 }
 
 #[test]
-fn a_hundred_malformed_messages_are_taken_and_the_next_closes() {
+fn the_101st_malformed_message_closes_the_connection() {
     let founder = key(1);
     let mut host = Host::new(key(900).did(), &space(&[&founder], &[]));
     host.join(1, founder.did());
     for _ in 0..100 {
-        host.hear(1, b"not json");
+        host.receive(1, b"not json");
     }
     assert!(host.closed.is_empty());
-    host.hear(1, b"[]");
+    host.receive(1, b"[]");
     assert_eq!(host.closed, [(PeerId(1), 1008)]);
-    assert_eq!(host.limited("malformed"), 101);
+    assert_eq!(host.limit_hits("malformed"), 101);
 }
 
 #[test]
-fn a_session_that_hears_nothing_is_given_up_and_begun_again_at_the_next_hello() {
+fn an_unanswered_session_times_out_and_restarts_on_the_next_hello() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
@@ -321,12 +333,12 @@ fn a_session_that_hears_nothing_is_given_up_and_begun_again_at_the_next_hello() 
     let reconciles = |host: &mut Host| {
         host.take_sent(1)
             .iter()
-            .filter(|it| matches!(it, PeerMessage::Sync(Message::Reconcile(_))))
+            .filter(|message| matches!(message, PeerMessage::Sync(Message::Reconcile(_))))
             .count()
     };
-    host.hear_sync(1, hello());
+    host.receive_sync(1, hello());
     assert_eq!(reconciles(&mut host), 1);
-    host.hear_sync(1, hello());
+    host.receive_sync(1, hello());
     assert_eq!(
         reconciles(&mut host),
         0,
@@ -334,7 +346,7 @@ fn a_session_that_hears_nothing_is_given_up_and_begun_again_at_the_next_hello() 
     );
     host.now += 31_000;
     host.event(Event::Tick);
-    host.hear_sync(1, hello());
+    host.receive_sync(1, hello());
     assert_eq!(reconciles(&mut host), 1);
 }
 
@@ -355,35 +367,34 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
             depth: Depth::Full,
         })
     };
-    host.hear_sync(1, hello(false));
-    let said = host.take_sent(1);
+    host.receive_sync(1, hello(false));
+    let sent = host.take_sent(1);
     assert!(
-        matches!(&said[..], [PeerMessage::Sync(Message::Hello(hello))] if hello.reply),
-        "{said:?}"
+        matches!(&sent[..], [PeerMessage::Sync(Message::Hello(hello))] if hello.reply),
+        "{sent:?}"
     );
-    host.hear_sync(1, hello(true));
+    host.receive_sync(1, hello(true));
     assert!(
         host.take_sent(1).is_empty(),
         "a reply is never answered by another hello"
     );
 }
 
-/// One random history: chains that fork, some retained, some deleted, as versions
-/// in the order they were written.
-fn random_history(pen: &mut Pen, choices: &[(u8, u8)]) -> Vec<Object> {
+/// A random history in write order, with forks, retained versions and deletes.
+fn random_history(pen: &mut VersionSigner, choices: &[(u8, u8)]) -> Vec<Object> {
     let mut versions: Vec<Object> = Vec::new();
-    for (at, (what, which)) in choices.iter().enumerate() {
-        let second = u64::from(*which);
-        let retain = what % 7 == 0;
-        let name = format!("r{}", which % 5);
-        let version = match (what % 4, versions.is_empty()) {
+    for (index, (kind, target)) in choices.iter().enumerate() {
+        let second = u64::from(*target);
+        let retain = kind % 7 == 0;
+        let name = format!("r{}", target % 5);
+        let version = match (kind % 4, versions.is_empty()) {
             (0, _) | (_, true) => pen.write(&Draft {
                 retain,
                 second,
-                ..Draft::first(&name, &format!("{at}"))
+                ..Draft::first(&name, &format!("{index}"))
             }),
             (1, _) => {
-                let prev = versions[usize::from(*which) % versions.len()].clone();
+                let prev = versions[usize::from(*target) % versions.len()].clone();
                 pen.write(&Draft {
                     retain,
                     second,
@@ -391,11 +402,11 @@ fn random_history(pen: &mut Pen, choices: &[(u8, u8)]) -> Vec<Object> {
                 })
             }
             _ => {
-                let prev = versions[usize::from(*which) % versions.len()].clone();
+                let prev = versions[usize::from(*target) % versions.len()].clone();
                 pen.write(&Draft {
                     retain,
                     second,
-                    ..Draft::after(&prev, Some(&format!("{at}")))
+                    ..Draft::after(&prev, Some(&format!("{index}")))
                 })
             }
         };
@@ -407,10 +418,10 @@ fn random_history(pen: &mut Pen, choices: &[(u8, u8)]) -> Vec<Object> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
-    /// Any order, any grouping, repeats, stubs first, commits that fail, work done
-    /// in any order: the same rows as one by one in the order they were written.
+    /// Any order and batching, duplicates, stubs, failed commits and reordered effects give the
+    /// same rows as delivery one by one in write order.
     #[test]
-    fn any_way_in_gives_the_same_rows(
+    fn any_delivery_order_gives_the_same_rows(
         choices in prop::collection::vec(any::<(u8, u8)>(), 1..40),
         order in any::<u64>(),
         failing in 0usize..4,
@@ -420,45 +431,45 @@ proptest! {
         use rand::{RngExt, SeedableRng};
         let founder = key(1);
         let space = space(&[&founder], &[]);
-        let mut pen = Pen::new(founder.clone(), &space);
+        let mut pen = VersionSigner::new(founder.clone(), &space);
         let versions = random_history(&mut pen, &choices);
 
-        let mut plain = Host::new(key(900).did(), &space);
-        plain.join(1, founder.did());
+        let mut reference = Host::new(key(900).did(), &space);
+        reference.join(1, founder.did());
         for version in &versions {
-            plain.hear_versions(1, std::slice::from_ref(version));
-            plain.settle();
+            reference.receive_versions(1, std::slice::from_ref(version));
+            reference.settle();
         }
 
-        let mut random = rand::rngs::StdRng::seed_from_u64(order);
+        let mut rng = rand::rngs::StdRng::seed_from_u64(order);
         let mut shuffled = versions.clone();
         for version in &versions {
-            if version.contains("body") && !version.contains("retain") && random.random_bool(0.3) {
-                shuffled.push(stub_of(version));
+            if version.contains("body") && !version.contains("retain") && rng.random_bool(0.3) {
+                shuffled.push(to_stub(version));
             }
         }
-        shuffled.shuffle(&mut random);
+        shuffled.shuffle(&mut rng);
         let mut host = Host::new(key(900).did(), &space);
         host.shuffle(order);
         host.failing_commits = failing;
-        host.failure = if order % 2 == 0 { StoreFailure::Unavailable } else { StoreFailure::DoesNotFit };
+        host.failure = if order % 2 == 0 { StoreFailure::Unavailable } else { StoreFailure::Conflict };
         host.join(1, founder.did());
         host.join(2, key(2).did());
         for chunk in shuffled.chunks(group) {
-            host.hear_versions(1 + u64::from(random.random_bool(0.5)), chunk);
-            for _ in 0..random.random_range(0..4) {
+            host.receive_versions(1 + u64::from(rng.random_bool(0.5)), chunk);
+            for _ in 0..rng.random_range(0..4) {
                 host.step();
             }
         }
         host.settle();
-        // Whatever gave way, or was dropped because a store said that it does not fit,
-        // is found again in a later round, of a store that works.
+        // Resend everything to a healthy store, as a later sync would, to recover versions that
+        // were evicted or dropped after a conflict.
         host.failing_commits = 0;
-        host.hear_versions(1, &versions);
+        host.receive_versions(1, &versions);
         host.settle();
-        prop_assert_eq!(host.engine.waiting(), (0, 0));
-        let kept = |host: &Host| host.rows.versions.values().map(|row| (row.id, row.body.clone())).collect::<Vec<_>>();
-        prop_assert_eq!(kept(&host), kept(&plain));
-        prop_assert_eq!(&host.rows.records, &plain.rows.records);
+        prop_assert_eq!(host.engine.waiting_usage(), (0, 0));
+        let snapshot = |host: &Host| host.rows.versions.values().map(|row| (row.id, row.body.clone())).collect::<Vec<_>>();
+        prop_assert_eq!(snapshot(&host), snapshot(&reference));
+        prop_assert_eq!(&host.rows.records, &reference.rows.records);
     }
 }

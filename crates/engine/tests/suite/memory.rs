@@ -1,5 +1,4 @@
-//! What an open space says it takes in memory, held against what the process takes, and how
-//! it does with less.
+//! The engine's memory estimate compared with process RSS, and its behaviour under memory pressure.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +12,9 @@ use minca_sync::item::Item;
 use minca_sync::message::{Hello, Holds, Message};
 use minca_sync::negentropy::SortedItems;
 use minca_sync::shallow::Depth;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
-/// Bytes of this process that are in memory.
+/// Resident set size of this process, in bytes.
 fn resident() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -23,53 +22,51 @@ fn resident() -> usize {
     kilobytes.parse::<usize>().expect("a number") * 1024
 }
 
-/// Opens a space many times and compares what the engines say with what the process grew by.
-/// Gives the engines back, so that no memory is used twice.
-fn compare(what: &str, count: usize, open: impl Fn() -> Host) -> Vec<Engine> {
-    // What is made once, however often a space is opened.
+/// Opens `count` engines and checks their memory estimates against RSS growth. Returns the engines
+/// so that the allocator cannot reuse their memory in a later measurement.
+fn check_estimate(label: &str, count: usize, open: impl Fn() -> Host) -> Vec<Engine> {
+    // Exclude one-time allocations.
     let first = open().engine;
     let before = resident();
     let mut engines: Vec<Engine> = (0..count).map(|_| open().engine).collect();
-    let took = resident().saturating_sub(before);
-    let said: usize = engines.iter().map(|engine| engine.memory().bytes).sum();
-    let (said_each, took_each) = (said / count, took / count);
+    let actual = resident().saturating_sub(before);
+    let estimated: usize = engines.iter().map(|engine| engine.memory().bytes).sum();
+    let (estimated_each, actual_each) = (estimated / count, actual / count);
     assert!(
-        said_each < 2 * took_each && took_each < 2 * said_each,
-        "{what}: said {said_each} bytes, took {took_each}"
+        estimated_each < 2 * actual_each && actual_each < 2 * estimated_each,
+        "{label}: estimated {estimated_each} bytes, measured {actual_each}"
     );
     engines.push(first);
     engines
 }
 
-/// Has a peer say it holds so many versions of a collection more than the host, and takes what
-/// it is asked.
-fn claim(host: &mut Host, peer: u64, collection: &str, count: u64) {
+/// Runs a session in which `peer` claims to hold `count` versions that the host lacks.
+fn claim_versions(host: &mut Host, peer: u64, collection: &str, count: u64) {
     let items: SortedItems = (0..count)
         .map(|n| Item {
             timestamp: n,
             id: sha256(&n.to_be_bytes()),
         })
         .collect();
-    host.hear_sync(peer, hello(&[(collection, Some([7; 16]))], false));
+    host.receive_sync(peer, hello(&[(collection, Some([7; 16]))], false));
     while host.step() {}
     loop {
-        let said = host.take_sent(peer).into_iter();
-        let mut asked = said.filter_map(|message| match message {
+        let sent = host.take_sent(peer).into_iter();
+        let mut requests = sent.filter_map(|message| match message {
             PeerMessage::Sync(Message::Reconcile(reconcile)) => Some(reconcile),
             _ => None,
         });
-        let Some(reconcile) = asked.next_back() else {
+        let Some(reconcile) = requests.next_back() else {
             return;
         };
-        host.hear_sync(peer, answer(reconcile, &items));
+        host.receive_sync(peer, answer(reconcile, &items));
         while host.step() {}
     }
 }
 
-/// Hosts hold many of these at once. Whatever a map or a list takes room for in advance counts
-/// in each of them.
+/// A host keeps many spaces open, so any preallocated capacity is multiplied.
 #[test]
-fn a_space_with_one_peer_takes_little() {
+fn a_space_with_one_peer_uses_little_memory() {
     const SPACES: usize = 2_000;
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
@@ -87,22 +84,24 @@ fn a_space_with_one_peer_takes_little() {
 }
 
 #[test]
-fn what_a_space_says_it_takes_is_about_what_it_takes() {
+fn the_memory_estimate_is_close_to_actual_usage() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
     let node = key(900).did();
     let dids: Vec<Did> = (0..300).map(|n| key(1_000 + n).did()).collect();
-    let mut pen = Pen::new(founder.clone(), &constitution);
+    let mut pen = VersionSigner::new(founder.clone(), &constitution);
     let open = || {
         let mut host = Host::new(node, &constitution);
         host.join(1, founder.did());
         host
     };
-    let mut kept = Vec::new();
+    let mut engines = Vec::new();
 
-    kept.push(compare("nothing", 1_000, || Host::new(node, &constitution)));
+    engines.push(check_estimate("empty space", 1_000, || {
+        Host::new(node, &constitution)
+    }));
 
-    kept.push(compare("100 peers", 50, || {
+    engines.push(check_estimate("100 peers", 50, || {
         let mut host = Host::new(node, &constitution);
         for (peer, did) in (1..).zip(&dids[..100]) {
             host.join(peer, *did);
@@ -113,14 +112,14 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
     for count in [1, 30, 300] {
         let mut changes: Vec<Object> = Vec::new();
         for did in &dids[..count] {
-            let seen: Vec<_> = changes.last().map(id_of).into_iter().collect();
+            let seen: Vec<_> = changes.last().map(version_id).into_iter().collect();
             changes.push(pen.assign(did, "editor", true, &seen));
         }
         let mut source = open();
-        source.hear_versions(1, &changes);
+        source.receive_versions(1, &changes);
         source.settle();
         assert_eq!(source.rows.versions.len(), count);
-        kept.push(compare("changes of access", 6_000 / count, || {
+        engines.push(check_estimate("access changes", 6_000 / count, || {
             let mut host = Host::new(node, &constitution);
             host.engine = source
                 .rows
@@ -139,15 +138,15 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
             .collect();
         let mut stored = open();
         for message in waiting.chunks(100) {
-            stored.hear_versions(1, message);
+            stored.receive_versions(1, message);
             stored.settle();
         }
-        kept.push(compare("versions that wait", 10, || {
+        engines.push(check_estimate("waiting versions", 10, || {
             let mut host = open();
             host.engine = stored
                 .rows
                 .engine(node, &constitution, EngineConfig::default());
-            assert_eq!(host.engine.waiting().0, count);
+            assert_eq!(host.engine.waiting_usage().0, count);
             host
         }));
     }
@@ -158,33 +157,33 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
     for version in &mut broken {
         version.insert("sig", "none");
     }
-    kept.push(compare("refusals", 10, || {
+    engines.push(check_estimate("refusals", 10, || {
         let mut host = open();
-        host.hear_versions(1, &broken);
+        host.receive_versions(1, &broken);
         host.settle();
         host
     }));
 
     for collection in ["app.note", &"長".repeat(128)] {
-        kept.push(compare("ids noted", 10, || {
+        engines.push(check_estimate("tracked ids", 10, || {
             let mut host = open();
             host.join(2, did_after(node, true));
-            claim(&mut host, 2, collection, 20_000);
-            assert!(host.engine.ids_noted() > 10_000);
+            claim_versions(&mut host, 2, collection, 20_000);
+            assert!(host.engine.tracked_ids() > 10_000);
             host
         }));
     }
 
-    // Those of its last hello, and of one that is over the rate.
+    // The engine retains the names from the last hello and from one that was rate limited.
     for length in [8, 128] {
         let names = (0..1_000).map(|n| format!("{n:0length$}").into_boxed_str());
         let names: BTreeSet<Box<str>> = names.collect();
-        kept.push(compare("names of collections", 50, || {
+        engines.push(check_estimate("collection names", 50, || {
             let config = engine::EngineConfig {
                 hellos_per_minute: 1,
                 ..Default::default()
             };
-            let mut host = Host::with(node, &constitution, config);
+            let mut host = Host::with_config(node, &constitution, config);
             host.join(2, did_after(node, true));
             for _ in 0..2 {
                 let sums = names.iter().map(|name| (name.clone(), Some([7; 16])));
@@ -194,7 +193,7 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
                     reply: false,
                     depth: Depth::Full,
                 };
-                host.hear_sync(2, Message::Hello(hello));
+                host.receive_sync(2, Message::Hello(hello));
             }
             host
         }));
@@ -202,11 +201,11 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
 }
 
 #[test]
-fn what_can_be_had_again_is_given_back_and_found_again() {
+fn reclaimable_memory_is_released_without_data_loss() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
     let node = key(900).did();
-    let mut pen = Pen::new(founder.clone(), &constitution);
+    let mut pen = VersionSigner::new(founder.clone(), &constitution);
     let mut host = Host::new(node, &constitution);
     host.join(1, did_after(node, true));
     let first = pen.write(&Draft::first("a", "one"));
@@ -214,44 +213,53 @@ fn what_can_be_had_again_is_given_back_and_found_again() {
     let others: Vec<Object> = (0..100)
         .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
-    host.hear_versions(1, &others);
-    host.hear_versions(1, std::slice::from_ref(&edit));
+    host.receive_versions(1, &others);
+    host.receive_versions(1, std::slice::from_ref(&edit));
     host.settle();
-    claim(&mut host, 1, "app.note", 10);
-    assert_eq!(host.engine.waiting().0, 1);
-    assert!(host.engine.items_bytes() > 0);
+    claim_versions(&mut host, 1, "app.note", 10);
+    assert_eq!(host.engine.waiting_usage().0, 1);
+    assert!(host.engine.item_cache_bytes() > 0);
     let before = host.engine.memory();
 
-    host.event(Event::GiveBack);
+    host.event(Event::ReleaseMemory);
     let after = host.engine.memory();
-    assert_eq!((host.engine.items_bytes(), host.engine.waiting().0), (0, 1));
-    assert_eq!((before.bytes - after.bytes, after.spare), (before.spare, 0));
+    assert_eq!(
+        (
+            host.engine.item_cache_bytes(),
+            host.engine.waiting_usage().0
+        ),
+        (0, 1)
+    );
+    assert_eq!(
+        (before.bytes - after.bytes, after.reclaimable),
+        (before.reclaimable, 0)
+    );
 
     // A member's waiting version is kept.
-    host.hear_versions(1, &[first]);
+    host.receive_versions(1, &[first]);
     host.settle();
     assert_eq!(host.rows.versions.len(), 102);
 }
 
 #[test]
-fn a_space_short_of_memory_takes_in_one_message_at_a_time_and_everybodys() {
+fn memory_pressure_serializes_ingest_without_starving_peers() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
-    let mut pen = Pen::new(founder, &constitution);
-    for is_short in [false, true] {
+    let mut pen = VersionSigner::new(founder, &constitution);
+    for is_under_pressure in [false, true] {
         let mut host = Host::new(key(900).did(), &constitution);
-        host.event(Event::Short(is_short));
+        host.event(Event::MemoryPressure(is_under_pressure));
         let mut sent = 0;
         for peer in 1..=5 {
             host.join(peer, key(peer).did());
             for n in 0..4 {
                 let version = pen.write(&Draft::first(&format!("r{peer}n{n}"), "one"));
-                host.hear_versions(peer, &[version]);
+                host.receive_versions(peer, &[version]);
                 sent += 1;
             }
         }
-        let begun = if is_short { 1 } else { sent };
-        assert_eq!(host.lanes.len(), begun, "messages begun");
+        let started = if is_under_pressure { 1 } else { sent };
+        assert_eq!(host.lanes.len(), started, "messages started");
         host.settle();
         assert_eq!(host.rows.versions.len(), sent);
         for peer in 1..=5 {

@@ -1,10 +1,10 @@
-//! What a host says in reconciling, while others write and little is in memory.
+//! Answering reconciliation during concurrent writes and with a small item cache.
 
 use crate::support::host::Host;
 use engine::{Effect, EngineConfig, Event, PeerMessage};
 use minca_record::json::Object;
 use minca_sync::item::Item;
-use minca_sync::message::{Message, Reconcile, Reconciled, RequestId, Says};
+use minca_sync::message::{Message, Reconcile, ReconcileReply, Reconciled, RequestId};
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
@@ -13,42 +13,42 @@ use minca_sync::shallow::Depth;
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space};
 
 const COLLECTION: &str = "app.note";
 
-/// Little enough that sessions have to wait for items again and again.
-fn with_little_memory() -> EngineConfig {
+/// A cache so small that sessions repeatedly wait for item reads.
+fn small_cache_config() -> EngineConfig {
     EngineConfig {
         runs_per_read: 1,
-        items_bytes: 2_000,
-        items_idle: 300,
+        item_cache_bytes: 2_000,
+        item_cache_ttl: 300,
         ..EngineConfig::default()
     }
 }
 
-fn records(pen: &mut Pen, count: usize) -> Vec<Object> {
+fn records(pen: &mut VersionSigner, count: usize) -> Vec<Object> {
     (0..count)
         .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
         .collect()
 }
 
-fn ask(host: &mut Host, peer: u64, message: Vec<u8>) {
+fn send_reconcile(host: &mut Host, peer: u64, message: Vec<u8>) {
     let reconcile = Reconcile {
         id: RequestId::from(7),
         collection: Some(COLLECTION.into()),
         message: Some(message),
         depth: Depth::Full,
     };
-    host.hear_sync(peer, Message::Reconcile(reconcile));
+    host.receive_sync(peer, Message::Reconcile(reconcile));
 }
 
-/// What the host answered since it was last looked at.
-fn answers(host: &mut Host, peer: u64) -> Vec<Vec<u8>> {
-    let said = host.take_sent(peer).into_iter();
-    let answers = said.filter_map(|message| match message {
+/// Takes the `reconciled` payloads sent to a peer.
+fn take_answers(host: &mut Host, peer: u64) -> Vec<Vec<u8>> {
+    let sent = host.take_sent(peer).into_iter();
+    let answers = sent.filter_map(|message| match message {
         PeerMessage::Sync(Message::Reconciled(Reconciled {
-            says: Says::Message(message),
+            reply: ReconcileReply::Message(message),
             ..
         })) => Some(message),
         _ => None,
@@ -56,14 +56,14 @@ fn answers(host: &mut Host, peer: u64) -> Vec<Vec<u8>> {
     answers.collect()
 }
 
-/// What somebody says who has all that is stored in one sorted list.
-fn dumb_answer(host: &Host, message: Vec<u8>) -> Vec<u8> {
+/// The answer of a reference responder that has all stored items in one sorted list.
+fn reference_answer(host: &Host, message: Vec<u8>) -> Vec<u8> {
     let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     let stored: SortedItems = stored.into_iter().collect();
-    let mut responder = Responder::new(message, FrameLimit::SYNC).expect("good");
+    let mut responder = Responder::new(message, FrameLimit::SYNC).expect("a valid message");
     match responder.step(&stored) {
         ResponderStep::Done(answer) => answer,
-        ResponderStep::Needs(_) => panic!("all is there"),
+        ResponderStep::NeedsItems(_) => panic!("all items are in memory"),
     }
 }
 
@@ -71,102 +71,103 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_peer_is_told_what_is_stored_whatever_landed_while_it_was_read(
+    fn answers_match_the_store_despite_concurrent_commits(
         seed in any::<u64>(),
         count in 1usize..200,
-        one_fails_of in prop::option::of(4u32..20),
-        lands_anyway in any::<bool>(),
-        is_idle_soon in any::<bool>(),
+        fail_one_in in prop::option::of(4u32..20),
+        persist_on_failure in any::<bool>(),
+        has_short_ttl in any::<bool>(),
     ) {
         let founder = key(1);
         let space = space(&[&founder], &[]);
-        let mut config = with_little_memory();
-        if !is_idle_soon {
-            config.items_idle = 1_000_000_000;
+        let mut config = small_cache_config();
+        if !has_short_ttl {
+            config.item_cache_ttl = 1_000_000_000;
         }
-        let mut host = Host::with(key(900).did(), &space, config);
-        let mut pen = Pen::new(founder.clone(), &space);
+        let mut host = Host::with_config(key(900).did(), &space, config);
+        let mut pen = VersionSigner::new(founder.clone(), &space);
         let versions = records(&mut pen, count);
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         host.join(1, founder.did());
         host.join(2, key(2).did());
         host.shuffle(seed);
-        host.one_fails_of = one_fails_of;
-        host.lands_anyway = lands_anyway;
-        let mut left = &versions[..];
-        let mut is_asked = false;
-        while !left.is_empty() {
-            match random.random_range(0..10) {
+        host.fail_one_in = fail_one_in;
+        host.persist_on_failure = persist_on_failure;
+        let mut remaining = &versions[..];
+        let mut is_pending = false;
+        while !remaining.is_empty() {
+            match rng.random_range(0..10) {
                 0 => {
-                    let some;
-                    (some, left) = left.split_at(random.random_range(1..=left.len().min(40)));
-                    host.hear_versions(1, some);
+                    let batch;
+                    (batch, remaining) = remaining.split_at(rng.random_range(1..=remaining.len().min(40)));
+                    host.receive_versions(1, batch);
                 }
-                1 if !is_asked => {
+                1 if !is_pending => {
                     let known = host.rows.items(COLLECTION, Depth::Full, &Span::ALL).into_iter();
-                    let known: SortedItems = known.filter(|_| random.random_bool(0.9)).collect();
-                    ask(&mut host, 2, initiate(&known).expect("all is there"));
-                    is_asked = true;
+                    let known: SortedItems = known.filter(|_| rng.random_bool(0.9)).collect();
+                    send_reconcile(&mut host, 2, initiate(&known).expect("all items are in memory"));
+                    is_pending = true;
                 }
                 2 => {
-                    host.now += random.random_range(0..200);
+                    host.now += rng.random_range(0..200);
                     host.event(Event::Tick);
                 }
                 _ => {
                     host.step();
                 }
             }
-            is_asked &= answers(&mut host, 2).is_empty();
+            is_pending &= take_answers(&mut host, 2).is_empty();
         }
-        host.one_fails_of = None;
+        host.fail_one_in = None;
         host.settle();
         prop_assert_eq!(host.rows.versions.len(), versions.len());
-        prop_assert!(!is_asked || answers(&mut host, 2).len() == 1);
-        // A whole session, now that nothing is written any more.
+        prop_assert!(!is_pending || take_answers(&mut host, 2).len() == 1);
+        // Run a complete session now that writes have stopped.
         let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
-        let known: SortedItems = stored.iter().copied().filter(|_| random.random_bool(0.8)).collect();
+        let known: SortedItems = stored.iter().copied().filter(|_| rng.random_bool(0.8)).collect();
         let mut needed = 0;
         let mut next = initiate(&known).ok();
         while let Some(message) = next.take() {
-            ask(&mut host, 2, message.clone());
+            send_reconcile(&mut host, 2, message.clone());
             host.settle();
-            let answer = answers(&mut host, 2).pop().expect("an answer");
-            prop_assert_eq!(&answer, &dumb_answer(&host, message));
-            let mut round = Initiator::new(answer, FrameLimit::SYNC).expect("good");
-            if let InitiatorStep::Done { found, next: more } = round.step(&known) {
+            let answer = take_answers(&mut host, 2).pop().expect("an answer");
+            prop_assert_eq!(&answer, &reference_answer(&host, message));
+            let mut round = Initiator::new(answer, FrameLimit::SYNC).expect("a valid message");
+            if let InitiatorStep::Done { diff: found, next: more } = round.step(&known) {
                 needed += found.need.len();
                 next = more;
             }
         }
         prop_assert_eq!(needed, stored.len() - known.as_slice().len());
-        if !is_idle_soon && one_fails_of.is_none() {
-            prop_assert_eq!(host.runs_read, 1, "runs that were not what landed were read anew");
+        if !has_short_ttl && fail_one_in.is_none() {
+            prop_assert_eq!(host.runs_read, 1, "cached runs diverged from the commits and were reloaded");
         }
     }
 }
 
 #[test]
-fn many_peers_who_lack_the_same_share_what_is_read() {
+fn peers_missing_the_same_items_share_store_reads() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = Pen::new(founder.clone(), &space);
+    let mut pen = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
-    host.hear_versions(1, &records(&mut pen, 200));
+    host.receive_versions(1, &records(&mut pen, 200));
     host.settle();
     host.restart(key(900).did(), EngineConfig::default());
     let before = host.reads;
     let mut known: Vec<Item> = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     known.remove(50);
-    let message = initiate(&known.into_iter().collect::<SortedItems>()).expect("all is there");
+    let message =
+        initiate(&known.into_iter().collect::<SortedItems>()).expect("all items are in memory");
     for peer in 2..202 {
         host.join(peer, key(peer).did());
-        ask(&mut host, peer, message.clone());
+        send_reconcile(&mut host, peer, message.clone());
     }
     host.settle();
     for peer in 2..202 {
-        let answer = answers(&mut host, peer);
-        assert_eq!(answer, [dumb_answer(&host, message.clone())]);
+        let answer = take_answers(&mut host, peer);
+        assert_eq!(answer, [reference_answer(&host, message.clone())]);
     }
     assert!(host.reads - before <= 8, "{}", host.reads - before);
 }
@@ -176,61 +177,65 @@ fn runs_are_read_between_two_commits() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = Pen::new(founder.clone(), &space);
+    let mut pen = VersionSigner::new(founder.clone(), &space);
     let versions = records(&mut pen, 30);
     host.join(1, founder.did());
     host.join(2, key(2).did());
-    host.hear_versions(1, &versions[..10]);
+    host.receive_versions(1, &versions[..10]);
     host.settle();
     let is_runs = |effect: &Effect| matches!(effect, Effect::ReadRuns { .. });
     let is_commit = |effect: &Effect| matches!(effect, Effect::Commit { .. });
 
-    host.hear_versions(1, &versions[10..20]);
-    host.do_all_but(is_commit);
-    let nothing = initiate(&SortedItems::new()).expect("all is there");
-    ask(&mut host, 2, nothing.clone());
-    host.hear_versions(1, &versions[20..]);
-    host.do_all_but(is_commit);
-    assert!(host.is_asked_for(is_commit) && !host.is_asked_for(is_runs));
+    host.receive_versions(1, &versions[10..20]);
+    host.run_except(is_commit);
+    let empty_set = initiate(&SortedItems::new()).expect("all items are in memory");
+    send_reconcile(&mut host, 2, empty_set.clone());
+    host.receive_versions(1, &versions[20..]);
+    host.run_except(is_commit);
+    assert!(host.has_pending(is_commit) && !host.has_pending(is_runs));
 
-    host.do_all_but(is_runs);
+    host.run_except(is_runs);
     host.event(Event::Tick);
-    host.do_all_but(is_runs);
+    host.run_except(is_runs);
     assert_eq!(host.rows.versions.len(), 20, "the next commit waits");
-    assert!(host.is_asked_for(is_runs) && !host.is_asked_for(is_commit));
+    assert!(host.has_pending(is_runs) && !host.has_pending(is_commit));
     host.settle();
     assert_eq!(host.rows.versions.len(), 30);
-    assert_eq!(answers(&mut host, 2).len(), 1);
+    assert_eq!(take_answers(&mut host, 2).len(), 1);
 }
 
 #[test]
-fn items_are_held_within_a_budget_and_given_back_when_nobody_reconciles() {
+fn the_item_cache_stays_within_its_budget_and_expires_when_idle() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let config = EngineConfig {
-        items_bytes: 8_000,
+        item_cache_bytes: 8_000,
         ..EngineConfig::default()
     };
-    let mut host = Host::with(key(900).did(), &space, config);
-    let mut pen = Pen::new(founder.clone(), &space);
+    let mut host = Host::with_config(key(900).did(), &space, config);
+    let mut pen = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
     host.join(2, key(2).did());
-    host.hear_versions(1, &records(&mut pen, 400));
+    host.receive_versions(1, &records(&mut pen, 400));
     host.settle();
-    assert_eq!(host.engine.items_bytes(), 0);
+    assert_eq!(host.engine.item_cache_bytes(), 0);
 
-    // A peer that lacks one stretch after the other, so that each is read.
+    // The peer lacks each range in turn, so that every range is loaded.
     let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     for items in stored.chunks(20) {
         let lacking = stored.iter().filter(|item| !items.contains(item));
         let lacking: SortedItems = lacking.copied().collect();
-        ask(&mut host, 2, initiate(&lacking).expect("all is there"));
-        host.do_all_but(|_| false);
-        assert_eq!(answers(&mut host, 2).len(), 1);
-        assert!((1..=8_000).contains(&host.engine.items_bytes()));
+        send_reconcile(
+            &mut host,
+            2,
+            initiate(&lacking).expect("all items are in memory"),
+        );
+        host.run_except(|_| false);
+        assert_eq!(take_answers(&mut host, 2).len(), 1);
+        assert!((1..=8_000).contains(&host.engine.item_cache_bytes()));
     }
 
-    host.now += EngineConfig::default().items_idle;
+    host.now += EngineConfig::default().item_cache_ttl;
     host.event(Event::Tick);
-    assert_eq!(host.engine.items_bytes(), 0);
+    assert_eq!(host.engine.item_cache_bytes(), 0);
 }

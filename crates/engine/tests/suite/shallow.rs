@@ -4,18 +4,18 @@ use engine::EngineConfig;
 use minca_record::json::Object;
 use minca_sync::message::Holds;
 use minca_sync::shallow::Depth;
-use testkit::pen::{Draft, Pen, id_of, stub_of};
+use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 
 use crate::support::client::Client;
 use crate::support::host::Host;
 use crate::support::host_and_pen;
 
-/// A host whose records have four versions each, and the current ones.
-fn edited_records(count: usize) -> (Host, Pen, Vec<Object>) {
+/// A host whose records have four versions each. Also returns the current versions.
+fn edited_records(count: usize) -> (Host, VersionSigner, Vec<Object>) {
     let (mut host, mut pen) = host_and_pen(EngineConfig::default());
     let first = |n| pen.write(&Draft::first(&format!("r{n}"), "one"));
     let mut current: Vec<Object> = (0..count).map(first).collect();
-    host.hear_versions(1, &current);
+    host.receive_versions(1, &current);
     for _ in 0..3 {
         edit(&mut host, &mut pen, &mut current);
         host.settle();
@@ -23,11 +23,11 @@ fn edited_records(count: usize) -> (Host, Pen, Vec<Object>) {
     (host, pen, current)
 }
 
-fn edit(host: &mut Host, pen: &mut Pen, records: &mut [Object]) {
+fn edit(host: &mut Host, pen: &mut VersionSigner, records: &mut [Object]) {
     for record in &mut *records {
         *record = pen.write(&Draft::after(record, Some("edited")));
     }
-    host.hear_versions(1, records);
+    host.receive_versions(1, records);
 }
 
 /// Like an agent, the client first syncs `sys.*` only, then asks for shallow sets.
@@ -46,7 +46,7 @@ fn a_shallow_client_gets_first_and_current_versions_until_it_asks_for_all() {
         let (mut host, _, current) = edited_records(30);
         let mut client = agent(&mut host, 2, initiates);
         client.run(&mut host, 2_000);
-        assert!(client.is_synced && current.iter().all(|it| client.has(it)));
+        assert!(client.is_synced && current.iter().all(|version| client.has(version)));
         let reads = host.reads;
         client.run(&mut host, 100_000);
         assert_eq!((client.versions_received, host.reads), (60, reads));
@@ -63,7 +63,7 @@ fn offline_edits_of_a_shallow_client_are_stored_with_their_stubs() {
         let (mut host, mut pen, current) = edited_records(3);
         let mut client = agent(&mut host, 2, initiates);
         let edit = pen.write(&Draft::after(&current[0], Some("two")));
-        client.write_offline(&stub_of(&edit));
+        client.write_offline(&to_stub(&edit));
         client.write_offline(&pen.write(&Draft::after(&edit, None)));
         client.run(&mut host, 2_000);
         assert_eq!((host.rows.versions.len(), client.is_synced), (14, true));
@@ -75,15 +75,15 @@ fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
     for (initiates, failing_commits) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
         let (mut host, mut pen, current) = edited_records(3);
         let edit = pen.write(&Draft::after(&current[0], Some("two")));
-        host.hear_versions(1, &[stub_of(&edit)]);
+        host.receive_versions(1, &[to_stub(&edit)]);
         let mut client = agent(&mut host, 2, initiates);
         client.run(&mut host, 2_000);
         assert_eq!(client.versions_received, 5);
 
-        (host.failing_commits, host.lands_anyway) = (failing_commits, true);
+        (host.failing_commits, host.persist_on_failure) = (failing_commits, true);
         client.write_offline(&edit);
         client.run(&mut host, 120_000);
-        assert!(host.rows.versions[&id_of(&edit)].is_whole());
+        assert!(host.rows.versions[&version_id(&edit)].is_whole());
         assert_eq!((client.versions_sent, client.is_synced), (1, true));
     }
 }
@@ -94,23 +94,30 @@ fn shallow_clients_converge_while_bodies_are_dropped() {
         let (mut host, mut pen, mut current) = edited_records(60);
         let mut clients = [agent(&mut host, 2, true), agent(&mut host, 3, false)];
         for client in &mut clients {
-            current[..40].iter().for_each(|it| client.store(it));
+            current[..40]
+                .iter()
+                .for_each(|version| client.store(version));
         }
         host.shuffle(seed);
-        (host.one_fails_of, host.lands_anyway) = ((seed % 2 == 1).then_some(10), true);
+        (host.fail_one_in, host.persist_on_failure) = ((seed % 2 == 1).then_some(10), true);
         for records in current.chunks_mut(3) {
             edit(&mut host, &mut pen, records);
             for _ in 0..5 {
-                clients.iter_mut().for_each(|it| it.step(&mut host));
+                clients.iter_mut().for_each(|client| client.step(&mut host));
                 host.step();
             }
         }
-        host.one_fails_of = None;
+        host.fail_one_in = None;
         for _ in 0..4_000 {
-            clients.iter_mut().for_each(|it| it.run(&mut host, 10));
+            clients
+                .iter_mut()
+                .for_each(|client| client.run(&mut host, 10));
         }
         for client in &mut clients {
-            assert!(current.iter().all(|it| client.has(it)), "seed {seed}");
+            assert!(
+                current.iter().all(|version| client.has(version)),
+                "seed {seed}"
+            );
             // The sums match: one hello confirms it, without a session.
             let received = client.messages_received;
             client.set_depth(Depth::Shallow);

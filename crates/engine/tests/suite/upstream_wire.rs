@@ -3,8 +3,8 @@
 use minca_access::check_relays;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{FileKey, named_files, seal_file};
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Text, Value};
+use minca_record::files::{FileKey, file_refs, seal_file};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Text, Value};
 use minca_record::signature::parse_signature;
 use minca_record::url::NodeUrl;
 use minca_record::{base64url, hex, version};
@@ -13,9 +13,9 @@ use minca_sync::item::Item;
 use minca_sync::negentropy::{FrameLimit, Responder, SortedItems, initiate};
 use minca_sync::relay::room;
 use minca_sync::sum::Sum;
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space};
 
-use crate::support::files::run;
+use crate::support::files::run_ready;
 use crate::support::host::Host;
 
 const VECTORS: &[u8] = include_bytes!("../../../../tests/vectors/upstream/04-05-07.json");
@@ -26,7 +26,7 @@ fn field<'a>(value: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 fn published_examples_give_the_published_results() {
-    let vectors = json::read(VECTORS, MESSAGE_DEPTH).unwrap();
+    let vectors = json::from_slice(VECTORS, MAX_MESSAGE_DEPTH).unwrap();
     let mut checked = 0;
     for case in field(&vectors, "cases").as_array().unwrap() {
         if let Some(result) = evaluate(case) {
@@ -54,7 +54,7 @@ fn evaluate(case: &Value) -> Option<Value> {
         "nodeUrl" => {
             let url = NodeUrl::parse(text("url")).unwrap();
             let pin = url.pin().unwrap().to_string();
-            Object::from([("dial", url.dial(text("space"))), ("pin", pin)]).into()
+            Object::from([("dial", url.url_for_space(text("space"))), ("pin", pin)]).into()
         }
         "relayListValid" => {
             let relays: Vec<Text> = list("relays")
@@ -74,7 +74,7 @@ fn evaluate(case: &Value) -> Option<Value> {
             assert!(is_answered(text("hash"), valid.into()));
             is_answered(text("hash"), field(case, "chunks").clone()).into()
         }
-        "filesTaken" => files_taken(field(case, "files")),
+        "filesTaken" => accepted_files(field(case, "files")),
         "sealFile" => {
             let [key, salt] =
                 ["key", "salt"].map(|name| base64url::decode_exact(text(name)).unwrap());
@@ -89,7 +89,7 @@ fn first_message(items: &[Value]) -> Value {
     let mut sum = Sum::default();
     let items = items.iter().map(|item| {
         let item = item.as_array().unwrap();
-        let timestamp = item[0].whole_number().unwrap();
+        let timestamp = item[0].as_u64().unwrap();
         let id: [u8; 32] = hex::decode(item[1].as_str().unwrap())
             .unwrap()
             .try_into()
@@ -116,21 +116,22 @@ fn is_answered(hash: &str, chunks: Value) -> bool {
         ("hash", hash.into()),
         ("chunks", chunks),
     ]);
-    host.hear(
+    host.receive(
         1,
         &write_sync(&key(1).did(), |out| out.extend(want.canonical())),
     );
-    run(&mut host);
+    run_ready(&mut host);
     !host.take_sent(1).is_empty()
 }
 
-fn files_taken(files: &Value) -> Value {
+fn accepted_files(files: &Value) -> Value {
     let space = space(&[&key(1)], &[]);
-    let written = Pen::new(key(1), &space).write_with(&Draft::first("a", "one"), |version| {
-        version.insert("files", files.clone());
-    });
-    let taken = named_files(&version::check(written.into(), space.id()).unwrap().version);
-    let first = taken[..2].iter().map(|file| {
+    let written =
+        VersionSigner::new(key(1), &space).write_with(&Draft::first("a", "one"), |version| {
+            version.insert("files", files.clone());
+        });
+    let accepted = file_refs(&version::check(written.into(), space.id()).unwrap().version);
+    let first = accepted[..2].iter().map(|file| {
         Object::from([
             ("hash", Value::from(file.id.to_string())),
             ("size", file.size.into()),
@@ -139,7 +140,7 @@ fn files_taken(files: &Value) -> Value {
     });
     let first: Vec<Value> = first.collect();
     Object::from([
-        ("count", Value::from(taken.len() as u64)),
+        ("count", Value::from(accepted.len() as u64)),
         ("first", first.into()),
     ])
     .into()

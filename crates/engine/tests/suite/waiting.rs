@@ -3,8 +3,8 @@
 use engine::{EngineConfig, Event, PeerId, PeerMessage, Stall};
 use minca_record::json::Object;
 use minca_sync::message::{Message, Want};
-use testkit::pen::{Draft, Pen, id_of, key, private_space, space, stub_of};
 use testkit::shapes::Shape;
+use testkit::signer::{Draft, VersionSigner, key, private_space, space, to_stub, version_id};
 
 use crate::support::host::Host;
 use crate::support::host_and_pen;
@@ -17,7 +17,7 @@ fn limited_to(waiting_bytes: usize) -> EngineConfig {
 }
 
 /// The first versions of `count` records, and an edit of each.
-fn edited(pen: &mut Pen, count: usize) -> (Vec<Object>, Vec<Object>) {
+fn edited(pen: &mut VersionSigner, count: usize) -> (Vec<Object>, Vec<Object>) {
     (0..count)
         .map(|n| {
             let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
@@ -28,7 +28,7 @@ fn edited(pen: &mut Pen, count: usize) -> (Vec<Object>, Vec<Object>) {
 }
 
 fn send(host: &mut Host, versions: &[Object]) {
-    host.hear_versions(1, versions);
+    host.receive_versions(1, versions);
     host.settle();
 }
 
@@ -47,7 +47,7 @@ fn a_history_sent_newest_first_is_kept_after_its_sender_disconnects() {
     .generate();
     let (mut host, _) = host_and_pen(EngineConfig::default());
     for message in versions.rchunks(200) {
-        host.hear_versions(1, message);
+        host.receive_versions(1, message);
     }
     host.event(Event::PeerLeft { peer: PeerId(1) });
     host.settle();
@@ -72,7 +72,7 @@ fn waiting_versions_survive_a_crash_at_any_step() {
         });
         send(&mut host, &versions);
         assert!(host.acknowledged(1).is_empty());
-        host.hear_versions(1, &first);
+        host.receive_versions(1, &first);
         let was_interrupted = (0..steps).all(|_| host.step());
         restart(&mut host);
         if host.rows.versions.is_empty() {
@@ -90,40 +90,43 @@ fn waiting_versions_survive_a_crash_at_any_step() {
 fn a_stub_never_displaces_a_waiting_body() {
     let (mut host, mut pen) = host_and_pen(EngineConfig::default());
     let (firsts, edits) = edited(&mut pen, 1);
-    let stub = stub_of(&edits[0]);
+    let stub = to_stub(&edits[0]);
     for copy in [&stub, &edits[0], &stub] {
         send(&mut host, std::slice::from_ref(copy));
     }
     send(&mut host, &[firsts[0].clone(), stub]);
-    assert!(host.rows.versions[&id_of(&edits[0])].is_whole());
+    assert!(host.rows.versions[&version_id(&edits[0])].is_whole());
 }
 
 #[test]
 fn neither_strangers_nor_a_larger_account_evict_a_members_versions() {
     let space = space(&[&key(1), &key(2)], &[]);
-    let mut host = Host::with(key(900).did(), &space, limited_to(80_000));
+    let mut host = Host::with_config(key(900).did(), &space, limited_to(80_000));
     host.join(1, key(11).did());
     for stranger in 50..90 {
         send(
             &mut host,
-            &[Pen::new(key(stranger), &space).remove(&key(20).did(), &[])],
+            &[VersionSigner::new(key(stranger), &space).remove(&key(20).did(), &[])],
         );
     }
-    assert!((1..=10_000).contains(&host.engine.waiting().1));
+    assert!((1..=10_000).contains(&host.engine.waiting_usage().1));
     assert_eq!(host.engine.stall(), None);
 
-    let (firsts, edits) = edited(&mut Pen::new(key(1), &space), 10);
-    let (_, flood) = edited(&mut Pen::new(key(2), &space), 200);
+    let (firsts, edits) = edited(&mut VersionSigner::new(key(1), &space), 10);
+    let (_, flood) = edited(&mut VersionSigner::new(key(2), &space), 200);
     for versions in [&flood[..100], &edits, &flood[100..]] {
         send(&mut host, versions);
     }
-    let (count, bytes) = host.engine.waiting();
+    let (count, bytes) = host.engine.waiting_usage();
     assert!(bytes <= 80_000);
     assert_eq!(host.rows.waiting.len(), count);
-    assert_eq!(host.limited("waiting"), 250 - count);
+    assert_eq!(host.limit_hits("waiting"), 250 - count);
 
-    host.event(Event::GiveBack);
-    assert!(host.engine.waiting().0 < count, "strangers pin no memory");
+    host.event(Event::ReleaseMemory);
+    assert!(
+        host.engine.waiting_usage().0 < count,
+        "strangers pin no memory"
+    );
     send(&mut host, &firsts);
     assert_eq!(host.rows.versions.len(), 20);
 }
@@ -133,11 +136,11 @@ fn memory_pressure_spares_a_new_member_of_a_private_space() {
     let space = private_space(&[&key(1)], &[], &key(7).did());
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, key(1).did());
-    let assignment = Pen::new(key(1), &space).assign(&key(2).did(), "guest", true, &[]);
-    let record =
-        Pen::new(key(2), &space).write_seeing(&Draft::first("a", "one"), &[id_of(&assignment)]);
+    let assignment = VersionSigner::new(key(1), &space).assign(&key(2).did(), "guest", true, &[]);
+    let record = VersionSigner::new(key(2), &space)
+        .write_with_seen(&Draft::first("a", "one"), &[version_id(&assignment)]);
     send(&mut host, &[record]);
-    host.event(Event::GiveBack);
+    host.event(Event::ReleaseMemory);
     send(&mut host, &[assignment]);
     assert_eq!(host.rows.versions.len(), 2);
 }
@@ -146,12 +149,12 @@ fn memory_pressure_spares_a_new_member_of_a_private_space() {
 fn records_are_evicted_before_access_changes() {
     let (mut host, mut pen) = host_and_pen(limited_to(10_000));
     let first = pen.assign(&key(20).did(), "guest", true, &[]);
-    let second = pen.assign(&key(21).did(), "guest", true, &[id_of(&first)]);
+    let second = pen.assign(&key(21).did(), "guest", true, &[version_id(&first)]);
     send(&mut host, std::slice::from_ref(&second));
     send(&mut host, &edited(&mut pen, 10).1);
     send(&mut host, &[first]);
-    assert!(host.limited("waiting") > 0);
-    assert!(host.rows.versions.contains_key(&id_of(&second)));
+    assert!(host.limit_hits("waiting") > 0);
+    assert!(host.rows.versions.contains_key(&version_id(&second)));
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn a_stall_is_reported_with_its_cause_until_the_dependency_is_stored() {
     for is_refused_first in [true, false] {
         let (mut host, mut pen) = host_and_pen(EngineConfig::default());
         let change = pen.assign(&key(20).did(), "guest", true, &[]);
-        let record = pen.write_seeing(&Draft::first("a", "one"), &[id_of(&change)]);
+        let record = pen.write_with_seen(&Draft::first("a", "one"), &[version_id(&change)]);
         let mut damaged = change.clone();
         damaged.insert("body", "other");
         if is_refused_first {
@@ -168,7 +171,7 @@ fn a_stall_is_reported_with_its_cause_until_the_dependency_is_stored() {
             send(&mut host, &[record]);
             assert_eq!(host.engine.stall(), Some(Stall::Missing));
             assert!(host.take_sent(1).iter().any(|message| {
-                matches!(message, PeerMessage::Sync(Message::Want(want)) if want.ids == [id_of(&change)])
+                matches!(message, PeerMessage::Sync(Message::Want(want)) if want.ids == [version_id(&change)])
             }));
             send(&mut host, &[damaged]);
         }
@@ -190,8 +193,8 @@ fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
     let (mut host, _) = host_and_pen(EngineConfig::default());
     send(&mut host, &versions);
     host.take_sent(1);
-    let ids: Vec<_> = versions.iter().map(id_of).collect();
-    host.hear_sync(
+    let ids: Vec<_> = versions.iter().map(version_id).collect();
+    host.receive_sync(
         1,
         Message::Want(Want {
             id: 1u32.into(),
@@ -205,7 +208,7 @@ fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
     let answered: Vec<_> = answer
         .versions
         .iter()
-        .map(|it| id_of(it.as_object().unwrap()))
+        .map(|it| version_id(it.as_object().unwrap()))
         .collect();
     assert_eq!(answered, ids[..3]);
 }

@@ -28,17 +28,17 @@ pub(crate) const CLOSES: [Close; 14] = [
     Close::Replaced,
 ];
 
-fn known(code: u16) -> Option<Close> {
+fn close_for_code(code: u16) -> Option<Close> {
     CLOSES.into_iter().find(|close| close.code() == code)
 }
 
 /// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
-pub(crate) async fn close<S>(peer: &mut Peer<S>, end: Disconnect)
+pub(crate) async fn close<S>(peer: &mut Peer<S>, disconnect: Disconnect)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let closes = peer.shared.metrics.closes.clone();
-    let awaits_answer = match end {
+    let awaits_reply = match disconnect {
         Disconnect::Dropped(_) => {
             closes.with_label_values(&["dropped"]).inc();
             return;
@@ -51,7 +51,7 @@ where
             false
         }
         Disconnect::Close { code, after_output } => {
-            let known = known(code);
+            let known = close_for_code(code);
             let label = known.map_or("other".to_owned(), |_| code.to_string());
             closes.with_label_values(&[&label]).inc();
             if !after_output {
@@ -67,25 +67,25 @@ where
     // frame.
     peer.socket.decoder.discard();
     peer.report_closing_memory();
-    let mut answered = !awaits_answer;
-    let send_timeout = match end {
+    let mut peer_has_closed = !awaits_reply;
+    let send_timeout = match disconnect {
         Disconnect::Close {
             after_output: true, ..
-        } => peer.shared.timeouts.stalled,
+        } => peer.shared.timeouts.send,
         _ => peer.shared.timeouts.close,
     };
-    let sent = timeout(send_timeout, flush(peer, &mut answered)).await;
+    let sent = timeout(send_timeout, flush(peer, &mut peer_has_closed)).await;
     if !matches!(sent, Ok(Ok(()))) {
         return;
     }
     let _ = timeout(peer.shared.timeouts.close, async {
-        if peer.socket.is_faulted() {
+        if peer.socket.has_decode_error() {
             // The peer's close frame cannot be parsed after a framing error, so half-close and wait
             // for EOF.
             poll_fn(|cx| peer.socket.poll_shutdown(cx)).await?;
         }
-        while !answered {
-            answered = poll_fn(|cx| peer.socket.poll_discard(cx)).await?;
+        while !peer_has_closed {
+            peer_has_closed = poll_fn(|cx| peer.socket.poll_discard(cx)).await?;
             consume_budget_for(MAX_READ).await;
         }
         poll_fn(|cx| peer.socket.poll_shutdown(cx)).await
@@ -94,7 +94,7 @@ where
 }
 
 /// Writes all queued output while discarding input.
-async fn flush<S>(peer: &mut Peer<S>, answered: &mut bool) -> io::Result<()>
+async fn flush<S>(peer: &mut Peer<S>, peer_has_closed: &mut bool) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -108,16 +108,16 @@ where
                 // The flush has just completed.
                 return Poll::Ready(Ok(None));
             }
-            if *answered {
+            if *peer_has_closed {
                 return Poll::Pending;
             }
-            *answered = ready!(socket.poll_discard(cx))?;
+            *peer_has_closed = ready!(socket.poll_discard(cx))?;
             Poll::Ready(Ok(None))
         })
         .await?;
         consume_budget_for(sent.map_or(MAX_READ, |sent| sent.bytes)).await;
         if let Some(bytes) = sent.and_then(|sent| sent.message) {
-            peer.permit.mailbox.written(bytes);
+            peer.permit.mailbox.record_written(bytes);
             peer.report_closing_memory();
         }
     }

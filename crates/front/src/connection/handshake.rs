@@ -4,7 +4,7 @@
 //! depends only on the shard, so it does not reveal whether the space exists.
 
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
-use crate::connection::proof::{Claim, fresh_nonce, lookup_id};
+use crate::connection::proof::{Claim, generate_nonce, lookup_id};
 use crate::metrics::HandshakeResult;
 use crate::routing::{Refusal, Route};
 use crate::websocket::frame::Incoming;
@@ -13,7 +13,7 @@ use instrumentation::{GaugeGuard, record_result, span};
 use link::{ReadPolicy, ToWorker};
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
-use minca_sync::handshake::{read_hello, write_challenge};
+use minca_sync::handshake::{parse_hello, write_challenge};
 use minca_sync::request::Target;
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// A handshake counts as held once it has waited this long for one reply from a worker.
-const HELD_AFTER: Duration = Duration::from_secs(1);
+/// A handshake is *held* (waiting for an unavailable worker) once one reply has taken this long.
+const HOLD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The state of a handshake that its metrics need.
 struct Progress {
-    /// Moved forward by the time that the client took to send its hello.
+    /// The start time, advanced to exclude the wait for the client's hello.
     started: Instant,
     /// Whether the handshake is being held for a worker.
     is_held: bool,
@@ -90,10 +90,10 @@ where
     let deadline = Instant::now() + shared.timeouts.hold;
 
     // Steps 1 and 2.
-    let Target::Peer { space: requested } = Target::read(target) else {
+    let Target::Peer { space: requested } = Target::parse(target) else {
         return Err(Disconnect::close(Close::MissingSpace));
     };
-    let nonce = fresh_nonce().ok_or(Disconnect::close(Close::InternalError))?;
+    let nonce = generate_nonce().ok_or(Disconnect::close(Close::InternalError))?;
     let space = lookup_id(&requested);
     let mut read_key = None;
     if !shared.hide_read_key
@@ -106,12 +106,12 @@ where
     peer.socket.queue_text(challenge);
 
     // Steps 3 and 4.
-    let challenged = Instant::now();
+    let challenge_sent_at = Instant::now();
     let hello = match first_message(peer, shared.timeouts.hello).await? {
-        Incoming::Text(text) => read_hello(Frame::Text(&text)),
+        Incoming::Text(text) => parse_hello(Frame::Text(&text)),
         _ => Err(Close::ExpectedHello),
     };
-    progress.started += challenged.elapsed();
+    progress.started += challenge_sent_at.elapsed();
 
     // Steps 5 and 6. The key may have changed since the challenge.
     let claim = Claim {
@@ -121,7 +121,7 @@ where
         policy: hold(peer, progress, deadline, router.lookup(space)).await?,
     };
     let host = Arc::clone(&shared);
-    let verify = move || claim.check(&host.identity);
+    let verify = move || claim.verify(&host.identity);
     let verify = shared.verifier.run(peer.permit.is_pending(), verify);
     let proof = drive(peer, verify, false, deadline).await?;
     let proof = proof
@@ -142,7 +142,7 @@ where
     let admission = hold(peer, progress, deadline, admission).await?;
     if admission.is_ok() {
         peer.permit.mark_admitted();
-        peer.socket.decoder.admitted(shared.limits.message);
+        peer.socket.decoder.set_admitted(shared.limits.message);
         peer.socket.queue_text(proof.welcome);
         peer.permit.mailbox.open();
     }
@@ -176,7 +176,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut reply = pin!(reply);
-    let held_at = deadline.min(Instant::now() + HELD_AFTER);
+    let held_at = deadline.min(Instant::now() + HOLD_THRESHOLD);
     if let Some(value) = drive(peer, &mut reply, false, held_at).await? {
         return Ok(value);
     }
@@ -229,12 +229,12 @@ where
 }
 
 /// The metric labels of a failed handshake.
-fn classify(end: Disconnect) -> HandshakeResult {
-    let code = match end {
-        Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::Left) => {
+fn classify(disconnect: Disconnect) -> HandshakeResult {
+    let code = match disconnect {
+        Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::ConnectionLost) => {
             return HandshakeResult::DISCONNECTED;
         }
-        Disconnect::Dropped(DropReason::Memory) => return HandshakeResult::OVERLOADED,
+        Disconnect::Dropped(DropReason::Evicted) => return HandshakeResult::OVERLOADED,
         Disconnect::Dropped(_) => return HandshakeResult::TIMEOUT,
         Disconnect::Close { code, .. } => code,
     };

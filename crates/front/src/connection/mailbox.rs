@@ -37,7 +37,7 @@ struct Inner {
     is_throttled: bool,
     outgoing: VecDeque<Bytes>,
     /// Number of priority messages, which are at the front of `outgoing`.
-    priority: usize,
+    priority_count: usize,
     /// Bytes in `outgoing`, plus the message being written.
     unsent_bytes: usize,
 }
@@ -119,17 +119,17 @@ impl Mailbox {
             return true;
         }
         inner.unsent_bytes += message.len();
-        let within = inner.unsent_bytes <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
+        let is_within_window = inner.unsent_bytes <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
         if has_priority {
-            let at = inner.priority;
-            inner.outgoing.insert(at, message);
-            inner.priority += 1;
+            let index = inner.priority_count;
+            inner.outgoing.insert(index, message);
+            inner.priority_count += 1;
         } else {
             inner.outgoing.push_back(message);
         }
         drop(inner);
         self.changed.notify_one();
-        within
+        is_within_window
     }
 
     pub(crate) fn next_outgoing(&self) -> Option<Bytes> {
@@ -138,7 +138,7 @@ impl Mailbox {
             return None;
         }
         let message = inner.outgoing.pop_front();
-        inner.priority = inner.priority.saturating_sub(1);
+        inner.priority_count = inner.priority_count.saturating_sub(1);
         if inner.outgoing.is_empty() && inner.outgoing.capacity() > MAX_IDLE_CAPACITY {
             inner.outgoing = VecDeque::new();
         }
@@ -146,7 +146,7 @@ impl Mailbox {
     }
 
     /// Records that a dequeued message was written.
-    pub(crate) fn written(&self, bytes: usize) {
+    pub(crate) fn record_written(&self, bytes: usize) {
         let mut inner = self.inner.lock();
         inner.unsent_bytes = inner.unsent_bytes.saturating_sub(bytes);
     }
@@ -156,7 +156,7 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         let discarded: usize = inner.outgoing.iter().map(Bytes::len).sum();
         inner.outgoing = VecDeque::new();
-        inner.priority = 0;
+        inner.priority_count = 0;
         inner.unsent_bytes = inner.unsent_bytes.saturating_sub(discarded);
     }
 

@@ -40,15 +40,15 @@ pub(crate) enum Disconnect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DropReason {
     /// EOF or an I/O error.
-    Left,
+    ConnectionLost,
     /// The heartbeat timed out.
-    Silent,
+    HeartbeatTimeout,
     /// A message took too long to arrive.
-    SlowMessage,
+    ReceiveTimeout,
     /// The peer reads too slowly.
-    Stalled,
-    /// Evicted under memory pressure.
-    Memory,
+    SendTimeout,
+    /// The memory budget was exhausted.
+    Evicted,
 }
 
 impl Disconnect {
@@ -72,14 +72,14 @@ impl From<CloseCommand> for Disconnect {
                 code,
                 after_output: false,
             },
-            CloseCommand::Drop => Self::Dropped(DropReason::Memory),
+            CloseCommand::Drop => Self::Dropped(DropReason::Evicted),
         }
     }
 }
 
 impl From<FrameError> for Disconnect {
-    fn from(fault: FrameError) -> Self {
-        Self::close(match fault {
+    fn from(error: FrameError) -> Self {
+        Self::close(match error {
             FrameError::Protocol => Close::Framing,
             FrameError::NotUtf8 => Close::NotUtf8,
             FrameError::TooBig => Close::TooBig,
@@ -89,7 +89,7 @@ impl From<FrameError> for Disconnect {
 
 impl From<io::Error> for Disconnect {
     fn from(_: io::Error) -> Self {
-        Self::Dropped(DropReason::Left)
+        Self::Dropped(DropReason::ConnectionLost)
     }
 }
 
@@ -108,7 +108,7 @@ pub(crate) enum Event<'link> {
 enum Decoded {
     Message(Incoming),
     Control,
-    Nothing,
+    Incomplete,
 }
 
 enum Io {
@@ -131,7 +131,7 @@ pub(crate) struct Peer<S> {
     read_bytes: TokenBucket,
     read_messages: TokenBucket,
     /// The rate limit currently exceeded, so that the metric counts each episode once.
-    over_rate: Option<&'static str>,
+    exceeded_limit: Option<&'static str>,
     memory: MemoryShare,
 }
 
@@ -148,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             send_timer: None,
             read_bytes: TokenBucket::full(limits.read_bytes, now),
             read_messages: TokenBucket::full(limits.read_messages, now),
-            over_rate: None,
+            exceeded_limit: None,
             memory: shared.memory.share(
                 permit.connection,
                 permit.address,
@@ -175,22 +175,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
         let now = Instant::now();
         self.check_timeouts(now)?;
-        let not_before = if reading {
-            self.wait_before_reading(now)
+        let paused_until = if reading {
+            self.reading_paused_until(now)
         } else {
             None
         };
-        let may_read = reading && not_before.is_none();
+        let may_read = reading && paused_until.is_none();
         if may_read {
             match self.decode(now)? {
                 Decoded::Message(message) => return Ok(Event::Message(message)),
                 // More frames may already be buffered.
                 Decoded::Control => return Ok(Event::Woken),
-                Decoded::Nothing => {}
+                Decoded::Incomplete => {}
             }
         }
         self.report_memory(in_flight);
-        let deadline = [Some(self.next_deadline(may_read)), not_before, until]
+        let deadline = [Some(self.next_deadline(may_read)), paused_until, until]
             .into_iter()
             .flatten()
             .min()
@@ -227,7 +227,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             self.record_pause(after, after - now);
         }
         match io {
-            Some(Io::Read(0)) => return Err(Disconnect::Dropped(DropReason::Left)),
+            Some(Io::Read(0)) => return Err(Disconnect::Dropped(DropReason::ConnectionLost)),
             Some(Io::Read(bytes)) => {
                 self.record_read(after, bytes);
                 consume_budget_for(bytes).await;
@@ -250,8 +250,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.memory.set(MemoryUsage {
             in_flight,
             is_throttled: self.permit.mailbox.is_throttled(),
-            unfinished: self.socket.decoder.buffered_bytes(),
-            unfinished_since: self.receive_timer.map(|(since, _)| since),
+            incomplete: self.socket.decoder.buffered_bytes(),
+            incomplete_since: self.receive_timer.map(|(since, _)| since),
             unsent: self.permit.mailbox.unsent_bytes(),
         });
     }
@@ -269,7 +269,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
         let Some(incoming) = self.socket.next_incoming()? else {
             self.update_receive_timer(now);
-            return Ok(Decoded::Nothing);
+            return Ok(Decoded::Incomplete);
         };
         let limits = &self.shared.limits;
         self.read_messages.spend(limits.read_messages, now, 1);
@@ -310,44 +310,44 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn record_write(&mut self, now: Instant, sent: WriteProgress) {
-        let Timeouts { stalled, .. } = self.shared.timeouts;
+        let Timeouts { send: stalled, .. } = self.shared.timeouts;
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
             send_timer.record_write(now, sent.bytes, stalled, min_rate);
         }
         if let Some(bytes) = sent.message {
-            self.permit.mailbox.written(bytes);
+            self.permit.mailbox.record_written(bytes);
             self.credit += bytes;
             self.shared.metrics.bytes_out.inc_by(bytes as u64);
         }
     }
 
     /// Time under backpressure does not count against the peer's timeouts.
-    fn record_pause(&mut self, now: Instant, time: Duration) {
+    fn record_pause(&mut self, now: Instant, duration: Duration) {
         self.heartbeat.record_activity(now);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
-            receive_timer.record_pause(time);
+            receive_timer.record_pause(duration);
         }
     }
 
     fn check_timeouts(&mut self, now: Instant) -> Result<(), Disconnect> {
         let Timeouts {
             ping,
-            arrival,
-            stalled,
+            receive: arrival,
+            send: stalled,
             ..
         } = self.shared.timeouts;
         match self.heartbeat.tick(now, ping) {
             HeartbeatAction::Wait => {}
             HeartbeatAction::Ping => self.socket.queue_ping(),
             HeartbeatAction::Dead => {
-                return Err(self.timed_out("heartbeat_timeout", DropReason::Silent));
+                return Err(self.timed_out("heartbeat_timeout", DropReason::HeartbeatTimeout));
             }
         }
-        if let Some((_, message)) = &self.receive_timer
-            && message.deadline(arrival) <= now
+        if let Some((_, timer)) = &self.receive_timer
+            && timer.deadline(arrival) <= now
         {
-            return Err(self.timed_out("receive_timeout", DropReason::SlowMessage));
+            return Err(self.timed_out("receive_timeout", DropReason::ReceiveTimeout));
         }
         if !self.socket.has_output() && self.permit.mailbox.unsent_bytes() == 0 {
             self.send_timer = None;
@@ -357,7 +357,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             .send_timer
             .get_or_insert(SendTimer::started(now, stalled));
         if send_timer.deadline() <= now {
-            return Err(self.timed_out("send_timeout", DropReason::Stalled));
+            return Err(self.timed_out("send_timeout", DropReason::SendTimeout));
         }
         Ok(())
     }
@@ -370,11 +370,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// When to call [`check_timeouts`](Self::check_timeouts) next.
     fn next_deadline(&self, may_read: bool) -> Instant {
         let timeouts = &self.shared.timeouts;
-        let mut next = self.heartbeat.due();
-        if let Some((_, message)) = &self.receive_timer
+        let mut next = self.heartbeat.deadline();
+        if let Some((_, timer)) = &self.receive_timer
             && may_read
         {
-            next = next.min(message.deadline(timeouts.arrival));
+            next = next.min(timer.deadline(timeouts.receive));
         }
         if let Some(send_timer) = &self.send_timer {
             next = next.min(send_timer.deadline());
@@ -383,7 +383,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     /// When to try reading again, if a rate limit or the memory budget forbids it now.
-    fn wait_before_reading(&mut self, now: Instant) -> Option<Instant> {
+    fn reading_paused_until(&mut self, now: Instant) -> Option<Instant> {
         let limits = &self.shared.limits;
         let over_rate = [
             ("read_bytes", self.read_bytes.wait(limits.read_bytes, now)),
@@ -394,9 +394,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         ];
         let mut over_rate = over_rate.into_iter();
         let over_rate = over_rate.find_map(|(limit, wait)| Some((limit, wait?)));
-        let was_over = std::mem::replace(&mut self.over_rate, over_rate.map(|(limit, _)| limit));
+        let previous_limit =
+            std::mem::replace(&mut self.exceeded_limit, over_rate.map(|(limit, _)| limit));
         if let Some((limit, wait)) = over_rate {
-            if was_over.is_none() {
+            if previous_limit.is_none() {
                 self.shared.metrics.record_limit(limit);
             }
             return Some(now + wait);
@@ -427,7 +428,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio::time::sleep;
 
-    const MESSAGE: usize = 60_000;
+    const MESSAGE_SIZE: usize = 60_000;
 
     /// The host's end of a socket, and the worker's end of the link.
     fn peer<S>(config: &FrontConfig, io: S) -> (Peer<S>, link::WorkerEnd)
@@ -435,7 +436,7 @@ mod tests {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let (link, worker) = link::pair();
-        let identity = HostIdentity::of(SigningKey::from_scalar(&[1; 32]).unwrap());
+        let identity = HostIdentity::new(SigningKey::from_scalar(&[1; 32]).unwrap());
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let shared = Arc::new(Shared::new(
             config,
@@ -449,15 +450,18 @@ mod tests {
         (Peer::new(shared, permit, io, Vec::new()), worker)
     }
 
-    /// How a socket ends if its peer reads `piece` bytes every 10 ms; `None` if it survives.
-    async fn outcome_for_reader(piece: usize) -> Option<Disconnect> {
+    /// The disconnect reason for a peer that reads `chunk_size` bytes every 10 ms, or `None` if it
+    /// stays connected.
+    async fn outcome_for_reader(chunk_size: usize) -> Option<Disconnect> {
         let mut config = FrontConfig::default();
-        config.timeouts.stalled = Duration::from_millis(500);
+        config.timeouts.send = Duration::from_millis(500);
         config.limits.min_send_rate = 10_000;
         // The pipe buffers only one read.
-        let (io, mut client) = duplex(piece);
+        let (io, mut client) = duplex(chunk_size);
         let (mut peer, _worker) = peer(&config, io);
-        peer.permit.mailbox.send(vec![0; MESSAGE].into(), false);
+        peer.permit
+            .mailbox
+            .send(vec![0; MESSAGE_SIZE].into(), false);
         let serving = async {
             loop {
                 if let Err(end) = peer.next_event(true, 0, None, None).await {
@@ -465,29 +469,31 @@ mod tests {
                 }
             }
         };
-        let taking = async {
-            let mut bytes = vec![0; piece];
-            let mut taken = 0;
-            while taken < MESSAGE {
-                taken += client.read(&mut bytes).await.unwrap();
+        let reading = async {
+            let mut bytes = vec![0; chunk_size];
+            let mut bytes_read = 0;
+            while bytes_read < MESSAGE_SIZE {
+                bytes_read += client.read(&mut bytes).await.unwrap();
                 sleep(Duration::from_millis(10)).await;
             }
         };
         tokio::select! {
             end = serving => Some(end),
-            () = taking => None,
+            () = reading => None,
         }
     }
 
     #[tokio::test]
     async fn reading_a_large_message_yields() {
-        const LONG: u32 = 4 << 20;
-        let (io, mut client) = duplex(2 * LONG as usize);
+        const LARGE_MESSAGE_SIZE: u32 = 4 << 20;
+        let (io, mut client) = duplex(2 * LARGE_MESSAGE_SIZE as usize);
         let (mut peer, _worker) = peer(&FrontConfig::default(), io);
-        peer.socket.decoder.admitted(2 * LONG as usize);
+        peer.socket
+            .decoder
+            .set_admitted(2 * LARGE_MESSAGE_SIZE as usize);
         let mut frame = vec![0x82, 0xff, 0, 0, 0, 0];
-        frame.extend_from_slice(&LONG.to_be_bytes());
-        frame.resize(frame.len() + LONG as usize, 0);
+        frame.extend_from_slice(&LARGE_MESSAGE_SIZE.to_be_bytes());
+        frame.resize(frame.len() + LARGE_MESSAGE_SIZE as usize, 0);
         client.write_all(&frame).await.unwrap();
         // Resets the task's cooperative budget.
         tokio::task::yield_now().await;
@@ -508,9 +514,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_readers_below_the_minimum_rate_are_dropped() {
-        let stalled = Some(Disconnect::Dropped(DropReason::Stalled));
+        let stalled = Some(Disconnect::Dropped(DropReason::SendTimeout));
         assert_eq!(outcome_for_reader(10).await, stalled);
-        // Takes twice the stall timeout.
+        // Reading the message takes twice the send timeout.
         assert_eq!(outcome_for_reader(600).await, None);
     }
 }

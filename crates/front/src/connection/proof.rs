@@ -5,7 +5,9 @@ use link::ReadPolicy;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
-use minca_sync::handshake::{Held, Hello, HostView, Nonce, proof, welcome_label, write_welcome};
+use minca_sync::handshake::{
+    Hello, HostView, Nonce, SpaceAccess, prepare_proof, welcome_label, write_welcome,
+};
 
 /// A hello and the context to verify it in.
 pub(crate) struct Claim {
@@ -27,8 +29,8 @@ pub(crate) struct VerifiedPeer {
     pub(crate) welcome: String,
 }
 
-/// `None` if the system's random source fails.
-pub(crate) fn fresh_nonce() -> Option<Nonce> {
+/// Generates a challenge nonce. `None` if the system's random source fails.
+pub(crate) fn generate_nonce() -> Option<Nonce> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).ok()?;
     Some(Nonce(bytes))
@@ -48,13 +50,13 @@ impl Claim {
     /// # Errors
     ///
     /// The close to send, which is the same for every invalid proof.
-    pub(crate) fn check(self, identity: &HostIdentity) -> Result<VerifiedPeer, Close> {
+    pub(crate) fn verify(self, identity: &HostIdentity) -> Result<VerifiedPeer, Close> {
         let held = match self.policy {
             ReadPolicy::Unavailable => return Err(Close::TryAgainLater),
-            _ if ContentId::parse(&self.space).is_err() => Held::Nothing,
-            ReadPolicy::NotHosted => Held::Nothing,
-            ReadPolicy::Public => Held::Public,
-            ReadPolicy::Private { read_key } => Held::Private {
+            _ if ContentId::parse(&self.space).is_err() => SpaceAccess::NotHosted,
+            ReadPolicy::NotHosted => SpaceAccess::NotHosted,
+            ReadPolicy::Public => SpaceAccess::Public,
+            ReadPolicy::Private { read_key } => SpaceAccess::Private {
                 current_read_key: read_key,
             },
         };
@@ -62,14 +64,14 @@ impl Claim {
             node: &identity.did,
             nonce: &self.nonce,
             space: &self.space,
-            held,
+            access: held,
         };
-        let admitted = proof(&self.hello, &view).verify()?;
+        let admitted = prepare_proof(&self.hello, &view).verify()?;
         let label = welcome_label(&self.space, &identity.did, &self.hello.nonce);
         let signature = identity.signing_key.sign(&label);
         Ok(VerifiedPeer {
             peer: admitted.client,
-            read_key: admitted.on,
+            read_key: admitted.read_key,
             welcome: write_welcome(&identity.did, &signature),
         })
     }
@@ -80,14 +82,14 @@ mod tests {
     use super::*;
     use minca_record::signing::SigningKey;
     use minca_sync::frame::Frame;
-    use minca_sync::handshake::{Challenge, ClientView, check_welcome, read_hello, write_hello};
+    use minca_sync::handshake::{Challenge, ClientView, check_welcome, parse_hello, write_hello};
 
     fn key(byte: u8) -> SigningKey {
         SigningKey::from_scalar(&[byte; 32]).unwrap()
     }
 
     fn claim(space: &str, policy: ReadPolicy) -> Result<VerifiedPeer, Close> {
-        let identity = HostIdentity::of(key(1));
+        let identity = HostIdentity::new(key(1));
         let (session, read) = (key(2), key(3));
         let nonce = Nonce([4; 16]);
         let did = session.did();
@@ -104,12 +106,12 @@ mod tests {
         };
         let hello = write_hello(&client, &challenge, &session, &[&read], None);
         let claim = Claim {
-            hello: read_hello(Frame::Text(hello.as_bytes())).unwrap(),
+            hello: parse_hello(Frame::Text(hello.as_bytes())).unwrap(),
             space: space.to_owned(),
             nonce,
             policy,
         };
-        let verified = claim.check(&identity)?;
+        let verified = claim.verify(&identity)?;
         let welcome = Frame::Text(verified.welcome.as_bytes());
         assert_eq!(check_welcome(welcome, &client, &challenge, 0), Ok(()));
         assert_eq!(verified.peer, did);

@@ -20,17 +20,20 @@ where
 {
     let (connection, link) = (route.id(), route.link());
     let mut window = Window::new(INBOUND_WINDOW);
-    let mut ahead: Option<Bytes> = None;
+    let mut read_ahead: Option<Bytes> = None;
     while !peer.permit.mailbox.is_detached() {
-        window.returned(peer.permit.mailbox.take_credit());
-        let reading = ahead.is_none() && peer.permit.mailbox.unsent_bytes() <= OUTBOUND_WINDOW;
-        let in_flight = window.outstanding() + ahead.as_ref().map_or(0, Bytes::len);
-        let may_send = ahead
+        window.add_credit(peer.permit.mailbox.take_credit());
+        let reading = read_ahead.is_none() && peer.permit.mailbox.unsent_bytes() <= OUTBOUND_WINDOW;
+        let in_flight = window.outstanding() + read_ahead.as_ref().map_or(0, Bytes::len);
+        let may_send = read_ahead
             .as_ref()
             .is_some_and(|message| window.may_send(message.len()));
         let owes_credit = peer.credit >= CREDIT_BATCH;
-        let wanted = (may_send || owes_credit).then_some(link);
-        match peer.next_event(reading, in_flight, wanted, None).await {
+        let link_to_reserve = (may_send || owes_credit).then_some(link);
+        match peer
+            .next_event(reading, in_flight, link_to_reserve, None)
+            .await
+        {
             Err(end) => return end,
             Ok(Event::Woken) => {}
             Ok(Event::LinkDown) => break,
@@ -38,7 +41,7 @@ where
                 let metrics = &peer.shared.metrics;
                 metrics.messages.with_label_values(&["binary"]).inc();
                 metrics.bytes_in.inc_by(message.len() as u64);
-                ahead = Some(message);
+                read_ahead = Some(message);
             }
             Ok(Event::Message(_)) => {
                 let metrics = &peer.shared.metrics;
@@ -50,8 +53,8 @@ where
                 slot.send(ToWorker::Credit { connection, bytes });
             }
             Ok(Event::Slot(slot)) => {
-                if let Some(bytes) = ahead.take() {
-                    window.sent(bytes.len());
+                if let Some(bytes) = read_ahead.take() {
+                    window.record_sent(bytes.len());
                     slot.send(ToWorker::Message { connection, bytes });
                 }
             }
@@ -59,7 +62,7 @@ where
     }
     // The worker's last acknowledgements may still be in flight. It gets no further requests,
     // because it would answer them under access rules that the new owner may have changed.
-    drop(ahead);
+    drop(read_ahead);
     let deadline = Instant::now() + peer.shared.timeouts.grace;
     loop {
         if let Err(end) = peer.next_event(false, 0, None, Some(deadline)).await {

@@ -33,7 +33,7 @@ async fn run<S>(peer: &mut Peer<S>, target: String)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // The route lives until the socket is closed, which is when the worker is told.
+    // The worker is notified when the route is dropped, so keep it until the socket has closed.
     let route = Box::pin(handshake::run(peer, target)).await;
     let end = match &route {
         Ok(route) => serve_admitted(peer, route).await,
@@ -61,10 +61,11 @@ where
             .close(CloseCommand::AfterOutput(Close::ShuttingDown.code()));
     }
     let end = relay::run(peer, route).await;
-    let is = |close: Close| matches!(end, Disconnect::Close { code, .. } if code == close.code());
-    if is(Close::ShuttingDown) || is(Close::InternalError) {
+    let closed_with =
+        |close: Close| matches!(end, Disconnect::Close { code, .. } if code == close.code());
+    if closed_with(Close::ShuttingDown) || closed_with(Close::InternalError) {
         peer.permit.allow_redial();
-    } else if is(Close::TooBig) {
+    } else if closed_with(Close::TooBig) {
         let connection = route.id();
         let report = route.link().send(ToWorker::Oversized { connection });
         let _ = Box::pin(timeout(peer.shared.timeouts.grace, report)).await;

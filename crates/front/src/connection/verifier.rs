@@ -6,9 +6,9 @@ use tokio::sync::Semaphore;
 /// Limits concurrent verifications and tracks the queue length.
 #[derive(Debug)]
 pub(crate) struct Verifier {
-    running: Semaphore,
-    waiting: AtomicUsize,
-    queue: usize,
+    permits: Semaphore,
+    queued: AtomicUsize,
+    max_queued: usize,
 }
 
 struct QueueGuard<'a>(&'a AtomicUsize);
@@ -20,18 +20,18 @@ impl Drop for QueueGuard<'_> {
 }
 
 impl Verifier {
-    pub(crate) fn new(threads: usize, queue: usize) -> Self {
+    pub(crate) fn new(threads: usize, max_queued: usize) -> Self {
         Self {
-            running: Semaphore::new(threads.max(1)),
-            waiting: AtomicUsize::new(0),
-            queue,
+            permits: Semaphore::new(threads.max(1)),
+            queued: AtomicUsize::new(0),
+            max_queued,
         }
     }
 
     /// Whether new upgrades should be refused. Accepted handshakes still queue, bounded by the
     /// socket limits.
     pub(crate) fn is_full(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) >= self.queue
+        self.queued.load(Ordering::Relaxed) >= self.max_queued
     }
 
     /// Runs `check` once a permit is free. Only counted checks fill the queue. `None` after a panic
@@ -43,10 +43,10 @@ impl Verifier {
     {
         let permit = {
             let _queued = is_counted.then(|| {
-                self.waiting.fetch_add(1, Ordering::Relaxed);
-                QueueGuard(&self.waiting)
+                self.queued.fetch_add(1, Ordering::Relaxed);
+                QueueGuard(&self.queued)
             });
-            self.running.acquire().await.ok()?
+            self.permits.acquire().await.ok()?
         };
         let result = tokio::task::spawn_blocking(check).await.ok();
         drop(permit);
@@ -63,21 +63,21 @@ mod tests {
     #[tokio::test]
     async fn checks_queue_and_report_a_full_queue() {
         let verifier = Arc::new(Verifier::new(1, 1));
-        let (go, wait) = sync_channel::<()>(0);
-        let (began, started) = sync_channel::<()>(1);
+        let (release_tx, release_rx) = sync_channel::<()>(0);
+        let (started_tx, started_rx) = sync_channel::<()>(1);
         let running = tokio::spawn({
             let verifier = Arc::clone(&verifier);
             async move {
                 verifier
                     .run(true, move || {
-                        began.send(()).unwrap();
-                        wait.recv().unwrap();
+                        started_tx.send(()).unwrap();
+                        release_rx.recv().unwrap();
                         1
                     })
                     .await
             }
         });
-        tokio::task::spawn_blocking(move || started.recv().unwrap())
+        tokio::task::spawn_blocking(move || started_rx.recv().unwrap())
             .await
             .unwrap();
         assert!(!verifier.is_full());
@@ -88,7 +88,7 @@ mod tests {
         while !verifier.is_full() {
             tokio::task::yield_now().await;
         }
-        go.send(()).unwrap();
+        release_tx.send(()).unwrap();
         assert_eq!(running.await.unwrap(), Some(1));
         assert_eq!(queued.await.unwrap(), Some(2));
         assert!(!verifier.is_full());

@@ -20,7 +20,7 @@ const MAX_UNSENT: u32 = 16 << 10;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Connections being rejected at once. Each holds a descriptor.
+/// Maximum concurrent rejections. Each holds a file descriptor.
 const MAX_REJECTIONS: usize = 32;
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -82,13 +82,13 @@ struct Connection {
 
 /// The built-in routes, merged with `extra`.
 pub(crate) fn routes(shared: &Arc<Shared>, extra: Option<Router>) -> Router {
-    let own = Router::new()
+    let built_in = Router::new()
         .route("/health", get(health))
         .fallback(upgrade_required)
         .with_state(Arc::clone(shared));
     match extra {
-        Some(extra) => own.merge(extra),
-        None => own,
+        Some(extra) => built_in.merge(extra),
+        None => built_in,
     }
 }
 
@@ -153,7 +153,7 @@ where
         }
     };
     let max_age = shared.timeouts.http;
-    let ended = tokio::select! {
+    let result = tokio::select! {
         ended = poll_fn(|cx| conn.poll_without_shutdown(cx)) => Some(ended),
         () = async {
             tokio::select! {
@@ -162,18 +162,18 @@ where
             }
         } => {
             std::pin::Pin::new(&mut conn).graceful_shutdown();
-            let rest = poll_fn(|cx| conn.poll_without_shutdown(cx));
-            timeout(max_age, rest).await.ok()
+            let remaining = poll_fn(|cx| conn.poll_without_shutdown(cx));
+            timeout(max_age, remaining).await.ok()
         }
     };
-    let ended = ended?;
+    let result = result?;
     let parts = conn.into_parts();
     let mut io = parts.io.into_inner();
     let outcome = {
         let mut outcome = connection.outcome.lock();
         std::mem::take(&mut *outcome)
     };
-    if let (Ok(()), Some((permit, target))) = (&ended, outcome.upgraded) {
+    if let (Ok(()), Some((permit, target))) = (&result, outcome.upgraded) {
         return Some(Upgrade {
             io,
             unread: parts.read_buf.to_vec(),
@@ -181,7 +181,7 @@ where
             target,
         });
     }
-    if let Err(error) = &ended {
+    if let Err(error) = &result {
         tracing::debug!(%error, "an HTTP connection failed");
         // An idle keep-alive connection is closed without a response.
         if error.is_timeout() && !outcome.has_responded {
@@ -199,7 +199,7 @@ where
     let _ = timeout(LINGER, async {
         io.shutdown().await?;
         let mut discarded = [0; 1024];
-        while ended.is_err() && io.read(&mut discarded).await? > 0 {}
+        while result.is_err() && io.read(&mut discarded).await? > 0 {}
         Ok::<_, std::io::Error>(())
     })
     .await;
@@ -217,7 +217,7 @@ impl Connection {
     async fn route(&self, mut request: Request<Body>) -> Response<Body> {
         let shared = &self.shared;
         let address = self.client_address(request.headers());
-        if shared.suspended.has(address) {
+        if shared.suspended.contains(address) {
             return self.too_many_requests("suspended");
         }
         if !request.method().is_safe() && shared.is_stopping.load(Relaxed) {

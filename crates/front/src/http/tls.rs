@@ -108,7 +108,10 @@ impl Tls {
                 continue;
             };
             let error = reloaded.err().map(|error| error.to_string());
-            if let Some(error) = error.as_ref().filter(|it| Some(*it) != last_error.as_ref()) {
+            if let Some(error) = error
+                .as_ref()
+                .filter(|error| Some(*error) != last_error.as_ref())
+            {
                 tracing::warn!(%error, "cannot reload the TLS certificate; still serving the previous one");
             }
             last_error = error;
@@ -141,7 +144,8 @@ impl ResolvesServerCert for CertificateFiles {
 }
 
 fn read_pair(chain_file: &Path, key_file: &Path) -> Result<CertifiedKey, TlsError> {
-    let read = |path: &Path| std::fs::read(path).map_err(|it| TlsError::Read(path.to_owned(), it));
+    let read =
+        |path: &Path| std::fs::read(path).map_err(|error| TlsError::Read(path.to_owned(), error));
     let invalid_chain = || TlsError::Certificate(chain_file.to_owned());
     let chain = CertificateDer::pem_slice_iter(&read(chain_file)?)
         .collect::<Result<Vec<_>, _>>()

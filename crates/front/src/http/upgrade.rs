@@ -28,11 +28,11 @@ pub(crate) fn validate(request: &request::Parts) -> Result<HeaderValue, StatusCo
     {
         return Err(StatusCode::BAD_REQUEST);
     }
-    let key = only(headers, SEC_WEBSOCKET_KEY).ok_or(StatusCode::BAD_REQUEST)?;
+    let key = single_value(headers, SEC_WEBSOCKET_KEY).ok_or(StatusCode::BAD_REQUEST)?;
     if !STANDARD.decode(key).is_ok_and(|nonce| nonce.len() == 16) {
         return Err(StatusCode::BAD_REQUEST);
     }
-    let version = only(headers, SEC_WEBSOCKET_VERSION).ok_or(StatusCode::BAD_REQUEST)?;
+    let version = single_value(headers, SEC_WEBSOCKET_VERSION).ok_or(StatusCode::BAD_REQUEST)?;
     if version != b"13" {
         return Err(StatusCode::UPGRADE_REQUIRED);
     }
@@ -40,7 +40,7 @@ pub(crate) fn validate(request: &request::Parts) -> Result<HeaderValue, StatusCo
 }
 
 /// The header's value, if it occurs exactly once.
-fn only(headers: &HeaderMap, name: HeaderName) -> Option<&[u8]> {
+fn single_value(headers: &HeaderMap, name: HeaderName) -> Option<&[u8]> {
     let mut values = headers.get_all(name).iter();
     let value = values.next()?;
     values.next().is_none().then_some(value.as_bytes())

@@ -14,7 +14,7 @@ pub(crate) struct AddressLimiter {
 /// Released on drop.
 #[derive(Debug)]
 pub(crate) struct AddressPermit {
-    all: Arc<AddressLimiter>,
+    limiter: Arc<AddressLimiter>,
     address: AddressKey,
 }
 
@@ -26,13 +26,13 @@ impl AddressLimiter {
         limit: usize,
     ) -> Option<AddressPermit> {
         let mut counts = self.counts.lock();
-        let has = counts.get(&address).copied().unwrap_or(0);
-        if has >= limit {
+        let count = counts.get(&address).copied().unwrap_or(0);
+        if count >= limit {
             return None;
         }
-        counts.insert(address, has + 1);
+        counts.insert(address, count + 1);
         Some(AddressPermit {
-            all: Arc::clone(self),
+            limiter: Arc::clone(self),
             address,
         })
     }
@@ -40,7 +40,7 @@ impl AddressLimiter {
 
 impl Drop for AddressPermit {
     fn drop(&mut self) {
-        let mut counts = self.all.counts.lock();
+        let mut counts = self.limiter.counts.lock();
         if let Some(count) = counts.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
@@ -56,15 +56,15 @@ mod tests {
 
     #[test]
     fn addresses_are_counted_separately_and_removed_when_idle() {
-        let all = Arc::new(AddressLimiter::default());
+        let limiter = Arc::new(AddressLimiter::default());
         let [one, two] = [1, 2].map(|last| AddressKey::of([192, 0, 2, last].into()));
-        let first = all.try_acquire(one, 1);
+        let first = limiter.try_acquire(one, 1);
         assert!(first.is_some());
-        assert!(all.try_acquire(one, 1).is_none());
-        let second = all.try_acquire(two, 1);
+        assert!(limiter.try_acquire(one, 1).is_none());
+        let second = limiter.try_acquire(two, 1);
         assert!(second.is_some());
         drop((first, second));
-        assert!(all.counts.lock().is_empty());
-        assert!(all.try_acquire(one, 0).is_none());
+        assert!(limiter.counts.lock().is_empty());
+        assert!(limiter.try_acquire(one, 0).is_none());
     }
 }

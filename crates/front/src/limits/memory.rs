@@ -42,9 +42,10 @@ struct AddressUsage {
     backlog: usize,
     /// Sockets that pin at least a fair share. Only these are evicted.
     heavy: HashMap<ConnectionId, (MemoryUsage, Arc<Mailbox>)>,
-    /// Bytes that heavy sockets pin in incomplete messages. `others` is the rest.
-    unfinished: usize,
-    others: usize,
+    /// Bytes that heavy sockets pin in incomplete messages.
+    incomplete: usize,
+    /// All other bytes that heavy sockets pin.
+    other_pinned: usize,
 }
 
 /// One socket's buffered bytes.
@@ -55,9 +56,9 @@ pub(crate) struct MemoryUsage {
     /// Whether the peer's own rate limit is delaying them.
     pub(crate) is_throttled: bool,
     /// The incomplete inbound message.
-    pub(crate) unfinished: usize,
+    pub(crate) incomplete: usize,
     /// When that message began.
-    pub(crate) unfinished_since: Option<Instant>,
+    pub(crate) incomplete_since: Option<Instant>,
     /// Queued output.
     pub(crate) unsent: usize,
 }
@@ -74,17 +75,17 @@ pub(crate) struct MemoryShare {
 
 impl MemoryUsage {
     fn bytes(&self) -> usize {
-        self.in_flight + self.unfinished + self.unsent
+        self.in_flight + self.incomplete + self.unsent
     }
 
     /// Pinned bytes, excluding an incomplete message.
-    fn others(&self) -> usize {
+    fn other_pinned(&self) -> usize {
         self.unsent + if self.is_throttled { self.in_flight } else { 0 }
     }
 
     /// Bytes that the peer prevents the host from freeing.
     fn pinned(&self) -> usize {
-        self.unfinished + self.others()
+        self.incomplete + self.other_pinned()
     }
 }
 
@@ -125,22 +126,23 @@ impl MemoryBudget {
         if inner.evicting.is_some() {
             return;
         }
-        let culprit = if inner.total >= self.limit {
+        let offender = if inner.total >= self.limit {
             inner.heaviest.last().map(|(_, heaviest)| *heaviest)
         } else {
-            (inner.of(address) >= self.limit_per_address).then_some(address)
+            (inner.address_bytes(address) >= self.limit_per_address).then_some(address)
         };
-        // Backpressure interrupts honest uploads in mid-message. They resume once the backlog drains.
-        let will_drain = |of: &AddressUsage| {
+        // Backpressure can pause a legitimate upload in mid-message. It resumes once the backlog
+        // drains, so it is not evicted.
+        let will_drain = |usage: &AddressUsage| {
             let (retained, limit) = match inner.total >= self.limit {
                 true => (inner.total - inner.backlog, self.limit),
-                false => (of.bytes - of.backlog, self.limit_per_address),
+                false => (usage.bytes - usage.backlog, self.limit_per_address),
             };
-            of.unfinished > of.others && retained < limit / 4 * 3
+            usage.incomplete > usage.other_pinned && retained < limit / 4 * 3
         };
-        let victim = culprit
-            .and_then(|culprit| inner.addresses.get(&culprit))
-            .filter(|of| !will_drain(of))
+        let victim = offender
+            .and_then(|offender| inner.addresses.get(&offender))
+            .filter(|usage| !will_drain(usage))
             .and_then(AddressUsage::eviction_candidate);
         if let Some((connection, mailbox)) = victim {
             inner.evicting = Some(connection);
@@ -156,18 +158,18 @@ impl MemoryBudget {
 }
 
 impl Inner {
-    fn of(&self, address: AddressKey) -> usize {
-        self.addresses.get(&address).map_or(0, |of| of.bytes)
+    fn address_bytes(&self, address: AddressKey) -> usize {
+        self.addresses.get(&address).map_or(0, |usage| usage.bytes)
     }
 
     /// Updates the totals for a socket's new usage.
-    fn change(&mut self, share: &MemoryShare, to: MemoryUsage) {
+    fn update(&mut self, share: &MemoryShare, to: MemoryUsage) {
         let from = share.usage;
         let address = share.address;
         self.total = (self.total + to.bytes()).saturating_sub(from.bytes());
         let per_address = self.addresses.entry(address).or_default();
         per_address.bytes = (per_address.bytes + to.bytes()).saturating_sub(from.bytes());
-        let backlog = |usage: MemoryUsage| match usage.others() < share.memory.fair_share {
+        let backlog = |usage: MemoryUsage| match usage.other_pinned() < share.memory.fair_share {
             true => usage.in_flight,
             false => 0,
         };
@@ -191,17 +193,17 @@ impl Inner {
 impl AddressUsage {
     /// Bytes pinned by the address's heavy sockets.
     fn pinned(&self) -> usize {
-        self.unfinished + self.others
+        self.incomplete + self.other_pinned
     }
 
     fn set_heavy(&mut self, share: &MemoryShare, usage: MemoryUsage) {
-        if let Some((was, _)) = self.heavy.remove(&share.connection) {
-            self.unfinished -= was.unfinished;
-            self.others -= was.others();
+        if let Some((previous, _)) = self.heavy.remove(&share.connection) {
+            self.incomplete -= previous.incomplete;
+            self.other_pinned -= previous.other_pinned();
         }
         if usage.pinned() >= share.memory.fair_share {
-            self.unfinished += usage.unfinished;
-            self.others += usage.others();
+            self.incomplete += usage.incomplete;
+            self.other_pinned += usage.other_pinned();
             let entry = (usage, Arc::clone(&share.mailbox));
             self.heavy.insert(share.connection, entry);
         }
@@ -211,10 +213,10 @@ impl AddressUsage {
     /// the most.
     fn eviction_candidate(&self) -> Option<(ConnectionId, Arc<Mailbox>)> {
         let heavy = self.heavy.iter();
-        let victim = if self.unfinished > self.others {
+        let victim = if self.incomplete > self.other_pinned {
             heavy
-                .filter(|(_, (usage, _))| usage.unfinished > 0)
-                .min_by_key(|(connection, (usage, _))| (usage.unfinished_since, **connection))
+                .filter(|(_, (usage, _))| usage.incomplete > 0)
+                .min_by_key(|(connection, (usage, _))| (usage.incomplete_since, **connection))
         } else {
             heavy.max_by_key(|(connection, (usage, _))| (usage.pinned(), **connection))
         };
@@ -229,7 +231,7 @@ impl MemoryShare {
             return;
         }
         let mut inner = self.memory.inner.lock();
-        inner.change(self, usage);
+        inner.update(self, usage);
         self.usage = usage;
         self.memory.metrics.message_memory.set(inner.total as i64);
         self.memory.evict_if_needed(inner, self.address);
@@ -238,7 +240,8 @@ impl MemoryShare {
     /// Whether both the global and the address's budget allow reading.
     pub(crate) fn may_read(&self) -> bool {
         let inner = self.memory.inner.lock();
-        if inner.total < self.memory.limit && inner.of(self.address) < self.memory.limit_per_address
+        if inner.total < self.memory.limit
+            && inner.address_bytes(self.address) < self.memory.limit_per_address
         {
             return true;
         }
@@ -251,7 +254,7 @@ impl MemoryShare {
 impl Drop for MemoryShare {
     fn drop(&mut self) {
         let mut inner = self.memory.inner.lock();
-        inner.change(self, MemoryUsage::default());
+        inner.update(self, MemoryUsage::default());
         if inner.evicting == Some(self.connection) {
             inner.evicting = None;
         }
@@ -266,7 +269,7 @@ mod tests {
     use std::time::Duration;
 
     /// A budget of 100 bytes, 60 per address. The fair share is 10.
-    fn memory() -> Arc<MemoryBudget> {
+    fn budget() -> Arc<MemoryBudget> {
         let limits = Limits {
             message_memory: 100,
             message_memory_per_address: 60,
@@ -304,10 +307,10 @@ mod tests {
         }
     }
 
-    fn unfinished(bytes: usize, since: Instant) -> MemoryUsage {
+    fn incomplete(bytes: usize, since: Instant) -> MemoryUsage {
         MemoryUsage {
-            unfinished: bytes,
-            unfinished_since: Some(since),
+            incomplete: bytes,
+            incomplete_since: Some(since),
             ..MemoryUsage::default()
         }
     }
@@ -318,7 +321,7 @@ mod tests {
 
     #[test]
     fn unread_output_evicts_the_heaviest_address_one_socket_at_a_time() {
-        let memory = memory();
+        let memory = budget();
         let mut greedy: Vec<_> = (0..3).map(|n| socket(&memory, n, 1)).collect();
         let mut single = socket(&memory, 3, 2);
         let mut other = socket(&memory, 4, 3);
@@ -346,7 +349,7 @@ mod tests {
 
     #[test]
     fn only_throttled_sockets_are_evicted_for_inbound_messages() {
-        let memory = memory();
+        let memory = budget();
         let mut greedy: Vec<_> = (0..3).map(|n| socket(&memory, n, 1)).collect();
         let mut waiting = socket(&memory, 3, 2);
         waiting.set(in_flight(50));
@@ -368,31 +371,31 @@ mod tests {
 
     #[test]
     fn eviction_continues_until_within_budget() {
-        let memory = memory();
+        let memory = budget();
         let mut sockets: Vec<_> = (0..4u8).map(|n| socket(&memory, n.into(), n)).collect();
         for share in &mut sockets {
             share.set(unsent(40));
         }
-        let mut ended = 0;
+        let mut evictions = 0;
         while let Some(index) = sockets.iter().position(is_evicted) {
             assert!(memory.is_full());
             sockets.remove(index);
-            ended += 1;
+            evictions += 1;
         }
-        assert_eq!(ended, 2);
+        assert_eq!(evictions, 2);
         assert!(!memory.is_full());
     }
 
     #[test]
     fn the_oldest_incomplete_message_of_the_heaviest_address_is_evicted() {
-        let memory = memory();
+        let memory = budget();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut older = socket(&memory, 0, 1);
-        older.set(unfinished(45, at(0)));
+        older.set(incomplete(45, at(0)));
         let mut heaviest: Vec<_> = (1..4).map(|n| socket(&memory, n, 2)).collect();
         for (share, (bytes, since)) in heaviest.iter_mut().zip([(20, 3), (15, 1), (20, 2)]) {
-            share.set(unfinished(bytes, at(since)));
+            share.set(incomplete(bytes, at(since)));
         }
         assert!(memory.is_full());
         let evicted: Vec<_> = heaviest.iter().map(is_evicted).collect();
@@ -404,10 +407,10 @@ mod tests {
     fn an_upload_is_paused_and_not_dropped_while_the_backlog_can_drain() {
         // The limit of one address, then the global one.
         for (address, backlog) in [(1, 40), (2, 80)] {
-            let memory = memory();
+            let memory = budget();
             let (mut upload, mut other) = (socket(&memory, 0, 1), socket(&memory, 1, address));
             other.set(in_flight(backlog));
-            upload.set(unfinished(20, Instant::now()));
+            upload.set(incomplete(20, Instant::now()));
             assert!(!upload.may_read() && !is_evicted(&upload));
             other.set(in_flight(0));
             assert!(upload.may_read());
@@ -416,7 +419,7 @@ mod tests {
 
     #[test]
     fn an_address_over_budget_loses_only_its_own_sockets() {
-        let memory = memory();
+        let memory = budget();
         let mut other = socket(&memory, 1, 2);
         other.set(unsent(35));
         let mut waiting = socket(&memory, 2, 1);
@@ -434,7 +437,7 @@ mod tests {
 
     #[test]
     fn backlog_and_usage_below_the_fair_share_cause_no_eviction() {
-        let memory = memory();
+        let memory = budget();
         let mut sockets: Vec<_> = (0..4u8).map(|n| socket(&memory, n.into(), n)).collect();
         for share in &mut sockets {
             share.set(MemoryUsage {

@@ -42,12 +42,12 @@ mod tests {
     const MIN_RATE: u32 = 4096;
 
     /// How long a peer that reads `bytes` per interval stays connected, up to a day.
-    fn lifetime(bytes: usize, every: Duration) -> Duration {
+    fn time_connected(bytes: usize, interval: Duration) -> Duration {
         let start = Instant::now();
         let mut timer = SendTimer::started(start, TIMEOUT);
         let mut now = start;
         while now < start + Duration::from_secs(86_400) {
-            now += every;
+            now += interval;
             if timer.deadline() <= now {
                 break;
             }
@@ -59,17 +59,17 @@ mod tests {
     #[test]
     fn a_trickle_barely_extends_the_deadline() {
         let second = Duration::from_secs(1);
-        assert_eq!(lifetime(1, second), TIMEOUT + second);
-        assert!(lifetime(2048, second) <= TIMEOUT * 2);
+        assert_eq!(time_connected(1, second), TIMEOUT + second);
+        assert!(time_connected(2048, second) <= TIMEOUT * 2);
     }
 
     #[test]
     fn ten_kilobytes_per_second_suffice_even_in_bursts() {
-        let a_day = Duration::from_secs(86_400);
+        let one_day = Duration::from_secs(86_400);
         for seconds in [1, 7, 38, 59] {
             let every = Duration::from_secs(seconds);
             assert!(
-                lifetime(10_000 * seconds as usize, every) >= a_day,
+                time_connected(10_000 * seconds as usize, every) >= one_day,
                 "{seconds}"
             );
         }

@@ -32,23 +32,24 @@ pub(crate) struct SocketRegistry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    last: u64,
+    last_id: u64,
     connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
     /// Pending handshakes that have not been evicted, oldest first.
-    unadmitted: BTreeMap<ConnectionId, Arc<Mailbox>>,
+    pending: BTreeMap<ConnectionId, Arc<Mailbox>>,
     /// Handshakes that were held and are not yet admitted.
     held: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
-    sweep_at: usize,
+    prune_threshold: usize,
 }
 
 #[derive(Debug)]
 struct AddressUsage {
     open: usize,
-    unadmitted: usize,
-    new: TokenBucket,
-    /// Sockets that the host closed for its own reasons. As many new ones skip the handshake limits.
+    pending: usize,
+    upgrade_rate: TokenBucket,
+    /// The number of sockets that the host closed for its own reasons. The same number of new
+    /// sockets is exempt from the handshake limits.
     redials: usize,
 }
 
@@ -64,7 +65,7 @@ pub(crate) struct SocketPermit {
 }
 
 /// Smaller address maps are never pruned.
-const MIN_SWEEP_SIZE: usize = 1024;
+const MIN_PRUNE_SIZE: usize = 1024;
 
 impl SocketRegistry {
     pub(crate) fn new(
@@ -89,7 +90,7 @@ impl SocketRegistry {
         let limits = &self.limits;
         let mut inner = self.inner.lock();
         // Checked under the lock, so that `close_suspended` cannot miss a concurrent registration.
-        if self.suspended.has(address) {
+        if self.suspended.contains(address) {
             self.metrics.record_limit("suspended");
             return Err(Rejection::Address);
         }
@@ -103,39 +104,42 @@ impl SocketRegistry {
             .entry(address)
             .or_insert_with(|| AddressUsage {
                 open: 0,
-                unadmitted: 0,
+                pending: 0,
                 redials: 0,
-                new: TokenBucket::full(limits.new_per_address, now),
+                upgrade_rate: TokenBucket::full(limits.connection_rate_per_address, now),
             });
         let is_redial = per_address.redials > 0;
-        let over = if per_address.open >= limits.sockets_per_address {
+        let exceeded_limit = if per_address.open >= limits.sockets_per_address {
             Some("sockets_per_address")
         } else if is_redial {
             None
-        } else if per_address.unadmitted >= limits.unadmitted_per_address {
+        } else if per_address.pending >= limits.pending_handshakes_per_address {
             Some("pending_handshakes_per_address")
-        } else if !per_address.new.try_take(limits.new_per_address, now) {
+        } else if !per_address
+            .upgrade_rate
+            .try_take(limits.connection_rate_per_address, now)
+        {
             Some("connection_rate_per_address")
         } else {
             None
         };
-        if let Some(limit) = over {
+        if let Some(limit) = exceeded_limit {
             self.metrics.record_limit(limit);
             return Err(Rejection::Address);
         }
         per_address.open += 1;
         per_address.redials -= usize::from(is_redial);
-        per_address.unadmitted += usize::from(!is_redial);
-        inner.last += 1;
-        let connection = ConnectionId(inner.last);
+        per_address.pending += usize::from(!is_redial);
+        inner.last_id += 1;
+        let connection = ConnectionId(inner.last_id);
         let mailbox = Arc::new(Mailbox::default());
         let entry = (address, Arc::clone(&mailbox));
         inner.connections.insert(connection, entry);
         if !is_redial {
-            inner.unadmitted.insert(connection, Arc::clone(&mailbox));
+            inner.pending.insert(connection, Arc::clone(&mailbox));
         }
-        if inner.unadmitted.len() > limits.unadmitted
-            && let Some((_, oldest)) = inner.unadmitted.pop_first()
+        if inner.pending.len() > limits.pending_handshakes
+            && let Some((_, oldest)) = inner.pending.pop_first()
         {
             oldest.close(CloseCommand::Immediate(Close::NoHello.code()));
             self.metrics.record_limit("pending_handshakes");
@@ -159,7 +163,7 @@ impl SocketRegistry {
     /// Closes the sockets of suspended addresses.
     pub(crate) fn close_suspended(&self) {
         let command = CloseCommand::Immediate(Close::TryAgainLater.code());
-        self.close_matching(command, |address, _| self.suspended.has(address));
+        self.close_matching(command, |address, _| self.suspended.contains(address));
     }
 
     fn close_matching(
@@ -180,13 +184,14 @@ impl SocketRegistry {
 
 impl Inner {
     fn prune_idle_addresses(&mut self, limits: &Limits, now: Instant) {
-        if self.addresses.len() < self.sweep_at.max(MIN_SWEEP_SIZE) {
+        if self.addresses.len() < self.prune_threshold.max(MIN_PRUNE_SIZE) {
             return;
         }
-        let rate = limits.new_per_address;
-        self.addresses
-            .retain(|_, per_address| per_address.open > 0 || !per_address.new.is_full(rate, now));
-        self.sweep_at = self.addresses.len() * 2;
+        let rate = limits.connection_rate_per_address;
+        self.addresses.retain(|_, per_address| {
+            per_address.open > 0 || !per_address.upgrade_rate.is_full(rate, now)
+        });
+        self.prune_threshold = self.addresses.len() * 2;
     }
 }
 
@@ -234,9 +239,9 @@ impl SocketPermit {
             return;
         }
         let mut inner = self.sockets.inner.lock();
-        inner.unadmitted.remove(&self.connection);
+        inner.pending.remove(&self.connection);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
-            per_address.unadmitted -= 1;
+            per_address.pending -= 1;
         }
     }
 }
@@ -246,10 +251,10 @@ impl Drop for SocketPermit {
         let mut inner = self.sockets.inner.lock();
         inner.held -= usize::from(self.is_held);
         inner.connections.remove(&self.connection);
-        inner.unadmitted.remove(&self.connection);
+        inner.pending.remove(&self.connection);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
             per_address.open -= 1;
-            per_address.unadmitted -= usize::from(self.is_pending);
+            per_address.pending -= usize::from(self.is_pending);
         }
     }
 }
@@ -293,7 +298,7 @@ mod tests {
     fn addresses_are_limited_separately() {
         let sockets = sockets(|limits| {
             limits.sockets_per_address = 3;
-            limits.unadmitted_per_address = 2;
+            limits.pending_handshakes_per_address = 2;
         });
         let now = Instant::now();
         let mut first = sockets.try_acquire(address(1), now).unwrap();
@@ -337,7 +342,7 @@ mod tests {
 
     #[test]
     fn the_oldest_pending_handshake_is_evicted() {
-        let sockets = sockets(|limits| limits.unadmitted = 2);
+        let sockets = sockets(|limits| limits.pending_handshakes = 2);
         let now = Instant::now();
         let mut first = sockets.try_acquire(address(1), now).unwrap();
         first.clear_pending();
@@ -356,19 +361,19 @@ mod tests {
     #[test]
     fn idle_addresses_are_pruned() {
         let sockets = sockets(|limits| {
-            limits.new_per_address = Rate {
+            limits.connection_rate_per_address = Rate {
                 per_second: 1,
                 burst: 2,
             };
         });
         let now = Instant::now();
-        for n in 0..MIN_SWEEP_SIZE {
+        for n in 0..MIN_PRUNE_SIZE {
             let address = AddressKey::of([10, 0, (n >> 8) as u8, n as u8].into());
             drop(sockets.try_acquire(address, now).unwrap());
         }
-        assert_eq!(sockets.inner.lock().addresses.len(), MIN_SWEEP_SIZE);
+        assert_eq!(sockets.inner.lock().addresses.len(), MIN_PRUNE_SIZE);
         let later = now + Duration::from_secs(60);
-        let _stays = sockets.try_acquire(address(1), later).unwrap();
+        let _permit = sockets.try_acquire(address(1), later).unwrap();
         assert_eq!(sockets.inner.lock().addresses.len(), 1);
     }
 }

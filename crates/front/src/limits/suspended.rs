@@ -13,15 +13,15 @@ impl SuspendedAddresses {
     /// Replaces the set.
     pub fn set(&self, addresses: impl IntoIterator<Item = AddressKey>) {
         let addresses = addresses.into_iter().collect();
-        self.0.send_if_modified(|known| {
-            let is_new = *known != addresses;
-            *known = addresses;
-            is_new
+        self.0.send_if_modified(|current| {
+            let has_changed = *current != addresses;
+            *current = addresses;
+            has_changed
         });
     }
 
     /// Whether an address is suspended.
-    pub fn has(&self, address: AddressKey) -> bool {
+    pub fn contains(&self, address: AddressKey) -> bool {
         self.0.borrow().contains(&address)
     }
 

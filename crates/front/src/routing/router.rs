@@ -80,8 +80,8 @@ impl Router {
         futures::future::join(follow_map, coalesce_refreshes).await;
     }
 
-    /// An unowned shard has not moved: its lease may be renewed after a database outage, and no
-    /// other worker can change its spaces meanwhile.
+    /// A shard without an owner has not moved. Its lease may be renewed after a database outage,
+    /// and until then no other worker can change its spaces.
     fn has_moved(&self, space: &ContentId, worker: &WorkerRef) -> bool {
         let owner = self.directory.owner(space);
         owner.is_some_and(|owner| owner != *worker)

@@ -19,18 +19,18 @@ pub(crate) enum HeartbeatAction {
 /// The times of a socket's pings and last activity.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Heartbeat {
-    next: Instant,
-    last: Option<Instant>,
-    before_last: Option<Instant>,
+    next_ping: Instant,
+    last_ping: Option<Instant>,
+    second_last_ping: Option<Instant>,
     last_activity: Instant,
 }
 
 impl Heartbeat {
     pub(crate) fn new(now: Instant, interval: Duration) -> Self {
         Self {
-            next: now + interval,
-            last: None,
-            before_last: None,
+            next_ping: now + interval,
+            last_ping: None,
+            second_last_ping: None,
             last_activity: now,
         }
     }
@@ -41,23 +41,23 @@ impl Heartbeat {
     }
 
     /// When to call [`tick`](Self::tick) next.
-    pub(crate) fn due(&self) -> Instant {
-        self.next
+    pub(crate) fn deadline(&self) -> Instant {
+        self.next_ping
     }
 
     pub(crate) fn tick(&mut self, now: Instant, interval: Duration) -> HeartbeatAction {
-        if now < self.next {
+        if now < self.next_ping {
             return HeartbeatAction::Wait;
         }
         if self
-            .before_last
+            .second_last_ping
             .is_some_and(|ping| self.last_activity < ping)
         {
             return HeartbeatAction::Dead;
         }
-        self.before_last = self.last;
-        self.last = Some(now);
-        self.next = now + interval;
+        self.second_last_ping = self.last_ping;
+        self.last_ping = Some(now);
+        self.next_ping = now + interval;
         HeartbeatAction::Ping
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_socket_is_dead_once_two_pings_went_unanswered() {
+    fn a_silent_socket_is_dead_after_two_unanswered_pings() {
         let start = Instant::now();
         let mut heartbeat = Heartbeat::new(start, INTERVAL);
         assert_eq!(
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_after_the_ping_before_last_keeps_it_alive() {
+    fn activity_delays_the_timeout_by_two_pings() {
         let start = Instant::now();
         let mut heartbeat = Heartbeat::new(start, INTERVAL);
         assert_eq!(
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_in_every_two_intervals_keeps_it_alive_for_ever() {
+    fn activity_every_two_intervals_prevents_the_timeout() {
         let start = Instant::now();
         let mut heartbeat = Heartbeat::new(start, INTERVAL);
         for ping in 1..100 {

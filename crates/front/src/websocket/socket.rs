@@ -2,7 +2,7 @@
 
 use crate::connection::mailbox::Mailbox;
 use crate::websocket::frame::{
-    Decoder, FrameError, Incoming, close_frame, data_frame_head, ping_frame, pong_frame,
+    Decoder, FrameError, Incoming, close_frame, data_frame_header, ping_frame, pong_frame,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -21,25 +21,25 @@ pub(crate) const MAX_READ: usize = MAX_FRAME_READ + MAX_READ_AHEAD;
 pub(crate) struct Socket<S> {
     io: S,
     pub(crate) decoder: Decoder,
-    /// Read and not yet decoded, from `unread_from` on.
+    /// Buffered input. The bytes from `unread_offset` onward have not been decoded.
     unread: Vec<u8>,
-    unread_from: usize,
+    unread_offset: usize,
     writing: Option<OutgoingFrame>,
     /// The payload of the latest unanswered ping (RFC 6455 §5.5.3).
     pong: Option<Bytes>,
-    ping: bool,
+    is_ping_queued: bool,
     texts: VecDeque<Bytes>,
     close: Option<Bytes>,
-    flushed: bool,
-    broken: bool,
-    faulted: bool,
+    is_flushed: bool,
+    has_lost_framing: bool,
+    has_decode_error: bool,
 }
 
 /// A partially written frame.
 struct OutgoingFrame {
-    head: Bytes,
+    header: Bytes,
     payload: Bytes,
-    at: usize,
+    written: usize,
     /// Whether the payload came from the mailbox.
     from_worker: bool,
 }
@@ -60,15 +60,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             io,
             decoder: Decoder::new(message_limit),
             unread,
-            unread_from: 0,
+            unread_offset: 0,
             writing: None,
             pong: None,
-            ping: false,
+            is_ping_queued: false,
             texts: VecDeque::new(),
             close: None,
-            flushed: true,
-            broken: false,
-            faulted: false,
+            is_flushed: true,
+            has_lost_framing: false,
+            has_decode_error: false,
         }
     }
 
@@ -78,28 +78,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return Ok(None);
         }
         let mut used = 0;
-        let fed = self
+        let result = self
             .decoder
-            .feed(&mut self.unread[self.unread_from..], &mut used);
-        self.unread_from += used;
-        if self.unread_from == self.unread.len() {
+            .feed(&mut self.unread[self.unread_offset..], &mut used);
+        self.unread_offset += used;
+        if self.unread_offset == self.unread.len() {
             self.clear_input();
         }
         // An oversized message can be skipped. Any other error loses the frame boundary.
-        self.broken |= matches!(fed, Err(FrameError::Protocol | FrameError::NotUtf8));
-        self.faulted |= fed.is_err();
-        fed
+        self.has_lost_framing |= matches!(result, Err(FrameError::Protocol | FrameError::NotUtf8));
+        self.has_decode_error |= result.is_err();
+        result
     }
 
     fn clear_input(&mut self) {
         self.unread = Vec::new();
-        self.unread_from = 0;
+        self.unread_offset = 0;
     }
 
     /// Returns the number of bytes read, 0 at EOF. All earlier input must have been decoded.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let of_frame = self.decoder.remaining_frame_bytes().min(MAX_FRAME_READ);
-        let mut unread = Vec::with_capacity(of_frame + MAX_READ_AHEAD);
+        let frame_bytes = self.decoder.remaining_frame_bytes().min(MAX_FRAME_READ);
+        let mut unread = Vec::with_capacity(frame_bytes + MAX_READ_AHEAD);
         let count = ready!(poll_read_buf(Pin::new(&mut self.io), cx, &mut unread))?;
         // Under backpressure this buffer can be long-lived.
         unread.shrink_to_fit();
@@ -110,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Discards input and returns whether it contained a close frame. EOF is an error. The decoder
     /// must be discarding.
     pub(crate) fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        while !self.broken {
+        while !self.has_lost_framing {
             match self.next_incoming() {
                 Ok(Some(Incoming::Close(_))) => return Poll::Ready(Ok(true)),
                 Ok(Some(_)) | Err(_) => {}
@@ -125,8 +125,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Whether the decoder has rejected any input.
-    pub(crate) fn is_faulted(&self) -> bool {
-        self.faulted
+    pub(crate) fn has_decode_error(&self) -> bool {
+        self.has_decode_error
     }
 
     /// Whether all buffered input is decoded.
@@ -144,24 +144,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             self.writing = self.next_frame(mailbox);
         }
         let Some(frame) = &mut self.writing else {
-            if !self.flushed {
+            if !self.is_flushed {
                 ready!(Pin::new(&mut self.io).poll_flush(cx))?;
-                self.flushed = true;
+                self.is_flushed = true;
             }
             return Poll::Pending;
         };
-        let in_head = frame.at.min(frame.head.len());
+        let header_written = frame.written.min(frame.header.len());
         let parts = [
-            IoSlice::new(&frame.head[in_head..]),
-            IoSlice::new(&frame.payload[frame.at - in_head..]),
+            IoSlice::new(&frame.header[header_written..]),
+            IoSlice::new(&frame.payload[frame.written - header_written..]),
         ];
         let written = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, &parts))?;
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
-        self.flushed = false;
-        frame.at += written;
-        if frame.at < frame.head.len() + frame.payload.len() {
+        self.is_flushed = false;
+        frame.written += written;
+        if frame.written < frame.header.len() + frame.payload.len() {
             return Poll::Ready(Ok(WriteProgress {
                 bytes: written,
                 message: None,
@@ -177,45 +177,45 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Pongs and pings precede queued messages, and a close frame follows them.
     fn next_frame(&mut self, mailbox: &Mailbox) -> Option<OutgoingFrame> {
-        let alone = |head| OutgoingFrame {
-            head,
+        let control_frame = |header| OutgoingFrame {
+            header,
             payload: Bytes::new(),
-            at: 0,
+            written: 0,
             from_worker: false,
         };
         if let Some(payload) = self.pong.take() {
-            return Some(alone(pong_frame(&payload)));
+            return Some(control_frame(pong_frame(&payload)));
         }
-        if std::mem::take(&mut self.ping) {
-            return Some(alone(ping_frame()));
+        if std::mem::take(&mut self.is_ping_queued) {
+            return Some(control_frame(ping_frame()));
         }
         if let Some(payload) = self.texts.pop_front() {
             return Some(OutgoingFrame {
-                head: data_frame_head(Data::Text, payload.len()),
+                header: data_frame_header(Data::Text, payload.len()),
                 payload,
-                at: 0,
+                written: 0,
                 from_worker: false,
             });
         }
         if let Some(payload) = mailbox.next_outgoing() {
             return Some(OutgoingFrame {
-                head: data_frame_head(Data::Binary, payload.len()),
+                header: data_frame_header(Data::Binary, payload.len()),
                 payload,
-                at: 0,
+                written: 0,
                 from_worker: true,
             });
         }
-        self.close.take().map(alone)
+        self.close.take().map(control_frame)
     }
 
     /// Whether there is unwritten output, excluding the mailbox.
     pub(crate) fn has_output(&self) -> bool {
         self.writing.is_some()
             || self.pong.is_some()
-            || self.ping
+            || self.is_ping_queued
             || !self.texts.is_empty()
             || self.close.is_some()
-            || !self.flushed
+            || !self.is_flushed
     }
 
     pub(crate) fn queue_text(&mut self, text: String) {
@@ -223,7 +223,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     pub(crate) fn queue_ping(&mut self) {
-        self.ping = true;
+        self.is_ping_queued = true;
     }
 
     pub(crate) fn queue_pong(&mut self, payload: Bytes) {
@@ -238,7 +238,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Discards queued output, except a partially written frame.
     pub(crate) fn discard_output(&mut self) {
         self.pong = None;
-        self.ping = false;
+        self.is_ping_queued = false;
         self.texts = VecDeque::new();
     }
 

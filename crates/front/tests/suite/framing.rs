@@ -1,4 +1,4 @@
-//! The WebSocket after admission, byte by byte (04 §4, RFC 6455).
+//! WebSocket framing after admission (04 §4, RFC 6455).
 
 use crate::support::*;
 use link::{CREDIT_BATCH, OUTBOUND_WINDOW, ToFront, ToWorker, Window};
@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// 04 §7.1.
+/// The message size limit in bytes (04 §7.1).
 const MAX_MESSAGE: usize = 16_777_216;
 
 #[tokio::test]
@@ -15,7 +15,7 @@ async fn binary_messages_are_relayed_and_credited() {
     let (mut client, connection) = host.admitted(2).await;
     client.send(FIN | BINARY, b"to the host").await;
     assert_eq!(host.worker.message().await, "to the host");
-    let mut kept_back = 0;
+    let mut withheld_credit = 0;
     for size in [
         0,
         1,
@@ -29,8 +29,8 @@ async fn binary_messages_are_relayed_and_credited() {
         let message = vec![size as u8; size];
         host.worker.send(connection, message.clone()).await;
         assert_eq!(client.read_binary().await, message);
-        kept_back += size;
-        if kept_back >= CREDIT_BATCH {
+        withheld_credit += size;
+        if withheld_credit >= CREDIT_BATCH {
             let credit = host
                 .worker
                 .recv_matching(|message| match message {
@@ -38,7 +38,7 @@ async fn binary_messages_are_relayed_and_credited() {
                     _ => None,
                 })
                 .await;
-            assert_eq!(credit as usize, std::mem::take(&mut kept_back));
+            assert_eq!(credit as usize, std::mem::take(&mut withheld_credit));
         }
     }
     assert_eq!(
@@ -70,7 +70,7 @@ async fn a_pong_echoes_the_ping_payload() {
 }
 
 #[tokio::test]
-async fn one_message_in_4096_fragments_with_pings_between_is_one_message() {
+async fn fragments_interleaved_with_pings_are_reassembled() {
     let mut host = Host::start(|config| config.limits.read_messages.burst = 5000).await;
     let (mut client, _) = host.admitted(2).await;
     let mut bytes = frame(BINARY, &[0]);
@@ -113,23 +113,23 @@ async fn sixteen_mib_are_accepted() {
 #[tokio::test]
 async fn one_byte_over_sixteen_mib_is_refused_before_buffering() {
     let mut host = Host::start(|_| {}).await;
-    // As one frame: its header is enough.
+    // A single frame is rejected from its header alone.
     let (mut client, _) = host.admitted(2).await;
     client
-        .send_raw(&frame_head(FIN | BINARY, MAX_MESSAGE as u64 + 1))
+        .send_raw(&frame_header(FIN | BINARY, MAX_MESSAGE as u64 + 1))
         .await;
     assert_eq!(client.closed().await, Some(1009));
     host.worker
         .recv_matching(|message| matches!(message, link::ToWorker::Oversized { .. }).then_some(()))
         .await;
-    // As fragments: refused at the header that takes the sum over the limit.
+    // A fragmented message is rejected at the header that takes the total over the limit.
     let (mut client, _) = host.admitted(3).await;
     client.send(BINARY, &vec![0; MAX_MESSAGE]).await;
-    client.send_raw(&frame_head(0, 1)).await;
+    client.send_raw(&frame_header(0, 1)).await;
     assert_eq!(client.closed().await, Some(1009));
-    // A length no memory could hold.
+    // The largest length that a header can announce.
     let (mut client, _) = host.admitted(4).await;
-    client.send_raw(&frame_head(FIN | BINARY, u64::MAX)).await;
+    client.send_raw(&frame_header(FIN | BINARY, u64::MAX)).await;
     assert_eq!(client.closed().await, Some(1009));
 }
 
@@ -144,26 +144,26 @@ async fn broken_framing_closes_1002() {
         ("a reserved control opcode", frame(FIN | 11, b"x")),
         ("a fragmented control frame", frame(PING, b"x")),
         ("a long control frame", frame(FIN | PING, &[0; 126])),
-        ("a continuation of nothing", frame(FIN, b"x")),
+        ("a continuation without a first frame", frame(FIN, b"x")),
         (
             "a message within a message",
             [frame(BINARY, b"x"), frame(FIN | BINARY, b"y")].concat(),
         ),
         ("a close of one byte", frame(FIN | CLOSE, b"x")),
         (
-            "a close with no code of anyone's",
+            "a close with an unassigned code",
             frame(FIN | CLOSE, &999u16.to_be_bytes()),
         ),
         (
-            "a close with a code not to be sent",
+            "a close with a reserved code",
             frame(FIN | CLOSE, &1006u16.to_be_bytes()),
         ),
     ];
     let mut host = Host::start(|_| {}).await;
-    for (session, (why, bytes)) in cases.into_iter().enumerate() {
+    for (session, (case, bytes)) in cases.into_iter().enumerate() {
         let (mut client, _) = host.admitted(session as u8 + 2).await;
         client.send_raw(&bytes).await;
-        assert_eq!(client.closed().await, Some(1002), "{why}");
+        assert_eq!(client.closed().await, Some(1002), "{case}");
     }
 }
 
@@ -229,7 +229,7 @@ async fn a_close_follows_queued_output() {
 fn sizes(count: u64) -> impl Iterator<Item = usize> {
     (1..=count).map(|n| {
         let mixed = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        // Most are small, some are many times the window of reads and writes.
+        // Most are small, and some span many reads and writes.
         (mixed % (1 << (mixed % 21))) as usize
     })
 }
@@ -257,11 +257,11 @@ async fn echoed_messages_keep_their_order() {
         while echoed < MESSAGES {
             match worker.recv().await {
                 ToWorker::Message { bytes, .. } => waiting.push_back(bytes),
-                ToWorker::Credit { bytes, .. } => window.returned(bytes as usize),
+                ToWorker::Credit { bytes, .. } => window.add_credit(bytes as usize),
                 _ => {}
             }
             while let Some(bytes) = waiting.pop_front_if(|bytes| window.may_send(bytes.len())) {
-                window.sent(bytes.len());
+                window.record_sent(bytes.len());
                 let message = ToFront::Send { connection, bytes };
                 worker.link.send(message).await.unwrap();
                 echoed += 1;
@@ -286,13 +286,13 @@ async fn frames_pipelined_with_the_upgrade_are_not_lost() {
     let mut request = upgrade_request("/peer?space=x").into_bytes();
     request.extend(frame(FIN | PING, b"with the request"));
     stream.write_all(&request).await.unwrap();
-    let mut came = Vec::new();
+    let mut received = Vec::new();
     let pong = [&[FIN | PONG, 16][..], b"with the request"].concat();
-    while !came.windows(pong.len()).any(|window| window == pong) {
+    while !received.windows(pong.len()).any(|window| window == pong) {
         let mut chunk = [0; 1024];
         let read = stream.read(&mut chunk).await.unwrap();
         assert_ne!(read, 0, "the connection ended early");
-        came.extend_from_slice(&chunk[..read]);
+        received.extend_from_slice(&chunk[..read]);
     }
 }
 

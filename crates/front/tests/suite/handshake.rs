@@ -102,7 +102,7 @@ async fn all_refusals_are_identical() {
     .concat();
     let cases = [
         (
-            "not held",
+            "not hosted",
             refusal(&host, &unknown, 2, Some(40), false).await,
         ),
         (
@@ -122,7 +122,7 @@ async fn all_refusals_are_identical() {
             refusal(&host, &public, 2, None, true).await,
         ),
         (
-            "no space id",
+            "an invalid space id",
             refusal(&host, "nothing", 2, None, false).await,
         ),
         (
@@ -131,8 +131,8 @@ async fn all_refusals_are_identical() {
         ),
     ];
     let refused = cases.len() as u64;
-    for (why, bytes) in cases {
-        assert_eq!(bytes, expected, "{why}");
+    for (case, bytes) in cases {
+        assert_eq!(bytes, expected, "{case}");
     }
     assert_eq!(host.handshakes("unauthorized"), refused);
 }
@@ -187,7 +187,7 @@ async fn a_worker_refusal_keeps_its_code() {
         (AdmitReply::Refuse(4003), 4003, "unauthorized"),
     ] {
         let behavior = Behavior {
-            admits,
+            admit_reply: admits,
             ..Behavior::default()
         };
         let mut host = Host::with(|_| {}, behavior).await;
@@ -207,7 +207,7 @@ async fn a_worker_refusal_keeps_its_code() {
 async fn an_unanswered_lookup_or_admission_closes_1013() {
     for answers_lookups in [false, true] {
         let behavior = Behavior {
-            admits: AdmitReply::NoReply,
+            admit_reply: AdmitReply::NoReply,
             answers_lookups,
             ..Behavior::default()
         };

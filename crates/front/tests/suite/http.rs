@@ -1,4 +1,4 @@
-//! Plain HTTP on the host's port, and the upgrades it refuses (04 §3).
+//! Plain HTTP on the public port, and refused upgrades (04 §3).
 
 use crate::support::*;
 use axum::Router;
@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-fn closing(request_line: &str) -> Vec<u8> {
+fn request_with_close(request_line: &str) -> Vec<u8> {
     format!("{request_line} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n").into_bytes()
 }
 
 /// The status line, lowercased headers and body.
-fn parts(response: &str) -> (String, String, String) {
-    let (head, body) = response.split_once("\r\n\r\n").expect("a whole head");
+fn split_response(response: &str) -> (String, String, String) {
+    let (head, body) = response.split_once("\r\n\r\n").expect("complete headers");
     let (line, headers) = head.split_once("\r\n").unwrap_or((head, ""));
     (line.to_owned(), headers.to_lowercase(), body.to_owned())
 }
@@ -22,16 +22,19 @@ fn parts(response: &str) -> (String, String, String) {
 #[tokio::test]
 async fn health_reports_only_its_status() {
     let host = Host::start(|_| {}).await;
-    let (line, headers, body) = parts(&plain(host.address, &closing("GET /health")).await);
+    let (line, headers, body) =
+        split_response(&http_request(host.address, &request_with_close("GET /health")).await);
     assert_eq!(line, "HTTP/1.1 200 OK");
     assert!(headers.contains("content-type: application/json"));
     assert!(headers.contains("cache-control: no-store"));
     assert_eq!(body, r#"{"ok":true}"#);
-    let (line, headers, body) = parts(&plain(host.address, &closing("HEAD /health")).await);
+    let (line, headers, body) =
+        split_response(&http_request(host.address, &request_with_close("HEAD /health")).await);
     assert_eq!(line, "HTTP/1.1 200 OK");
     assert!(headers.contains("content-length: 11"));
     assert_eq!(body, "");
-    let (line, _, _) = parts(&plain(host.address, &closing("POST /health")).await);
+    let (line, _, _) =
+        split_response(&http_request(host.address, &request_with_close("POST /health")).await);
     assert_eq!(line, "HTTP/1.1 405 Method Not Allowed");
     let requests = &host.metrics.http_requests;
     assert_eq!(requests.with_label_values(&["health", "200"]).get(), 2);
@@ -47,7 +50,8 @@ async fn other_plain_requests_get_426() {
         "GET /health/",
         "GET /%68ealth",
     ] {
-        let (line, headers, body) = parts(&plain(host.address, &closing(request)).await);
+        let (line, headers, body) =
+            split_response(&http_request(host.address, &request_with_close(request)).await);
         assert_eq!(line, "HTTP/1.1 426 Upgrade Required", "{request}");
         assert!(headers.contains("upgrade: websocket"), "{request}");
         assert!(!body.is_empty() && body.len() < 100, "{request}");
@@ -65,8 +69,8 @@ async fn upgrades_on_other_paths_get_404() {
         "/%70eer?space=x",
         "/health",
     ] {
-        let response = plain(host.address, upgrade_request(target).as_bytes()).await;
-        let (line, headers, body) = parts(&response);
+        let response = http_request(host.address, upgrade_request(target).as_bytes()).await;
+        let (line, headers, body) = split_response(&response);
         assert_eq!(line, "HTTP/1.1 404 Not Found", "{target}");
         assert!(headers.contains("connection: close"), "{target}");
         assert!(headers.contains("content-length: 0"), "{target}");
@@ -109,13 +113,14 @@ async fn malformed_upgrades_are_refused() {
         ),
     ];
     for (request, expected) in cases {
-        let (line, headers, _) = parts(&plain(host.address, request.as_bytes()).await);
+        let (line, headers, _) =
+            split_response(&http_request(host.address, request.as_bytes()).await);
         assert_eq!(line, expected, "{request}");
         assert!(headers.contains("sec-websocket-version: 13"), "{request}");
         assert!(headers.contains("connection: close"), "{request}");
         assert!(headers.contains("content-length: 0"), "{request}");
     }
-    let garbage = plain(host.address, b"\x16\x03\x01 not http\r\n\r\n").await;
+    let garbage = http_request(host.address, b"\x16\x03\x01 not http\r\n\r\n").await;
     assert!(garbage.starts_with("HTTP/1.1 400 "), "{garbage}");
 }
 
@@ -140,20 +145,20 @@ async fn extensions_and_subprotocols_are_not_negotiated() {
 #[tokio::test]
 async fn a_target_or_headers_over_the_limit_are_refused() {
     let host = Host::start(|_| {}).await;
-    let fits = format!("/peer?space={}", "x".repeat(2048 - 12));
-    assert_eq!(fits.len(), 2048);
-    let mut client = Client::upgrade(host.address, &fits).await;
+    let longest_target = format!("/peer?space={}", "x".repeat(2048 - 12));
+    assert_eq!(longest_target.len(), 2048);
+    let mut client = Client::upgrade(host.address, &longest_target).await;
     client.challenge().await;
-    let response = plain(
+    let response = http_request(
         host.address,
-        upgrade_request(&format!("{fits}x")).as_bytes(),
+        upgrade_request(&format!("{longest_target}x")).as_bytes(),
     )
     .await;
     assert!(response.starts_with("HTTP/1.1 414 "), "{response}");
     for size in [16_300, 17_000, 40_000] {
         let filler = format!("Host: host\r\nX-Filler: {}", "y".repeat(size));
         let request = upgrade_request("/peer").replace("Host: host", &filler);
-        let response = plain(host.address, request.as_bytes()).await;
+        let response = http_request(host.address, request.as_bytes()).await;
         assert!(response.starts_with("HTTP/1.1 431 "), "{size}: {response}");
     }
 }
@@ -167,7 +172,7 @@ async fn a_header_timeout_gets_408() {
         .await
         .unwrap();
     let response = read_to_end(&mut stream).await;
-    let (line, headers, body) = parts(&response);
+    let (line, headers, body) = split_response(&response);
     assert_eq!(line, "HTTP/1.1 408 Request Timeout");
     assert!(headers.contains("connection: close"));
     assert_eq!(body, "");
@@ -188,28 +193,28 @@ async fn a_header_timeout_gets_408() {
 async fn the_socket_limit_gets_503_with_retry_after() {
     let mut host = Host::start(|config| config.limits.sockets = 1).await;
     let (_client, _) = host.admitted(2).await;
-    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    let (line, headers, _) = parts(&response);
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let (line, headers, _) = split_response(&response);
     assert_eq!(line, "HTTP/1.1 503 Node full");
     assert!(headers.contains("retry-after: 30"));
     assert!(headers.contains("connection: close"));
     assert!(headers.contains("content-length: 0"));
-    assert_eq!(host.limited("sockets"), 1);
+    assert_eq!(host.limit_hits("sockets"), 1);
     assert_eq!(host.handshakes("overloaded"), 1);
 }
 
 #[tokio::test]
 async fn a_full_signature_queue_refuses_upgrades() {
     let host = Host::start(|config| config.limits.signature_queue = 0).await;
-    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    assert_eq!(host.limited("signature_queue"), 1);
+    assert_eq!(host.limit_hits("signature_queue"), 1);
 }
 
 #[tokio::test]
 async fn only_the_address_over_its_limit_gets_429() {
     let host = Host::start(|config| {
-        config.limits.unadmitted_per_address = 1;
+        config.limits.pending_handshakes_per_address = 1;
         config.trusted_proxy = Some(TrustedProxy {
             addresses: vec!["127.0.0.1".parse().unwrap()],
             header: http::HeaderName::from_static("x-forwarded-for"),
@@ -224,8 +229,8 @@ async fn only_the_address_over_its_limit_gets_429() {
     first.write_all(from("192.0.2.1").as_bytes()).await.unwrap();
     let mut byte = [0];
     first.read_exact(&mut byte).await.unwrap();
-    let response = plain(host.address, from("192.0.2.1").as_bytes()).await;
-    let (line, headers, _) = parts(&response);
+    let response = http_request(host.address, from("192.0.2.1").as_bytes()).await;
+    let (line, headers, _) = split_response(&response);
     assert_eq!(line, "HTTP/1.1 429 Too many connections");
     assert!(headers.contains("retry-after: 30"));
     let mut other = TcpStream::connect(host.address).await.unwrap();
@@ -238,7 +243,7 @@ async fn only_the_address_over_its_limit_gets_429() {
 #[tokio::test]
 async fn upgrades_are_rate_limited_per_address() {
     let host = Host::start(|config| {
-        config.limits.new_per_address = Rate {
+        config.limits.connection_rate_per_address = Rate {
             per_second: 0,
             burst: 2,
         };
@@ -247,9 +252,9 @@ async fn upgrades_are_rate_limited_per_address() {
     for _ in 0..2 {
         drop(host.dial("x").await);
     }
-    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 429 "), "{response}");
-    assert_eq!(host.limited("connection_rate_per_address"), 1);
+    assert_eq!(host.limit_hits("connection_rate_per_address"), 1);
     assert_eq!(host.handshakes("limited"), 1);
 }
 
@@ -263,15 +268,15 @@ async fn http_connections_are_limited() {
         .unwrap();
     let mut byte = [0];
     idle.read_exact(&mut byte).await.unwrap();
-    let mut over = TcpStream::connect(host.address).await.unwrap();
-    let _ = over
+    let mut excess = TcpStream::connect(host.address).await.unwrap();
+    let _ = excess
         .write_all(b"GET /health HTTP/1.1\r\nHost: host\r\n\r\n")
         .await;
     let mut response = Vec::new();
-    let _ = over.read_to_end(&mut response).await;
+    let _ = excess.read_to_end(&mut response).await;
     assert!(response.starts_with(b"HTTP/1.1 503 "));
     assert!(String::from_utf8_lossy(response.as_ref()).contains("Expose-Headers: retry-after"));
-    assert_eq!(host.limited("http_connections"), 1);
+    assert_eq!(host.limit_hits("http_connections"), 1);
 }
 
 #[tokio::test]
@@ -286,12 +291,12 @@ async fn http_connections_are_limited_per_address_except_for_proxies() {
         })
         .await;
         let mut stream = TcpStream::connect(host.address).await.unwrap();
-        let _ = stream.write_all(&closing("GET /health")).await;
+        let _ = stream.write_all(&request_with_close("GET /health")).await;
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response).await;
         assert_eq!(&response[9..12], if is_proxy { b"200" } else { b"429" });
         let dropped = u64::from(!is_proxy);
-        assert_eq!(host.limited("http_connections_per_address"), dropped);
+        assert_eq!(host.limit_hits("http_connections_per_address"), dropped);
     }
 }
 
@@ -306,14 +311,14 @@ async fn a_client_that_does_not_read_its_response_is_dropped() {
     .await;
     let mut unresponsive = TcpStream::connect(host.address).await.unwrap();
     unresponsive
-        .write_all(&closing("GET /large"))
+        .write_all(&request_with_close("GET /large"))
         .await
         .unwrap();
     unresponsive.readable().await.unwrap();
     // Its permit is released although it never read.
     loop {
         let mut stream = TcpStream::connect(host.address).await.unwrap();
-        let _ = stream.write_all(&closing("GET /health")).await;
+        let _ = stream.write_all(&request_with_close("GET /health")).await;
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response).await;
         if response.starts_with(b"HTTP/1.1 200 ") {
@@ -331,9 +336,13 @@ async fn extra_routes_are_served() {
         config.extra_routes = Some(Router::new().route("/.well-known/minca-host", route));
     })
     .await;
-    let response = plain(host.address, &closing("GET /.well-known/minca-host")).await;
+    let response = http_request(
+        host.address,
+        &request_with_close("GET /.well-known/minca-host"),
+    )
+    .await;
     assert!(response.ends_with("described"), "{response}");
-    let response = plain(host.address, &closing("GET /elsewhere")).await;
+    let response = http_request(host.address, &request_with_close("GET /elsewhere")).await;
     assert!(response.starts_with("HTTP/1.1 426 "), "{response}");
 }
 
@@ -347,19 +356,20 @@ async fn a_suspended_address_is_refused_and_disconnected() {
     let elsewhere = AddressKey::of([192, 0, 2, 1].into());
 
     suspended.set([elsewhere]);
-    let (line, _, _) = parts(&plain(host.address, &closing("GET /health")).await);
+    let (line, _, _) =
+        split_response(&http_request(host.address, &request_with_close("GET /health")).await);
     assert_eq!(line, "HTTP/1.1 200 OK");
     suspended.set([elsewhere, here]);
     assert_eq!(client.closed().await, Some(1013));
     for request in [
-        closing("GET /health"),
+        request_with_close("GET /health"),
         upgrade_request("/peer?space=x").into(),
     ] {
-        let (line, headers, _) = parts(&plain(host.address, &request).await);
+        let (line, headers, _) = split_response(&http_request(host.address, &request).await);
         assert_eq!(line, "HTTP/1.1 429 Too many connections");
         assert!(headers.contains("retry-after: 30"), "{headers}");
     }
-    assert_eq!(host.limited("suspended"), 2);
+    assert_eq!(host.limit_hits("suspended"), 2);
 
     suspended.set([elsewhere]);
     drop(host.admitted(2).await);
@@ -394,10 +404,10 @@ async fn clients_sharing_a_proxy_connection_are_suspended_separately() {
             proxied(keep_alive, "192.0.2.2"),
             proxied(second, "192.0.2.1"),
         ];
-        let answers_lookups = plain(host.address, &requests.concat()).await;
-        let statuses: Vec<_> = answers_lookups
+        let responses = http_request(host.address, &requests.concat()).await;
+        let statuses: Vec<_> = responses
             .split("HTTP/1.1 ")
-            .filter_map(|it| it.get(..3))
+            .filter_map(|response| response.get(..3))
             .collect();
         assert_eq!(statuses, ["200", "429"]);
     }
@@ -418,13 +428,17 @@ async fn concurrent_requests_are_limited_per_client_behind_a_proxy() {
     .await;
     let mut stalled = TcpStream::connect(host.address).await.unwrap();
     stalled
-        .write_all(&proxied(closing("GET /stall"), "192.0.2.1"))
+        .write_all(&proxied(request_with_close("GET /stall"), "192.0.2.1"))
         .await
         .unwrap();
     STARTED.notified().await;
     for (client, status) in [("192.0.2.1", "429"), ("192.0.2.2", "200")] {
-        let response = plain(host.address, &proxied(closing("GET /health"), client)).await;
-        assert!(parts(&response).0.contains(status), "{response}");
+        let response = http_request(
+            host.address,
+            &proxied(request_with_close("GET /health"), client),
+        )
+        .await;
+        assert!(split_response(&response).0.contains(status), "{response}");
     }
 }
 
@@ -439,16 +453,25 @@ async fn web_pages_can_read_every_refusal() {
     })
     .await;
     for (request, status) in [
-        (proxied(closing("OPTIONS /host"), "192.0.2.1"), "204"),
-        (proxied(closing("GET /host"), "192.0.2.1"), "429"),
+        (
+            proxied(request_with_close("OPTIONS /host"), "192.0.2.1"),
+            "204",
+        ),
+        (proxied(request_with_close("GET /host"), "192.0.2.1"), "429"),
         (upgrade_request("/elsewhere").into_bytes(), "404"),
-        (closing("POST /health"), "405"),
-        (closing(&format!("GET /{}", "a".repeat(3_000))), "414"),
-        (closing("GET /host"), "426"),
-        (proxied(closing("GET /host"), &"a".repeat(17_000)), "431"),
+        (request_with_close("POST /health"), "405"),
+        (
+            request_with_close(&format!("GET /{}", "a".repeat(3_000))),
+            "414",
+        ),
+        (request_with_close("GET /host"), "426"),
+        (
+            proxied(request_with_close("GET /host"), &"a".repeat(17_000)),
+            "431",
+        ),
         (upgrade_request("/peer?space=x").into_bytes(), "503"),
     ] {
-        let (line, headers, _) = parts(&plain(host.address, &request).await);
+        let (line, headers, _) = split_response(&http_request(host.address, &request).await);
         assert!(line.contains(status), "{line}");
         assert!(headers.contains("access-control-allow-origin: *"), "{line}");
         assert!(headers.contains("expose-headers: retry-after"), "{line}");

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 async fn shutdown_closes_1001_after_queued_output() {
     let mut host = Host::start(|config| config.timeouts.grace = Duration::from_millis(50)).await;
     let (mut admitted, connection) = host.admitted(2).await;
-    let mut unadmitted = host.dial(&public_space().to_string()).await;
-    unadmitted.challenge().await;
+    let mut pending = host.dial(&public_space().to_string()).await;
+    pending.challenge().await;
     let idle = TcpStream::connect(host.address).await.unwrap();
     host.worker.send(connection, vec![1; 2_000_000]).await;
     host.worker.send(connection, "stored").await;
@@ -19,7 +19,7 @@ async fn shutdown_closes_1001_after_queued_output() {
     let shutdown = tokio::spawn(host.handle.shutdown());
     assert_eq!(admitted.read_binary().await.len(), 2_000_000);
     assert_eq!(admitted.closed_after(b"stored").await, Some(1001));
-    assert_eq!(unadmitted.closed().await, Some(1001));
+    assert_eq!(pending.closed().await, Some(1001));
     assert_eq!(host.worker.next_closed().await, connection);
     drop(idle);
     timeout(TIMEOUT, shutdown).await.unwrap().unwrap();
@@ -40,10 +40,10 @@ async fn health_and_new_upgrades_get_503_during_shutdown() {
     let (first, close) = unresponsive.read_frame().await.unwrap();
     assert_eq!(first, FIN | CLOSE);
     let health = b"GET /health HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-    let response = plain(host.address, health).await;
+    let response = http_request(host.address, health).await;
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     assert!(response.ends_with(r#"{"ok":false}"#), "{response}");
-    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
     unresponsive.send(FIN | CLOSE, &close).await;
     timeout(TIMEOUT, shutdown).await.unwrap().unwrap();
@@ -54,7 +54,7 @@ async fn the_drain_timeout_aborts_remaining_sockets() {
     let mut host = Host::start(|config| {
         config.timeouts.drain = Duration::from_millis(200);
         config.timeouts.close = Duration::from_secs(3600);
-        config.timeouts.stalled = Duration::from_secs(3600);
+        config.timeouts.send = Duration::from_secs(3600);
     })
     .await;
     let (unresponsive, connection) = host.admitted(2).await;
@@ -80,7 +80,7 @@ async fn connections_accepted_before_shutdown_are_welcomed_and_then_closed() {
     let shutdown = tokio::spawn(host.handle.shutdown());
     assert_eq!(admitted.closed().await, Some(1001));
     let request = upgrade_request(&format!("/peer?space={space}"));
-    for mut client in [upgraded, Client::over(connected, &request).await] {
+    for mut client in [upgraded, Client::upgrade_stream(connected, &request).await] {
         client.log_in(&space, 3, None).await;
         assert_eq!(client.closed().await, Some(1001));
     }
@@ -102,7 +102,7 @@ async fn an_announced_shutdown_fails_health_and_writes_but_serves_sockets() {
     host.handle.announce_shutdown();
     for (line, status) in [("GET /health", "503"), ("PUT /x", "503"), ("GET /x", "426")] {
         let request = format!("{line} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
-        let response = plain(host.address, request.as_bytes()).await;
+        let response = http_request(host.address, request.as_bytes()).await;
         assert_eq!(response.split(' ').nth(1), Some(status), "{line}");
     }
     host.worker.send(connection, "ack").await;

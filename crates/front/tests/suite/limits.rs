@@ -23,7 +23,7 @@ async fn a_silent_peer_is_pinged_and_then_dropped() {
     assert_eq!(pings, 2);
     assert_eq!(host.worker.next_closed().await, connection);
     eventually_eq!(host.metrics.closes.with_label_values(&["dropped"]).get(), 1);
-    assert_eq!(host.limited("heartbeat_timeout"), 1);
+    assert_eq!(host.limit_hits("heartbeat_timeout"), 1);
 }
 
 #[tokio::test]
@@ -40,9 +40,9 @@ async fn a_slowly_arriving_frame_counts_as_activity() {
 
 #[tokio::test]
 async fn a_receive_timeout_drops_the_socket() {
-    let mut host = Host::start(|config| config.timeouts.arrival = SHORT_DELAY).await;
+    let mut host = Host::start(|config| config.timeouts.receive = SHORT_DELAY).await;
     let (mut client, connection) = host.admitted(2).await;
-    client.send_raw(&frame_head(FIN | BINARY, 1000)).await;
+    client.send_raw(&frame_header(FIN | BINARY, 1000)).await;
     let trickle = tokio::spawn(async move {
         // Occasional bytes do not extend the deadline.
         while client.stream.write_all(&[0]).await.is_ok() {
@@ -51,7 +51,7 @@ async fn a_receive_timeout_drops_the_socket() {
     });
     assert_eq!(host.worker.next_closed().await, connection);
     timeout(TIMEOUT, trickle).await.unwrap().unwrap();
-    assert_eq!(host.limited("receive_timeout"), 1);
+    assert_eq!(host.limit_hits("receive_timeout"), 1);
     // Each message has its own deadline.
     let (mut client, _) = host.admitted(3).await;
     for _ in 0..5 {
@@ -63,7 +63,7 @@ async fn a_receive_timeout_drops_the_socket() {
 
 #[tokio::test]
 async fn a_stalled_reader_is_dropped_and_its_memory_freed() {
-    let mut host = Host::start(|config| config.timeouts.stalled = SHORT_DELAY).await;
+    let mut host = Host::start(|config| config.timeouts.send = SHORT_DELAY).await;
     let (client, connection) = host.admitted(2).await;
     for _ in 0..8 {
         host.worker.send(connection, vec![0; 1 << 20]).await;
@@ -71,14 +71,14 @@ async fn a_stalled_reader_is_dropped_and_its_memory_freed() {
     // Writes stall once the kernel's buffers fill.
     assert_eq!(host.worker.next_closed().await, connection);
     eventually_eq!(host.metrics.message_memory.get(), 0);
-    assert_eq!(host.limited("send_timeout"), 1);
+    assert_eq!(host.limit_hits("send_timeout"), 1);
     drop(client);
 }
 
 #[tokio::test]
 async fn a_stalled_reader_does_not_block_other_sockets() {
     let mut host = Host::start(|_| {}).await;
-    let (_deaf, first) = host.admitted(2).await;
+    let (_stalled, first) = host.admitted(2).await;
     let (mut client, second) = host.admitted(3).await;
     for _ in 0..8 {
         host.worker.send(first, vec![0; 1 << 20]).await;
@@ -153,7 +153,7 @@ async fn backpressure_pauses_timeouts() {
     let mut host = Host::with(
         |config| {
             config.timeouts.ping = Duration::from_millis(400);
-            config.timeouts.arrival = Duration::from_millis(600);
+            config.timeouts.receive = Duration::from_millis(600);
         },
         behavior,
     )
@@ -189,7 +189,7 @@ async fn the_message_rate_limit_loses_no_messages() {
     for n in 0..40 {
         assert_eq!(host.worker.message().await[0], n);
     }
-    assert!(host.limited("read_messages") > 0);
+    assert!(host.limit_hits("read_messages") > 0);
 }
 
 #[tokio::test]
@@ -209,13 +209,13 @@ async fn the_byte_rate_limit_loses_no_messages() {
         for n in 0..messages {
             assert_eq!(host.worker.message().await[0], n);
         }
-        assert_eq!(host.limited("read_bytes") > 0, is_over);
+        assert_eq!(host.limit_hits("read_bytes") > 0, is_over);
     }
 }
 
 #[tokio::test]
 async fn the_pending_limit_evicts_the_oldest_handshake() {
-    let mut host = Host::start(|config| config.limits.unadmitted = 2).await;
+    let mut host = Host::start(|config| config.limits.pending_handshakes = 2).await;
     let (_admitted, _) = host.admitted(2).await;
     let mut oldest = host.dial(&public_space().to_string()).await;
     oldest.challenge().await;
@@ -224,14 +224,14 @@ async fn the_pending_limit_evicts_the_oldest_handshake() {
     assert_eq!(oldest.closed().await, Some(4008));
     second.log_in(&public_space(), 3, None).await;
     third.log_in(&public_space(), 4, None).await;
-    assert_eq!(host.limited("pending_handshakes"), 1);
+    assert_eq!(host.limit_hits("pending_handshakes"), 1);
 }
 
 #[tokio::test]
-async fn half_open_sockets_do_not_delay_a_good_one() {
+async fn half_open_sockets_do_not_delay_a_handshake() {
     let mut host = Host::start(|config| {
-        config.limits.unadmitted_per_address = 500;
-        config.limits.new_per_address.burst = 500;
+        config.limits.pending_handshakes_per_address = 500;
+        config.limits.connection_rate_per_address.burst = 500;
     })
     .await;
     let mut half_open = Vec::new();
@@ -259,7 +259,7 @@ async fn memory_pressure_evicts_the_oldest_incomplete_message() {
     assert_eq!(host.worker.next_closed().await, oldest);
     second.send(FIN, b"").await;
     assert_eq!(host.worker.message().await.len(), 2 << 20);
-    eventually_eq!(host.limited("message_memory_per_address"), 1);
+    eventually_eq!(host.limit_hits("message_memory_per_address"), 1);
 }
 
 #[tokio::test]
@@ -292,7 +292,7 @@ async fn memory_pressure_evicts_the_address_with_most_unread_output() {
     assert_eq!(client.read_binary().await.len(), 6 << 20);
     client.send(FIN | BINARY, b"served").await;
     assert_eq!(host.worker.message().await, "served");
-    eventually_eq!(host.limited("message_memory"), 1);
+    eventually_eq!(host.limit_hits("message_memory"), 1);
     eventually_eq!(host.sockets("open"), 3);
 }
 
@@ -303,30 +303,30 @@ async fn memory_pressure_evicts_a_throttled_peer() {
         ..Behavior::default()
     };
     let mut host = Host::with(|config| config.limits.message_memory = 3 << 20, behavior).await;
-    let (mut greedy, over) = host.admitted(2).await;
+    let (mut greedy, throttled_id) = host.admitted(2).await;
     greedy.send(FIN | BINARY, &vec![1; 2 << 20]).await;
     assert_eq!(host.worker.message().await.len(), 2 << 20);
     let throttled = ToFront::Throttled {
-        connection: over,
+        connection: throttled_id,
         is_throttled: true,
     };
     host.worker.link.send(throttled).await.unwrap();
     // Credit for earlier messages does not clear the throttled state.
     let credit = ToFront::Credit {
-        connection: over,
+        connection: throttled_id,
         bytes: 1,
     };
     host.worker.link.send(credit).await.unwrap();
     let (mut client, _) = host.admitted(3).await;
     client.send(FIN | BINARY, &vec![2; 1_200_000]).await;
-    assert_eq!(host.worker.next_closed().await, over);
+    assert_eq!(host.worker.next_closed().await, throttled_id);
     assert_eq!(host.worker.message().await.len(), 1_200_000);
 }
 
 #[tokio::test]
 async fn memory_pressure_evicts_a_closing_socket() {
     let mut host = Host::start(|config| config.limits.message_memory = 8 << 20).await;
-    let (_deaf, closing) = host.admitted(2).await;
+    let (_stalled, closing) = host.admitted(2).await;
     host.worker.send(closing, vec![0; 5 << 20]).await;
     eventually!(host.metrics.message_memory.get() >= 5 << 20);
     host.worker.close(closing, 1008).await;
@@ -350,6 +350,6 @@ async fn an_exhausted_memory_budget_refuses_upgrades() {
         .recv_matching(|message| matches!(message, ToWorker::Message { .. }).then_some(()))
         .await;
     eventually!(host.metrics.message_memory.get() >= 1000);
-    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
 }

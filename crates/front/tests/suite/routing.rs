@@ -97,7 +97,7 @@ async fn a_frozen_worker_blocks_no_other_and_loses_its_sockets_when_the_shard_mo
 async fn one_handshake_survives_every_transient_failure() {
     let cluster = Cluster::start(|_| {}).await;
     let manual = || Behavior {
-        admits: AdmitReply::NoReply,
+        admit_reply: AdmitReply::NoReply,
         answers_lookups: false,
         ..Behavior::default()
     };
@@ -178,27 +178,27 @@ async fn an_outage_closes_1013_whether_or_not_the_space_exists() {
 #[tokio::test]
 async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
     let (cluster, _a, _b) = two_workers(|config| {
-        config.limits.unadmitted = 3;
-        config.limits.unadmitted_per_address = 3;
+        config.limits.pending_handshakes = 3;
+        config.limits.pending_handshakes_per_address = 3;
     })
     .await;
     let space = public_space();
-    let mut eager = cluster.dial(space).await;
-    let (node, nonce) = eager.challenge().await;
+    let mut pipelining = cluster.dial(space).await;
+    let (node, nonce) = pipelining.challenge().await;
     cluster.assign(space, Some("starting"));
     let hello = hello(&space.to_string(), &key(2), None, &node, &nonce);
-    eager.send(FIN | TEXT, hello.as_bytes()).await;
-    eager.send(FIN | BINARY, b"first").await;
-    eager.send(FIN | BINARY, b"second").await;
-    let (mut patient, impatient) = (cluster.dial(space).await, cluster.dial(space).await);
+    pipelining.send(FIN | TEXT, hello.as_bytes()).await;
+    pipelining.send(FIN | BINARY, b"first").await;
+    pipelining.send(FIN | BINARY, b"second").await;
+    let (mut waiting, abandoned) = (cluster.dial(space).await, cluster.dial(space).await);
     eventually_eq!(cluster.metrics.waiting_handshakes.get(), 3);
     cluster.join(private_space()).await;
-    drop(impatient);
+    drop(abandoned);
     eventually_eq!(cluster.metrics.waiting_handshakes.get(), 2);
 
     let mut c = cluster.worker("c", Behavior::default());
     cluster.assign(space, Some("c"));
-    patient.log_in(&space, 3, None).await;
+    waiting.log_in(&space, 3, None).await;
     assert_eq!(c.message().await, "first");
     assert_eq!(c.message().await, "second");
 }
@@ -214,7 +214,7 @@ async fn held_handshakes_leave_sockets_for_healthy_shards() {
     cluster.assign(space, Some("a"));
     held.log_in(&space, 2, None).await;
 
-    // Admission frees the place.
+    // Admission releases the held handshake's slot.
     cluster.assign(space, None);
     let _next = cluster.dial(space).await;
     eventually_eq!(cluster.metrics.waiting_handshakes.get(), 1);
@@ -224,10 +224,10 @@ async fn held_handshakes_leave_sockets_for_healthy_shards() {
 async fn redials_after_a_handover_skip_the_handshake_limits_and_share_one_session() {
     let (cluster, _a, _b) = two_workers(|config| {
         config.timeouts.grace = Duration::ZERO;
-        config.limits.unadmitted = 1;
-        config.limits.unadmitted_per_address = 1;
+        config.limits.pending_handshakes = 1;
+        config.limits.pending_handshakes_per_address = 1;
         config.limits.signature_queue = 1;
-        config.limits.new_per_address = Rate {
+        config.limits.connection_rate_per_address = Rate {
             per_second: 0,
             burst: 8,
         };
@@ -243,6 +243,6 @@ async fn redials_after_a_handover_skip_the_handshake_limits_and_share_one_sessio
     }
     let _redials = futures::future::join_all((0..8).map(|_| cluster.join(public_space()))).await;
     assert_eq!(cluster.directory.connects.load(Relaxed), 2);
-    let response = plain(cluster.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let response = http_request(cluster.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 429 "), "{response}");
 }

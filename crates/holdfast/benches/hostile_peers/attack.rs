@@ -1,17 +1,17 @@
-//! What hostile peers say: made beforehand, so that saying it costs them little.
+//! The attacks and their messages, which are built in advance so that sending them is cheap.
 
 use std::str::FromStr;
 
-use member::client::pushing::batch;
-use member::clock::UnixTime;
+use clock::UnixTime;
+use member::client::push_only::batch;
 use member::identity::Device;
 use member::randomness::{SystemRandomness, random_bytes};
 use member::raw::{BINARY, RawFrame};
 use member::space::Space;
 use member::write::{Draft, Position, new_record_key};
 use minca_record::content_id::ContentId;
-use minca_record::json::{MOST_AT_ONCE, Object};
-use minca_record::version::{Chain, LogPlace, Version};
+use minca_record::json::{MAX_OPEN_ITEMS, Object};
+use minca_record::version::{Chain, LogPosition, Version};
 use minca_sync::envelope::{MAX_MESSAGE_BYTES, write_sync};
 use minca_sync::item::Item;
 use minca_sync::message::{
@@ -20,23 +20,23 @@ use minca_sync::message::{
 use minca_sync::negentropy::{SortedItems, initiate};
 use minca_sync::shallow::Depth;
 
-/// Versions that wait, signed beforehand.
-const WAITING: usize = 4_000;
+/// The number of pre-signed versions with missing dependencies.
+const WAITING_VERSIONS: usize = 4_000;
 
-/// A way to do harm.
+/// A kind of hostile traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attack {
-    /// Hellos that name as many collections as may be, all of them unlike the host's.
+    /// Hellos with the maximum number of collections, none of which match the host's.
     Hellos,
-    /// Sessions for a collection in which everything differs.
+    /// Reconciliation sessions for a collection in which every version differs.
     Reconciles,
-    /// Versions that follow others which never come.
+    /// Versions whose predecessors never arrive.
     Waiting,
-    /// Messages as large as may be, of as many JSON values as fit.
+    /// Messages of the maximum size, packed with as many JSON values as fit.
     Large,
-    /// Wants for everything there is.
+    /// Wants for every stored version.
     Wants,
-    /// The same, whose answers aren't read.
+    /// Like `Wants`, but the peer never reads the responses.
     NeverReads,
 }
 
@@ -61,12 +61,12 @@ impl Attack {
         }
     }
 
-    /// Frames that are said over and over, given the ids of what the host holds.
+    /// Builds the frames to send in a loop. `stored` lists the versions that the host has.
     pub(crate) fn frames(
         self,
         space: &Space,
         device: &mut Device,
-        held: &[ContentId],
+        stored: &[ContentId],
     ) -> Vec<Vec<u8>> {
         let from = device.did();
         let messages = match self {
@@ -78,7 +78,7 @@ impl Attack {
                 write_hello(out, &Holds::All, sums, false);
             })],
             Attack::Reconciles => {
-                let message = initiate(&others(held.len())).unwrap();
+                let message = initiate(&random_items(stored.len())).unwrap();
                 let session = |number: u32| {
                     write_sync(&from, |out| {
                         write_reconcile(
@@ -92,7 +92,7 @@ impl Attack {
                 };
                 (0..1_000).map(session).collect()
             }
-            Attack::Waiting => waiting(space, device),
+            Attack::Waiting => waiting_batches(space, device),
             Attack::Large => {
                 let message = write_sync(&from, |out| {
                     out.extend_from_slice(br#"{"v":8,"type":"versions","versions":[{"a":[[0"#);
@@ -100,8 +100,8 @@ impl Attack {
                         if out.len() > MAX_MESSAGE_BYTES - 1_000 {
                             break;
                         }
-                        // Arrays as long as a host reads.
-                        let next: &[u8] = match count % (MOST_AT_ONCE - 100) {
+                        // Keep each array just below the host's length limit.
+                        let next: &[u8] = match count % (MAX_OPEN_ITEMS - 100) {
                             0 => b"],[0",
                             _ => b",0",
                         };
@@ -116,10 +116,10 @@ impl Attack {
                     let id = RequestId::from(u32::try_from(number).unwrap());
                     write_sync(&from, |out| write_want(out, id, ids))
                 };
-                held.chunks(MAX_IDS).enumerate().map(want).collect()
+                stored.chunks(MAX_IDS).enumerate().map(want).collect()
             }
         };
-        let frame = |message: Vec<u8>| RawFrame::new(BINARY, message).bytes();
+        let frame = |message: Vec<u8>| RawFrame::new(BINARY, message).encode();
         messages.into_iter().map(frame).collect()
     }
 }
@@ -136,8 +136,8 @@ impl FromStr for Attack {
     }
 }
 
-/// As many items as the host has, none of which it has.
-fn others(count: usize) -> SortedItems {
+/// Generates `count` random items, none of which the host has.
+fn random_items(count: usize) -> SortedItems {
     let mut items = SortedItems::new();
     let now = UnixTime::now().milliseconds() / 1_000;
     let item = |_| Item {
@@ -148,15 +148,15 @@ fn others(count: usize) -> SortedItems {
     items
 }
 
-/// Messages of versions, each well signed, that follow versions which nobody has.
-fn waiting(space: &Space, device: &mut Device) -> Vec<Vec<u8>> {
+/// Builds batches of validly signed versions whose predecessors do not exist.
+fn waiting_batches(space: &Space, device: &mut Device) -> Vec<Vec<u8>> {
     let now = UnixTime::now();
     let random = &mut SystemRandomness;
     let note = device.note(now, random).unwrap().unwrap();
     let root = device.account().did();
-    let mut log = LogPlace { n: 0, prev: None };
+    let mut log = LogPosition { n: 0, prev: None };
     let mut versions = Vec::new();
-    for _ in 0..WAITING {
+    for _ in 0..WAITING_VERSIONS {
         let [prev, genesis] = [(); 2].map(|()| random_bytes(random).unwrap());
         let position = Position {
             seq: 2,
@@ -169,8 +169,8 @@ fn waiting(space: &Space, device: &mut Device) -> Vec<Vec<u8>> {
         let draft = Draft::new(space.id(), "app.load", &key, position, log, now)
             .body(Object::from([("text", "left alone")]).into())
             .set("proof", note.clone());
-        let version = Version::shape(draft.sign(device.key()).into()).unwrap();
-        log = LogPlace {
+        let version = Version::from_json(draft.sign(device.key()).into()).unwrap();
+        log = LogPosition {
             n: log.n + 1,
             prev: Some(version.id()),
         };

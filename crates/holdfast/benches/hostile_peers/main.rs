@@ -2,9 +2,9 @@
 //! same traffic sent to a sink (median of several rounds), and the host's peak memory. Fails if an
 //! honest push is not stored.
 //!
-//! `cargo bench -p holdfast --bench hostile_peers [ATTACK]`. The host is the binary in a process
-//! of its own, on one core. On another one are those who push, in the attacked space and in
-//! another, and the attackers, in a process that yields to them.
+//! `cargo bench -p holdfast --bench hostile_peers [ATTACK]`. The host runs in a separate process on
+//! one core. Honest devices, in the attacked space and in another one, share a second core with the
+//! low-priority attacker process.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -20,7 +20,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use attack::{ATTACKS, Attack};
-use attacker::Told;
+use attacker::AttackerInput;
+use clock::UnixTime;
 use holdfast::load::dialer::Dialer;
 use holdfast::load::runner::run;
 use holdfast::load::schedule::Schedule;
@@ -28,7 +29,6 @@ use holdfast::load::signing::{Kind, ScriptPlan};
 use holdfast::load::writer::Writer;
 use member::access;
 use member::client::{Connection, Options};
-use member::clock::UnixTime;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::space::Space;
@@ -37,13 +37,13 @@ use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use support::{devices, serve};
 
-/// What the attacked space holds.
-const HELD: Schedule = Schedule {
+/// The initial contents of the attacked space.
+const PRELOAD: Schedule = Schedule {
     rate: 20_000,
     batch_size: 200,
     seconds: 1,
 };
-/// What others push in either space.
+/// The honest traffic in each space.
 const PUSHES: Schedule = Schedule {
     rate: 100,
     batch_size: 1,
@@ -51,57 +51,58 @@ const PUSHES: Schedule = Schedule {
 };
 const GRACE: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 5;
-/// The attack goes on for so long before others push, and after that.
-const AROUND: Duration = Duration::from_secs(1);
+/// The attack starts this long before the honest traffic and ends this long after it.
+const ATTACK_MARGIN: Duration = Duration::from_secs(1);
 
 const HOST_CORE: &str = "0";
 const OTHER_CORE: &str = "1";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let given: Vec<String> = std::env::args().skip(1).collect();
-    let given: Vec<&str> = given.iter().map(String::as_str).collect();
-    if let ["attack", attack, folder, host, rest @ ..] = given.as_slice() {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    if let ["attack", attack, folder, host, rest @ ..] = arguments.as_slice() {
         let bytes = rest.first().map(|bytes| bytes.parse().unwrap());
-        let time = Duration::from_secs(PUSHES.seconds.into()) + 2 * AROUND;
-        let told = Told(Path::new(folder));
+        let duration = Duration::from_secs(PUSHES.seconds.into()) + 2 * ATTACK_MARGIN;
+        let input = AttackerInput(Path::new(folder));
         let host = host.parse().unwrap();
-        return attacker::run(attack.parse().unwrap(), told, host, time, bytes).await;
+        return attacker::run(attack.parse().unwrap(), input, host, duration, bytes).await;
     }
-    let chosen = given.iter().find(|text| **text != "--bench");
+    let chosen = arguments.iter().find(|text| **text != "--bench");
     let attacks = chosen.map_or(ATTACKS.to_vec(), |name| vec![name.parse().unwrap()]);
 
     pin(std::process::id(), OTHER_CORE);
     let folder = tempfile::tempdir().unwrap();
     let account = Account::new(&mut SystemRandomness).unwrap();
-    let spaces = [(); 2].map(|()| devices::hold(folder.path(), &account, Visibility::Public));
+    let spaces = [(); 2].map(|()| devices::host_space(folder.path(), &account, Visibility::Public));
     let hostile = Account::new(&mut SystemRandomness).unwrap();
-    let held = fill(folder.path(), &account, &spaces[0], &hostile).await;
-    Told(folder.path()).write(&hostile, &spaces[0], &held);
+    let stored = preload(folder.path(), &account, &spaces[0], &hostile).await;
+    AttackerInput(folder.path()).write(&hostile, &spaces[0], &stored);
 
     for attack in attacks {
         let mut rounds = Vec::new();
         let mut sent = 0;
         for _ in 0..ROUNDS {
-            let (bytes, beside) = measure(folder.path(), &account, &spaces, attack, None).await;
-            let (_, without) = measure(folder.path(), &account, &spaces, attack, Some(bytes)).await;
-            rounds.push((beside, without));
+            let (bytes, attacked) = measure(folder.path(), &account, &spaces, attack, None).await;
+            let (_, baseline) =
+                measure(folder.path(), &account, &spaces, attack, Some(bytes)).await;
+            rounds.push((attacked, baseline));
             sent += bytes;
         }
         println!("{}, {} MB of it:", attack.name(), sent / 1_000_000);
-        for (space, who) in ["the same space", "another space"].into_iter().enumerate() {
-            let beside = middle(rounds.iter().map(|(beside, _)| beside[space]));
-            let without = middle(rounds.iter().map(|(_, without)| without[space]));
-            let times = beside / without;
+        for (space, label) in ["the same space", "another space"].into_iter().enumerate() {
+            let attacked = median(rounds.iter().map(|(attacked, _)| attacked[space]));
+            let baseline = median(rounds.iter().map(|(_, baseline)| baseline[space]));
+            let ratio = attacked / baseline;
             println!(
-                "  others in {who}: p99 {beside:.1} ms, {without:.1} ms without it: {times:.2} times"
+                "  others in {label}: p99 {attacked:.1} ms, {baseline:.1} ms without it: {ratio:.2} times"
             );
         }
     }
 }
 
-/// How long others waited in each of the spaces, 99 times of 100, in milliseconds; and the bytes
-/// that attackers sent: to the host, or, where they are given, to a sink.
+/// Returns the bytes that the attackers sent, and the honest p99 latency in each space in
+/// milliseconds. If `bytes` is given, the attackers send that many to a sink instead of the host.
 async fn measure(
     folder: &Path,
     account: &Account,
@@ -113,16 +114,16 @@ async fn measure(
     pin(host.process.id(), HOST_CORE);
     let url = NodeUrl::parse(&host.url).unwrap();
     let [same, other] = spaces;
-    let same = ready(&url, account, same, Kind::Live, PUSHES).await;
-    let other = ready(&url, account, other, Kind::Live, PUSHES).await;
+    let same = connect_writers(&url, account, same, Kind::Live, PUSHES).await;
+    let other = connect_writers(&url, account, other, Kind::Live, PUSHES).await;
 
     let mut attacker = start_attacker(folder, attack, devices::address(&url), bytes);
-    let mut said = BufReader::new(attacker.stdout.take().unwrap()).lines();
-    assert_eq!(said.next().unwrap().unwrap(), "ready");
+    let mut output = BufReader::new(attacker.stdout.take().unwrap()).lines();
+    assert_eq!(output.next().unwrap().unwrap(), "ready");
     writeln!(attacker.stdin.take().unwrap(), "go").unwrap();
-    tokio::time::sleep(AROUND).await;
+    tokio::time::sleep(ATTACK_MARGIN).await;
     let (same, other) = tokio::join!(push(same, PUSHES), push(other, PUSHES));
-    let sent = said.next().unwrap().unwrap().parse().unwrap();
+    let sent = output.next().unwrap().unwrap().parse().unwrap();
     attacker.wait().unwrap();
     if bytes.is_none() {
         let status =
@@ -133,10 +134,10 @@ async fn measure(
     (sent, [same, other])
 }
 
-fn middle(figures: impl Iterator<Item = f64>) -> f64 {
-    let mut figures: Vec<f64> = figures.collect();
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 fn start_attacker(folder: &Path, attack: Attack, host: SocketAddr, bytes: Option<u64>) -> Child {
@@ -151,9 +152,9 @@ fn start_attacker(folder: &Path, attack: Attack, host: SocketAddr, bytes: Option
     attacker.spawn().unwrap()
 }
 
-/// Fills the space that is attacked, and makes the attackers' account an editor there: the ids
-/// of what was written.
-async fn fill(
+/// Preloads the attacked space and makes the attackers' account an editor in it. Returns the ids of
+/// the versions written.
+async fn preload(
     folder: &Path,
     account: &Account,
     space: &Space,
@@ -172,22 +173,22 @@ async fn fill(
         .await
         .unwrap();
     connection.close(&mut founder).await;
-    let ready = ready(&url, account, space, Kind::Bulk, HELD).await;
-    let messages = ready.iter().flat_map(|ready| &ready.script().messages);
+    let writers = connect_writers(&url, account, space, Kind::Bulk, PRELOAD).await;
+    let messages = writers.iter().flat_map(|writer| &writer.script().messages);
     let ids = messages.flat_map(|signed| signed.ids.clone()).collect();
-    push(ready, HELD).await;
+    push(writers, PRELOAD).await;
     ids
 }
 
-/// Two devices with what they are to push.
-async fn ready(
+/// Connects two devices with pre-signed scripts.
+async fn connect_writers(
     url: &NodeUrl,
     account: &Account,
     space: &Space,
     kind: Kind,
     schedule: Schedule,
 ) -> Vec<Writer> {
-    let mut all = Vec::new();
+    let mut writers = Vec::new();
     for socket in 0..2 {
         let plan = ScriptPlan {
             space: space.clone(),
@@ -205,19 +206,19 @@ async fn ready(
             space.clone(),
             script.device.clone(),
         );
-        all.push(Writer::connect(dialer, script).await.unwrap());
+        writers.push(Writer::connect(dialer, script).await.unwrap());
     }
-    all
+    writers
 }
 
-/// How long all of it but a hundredth waited at most for its `stored`, in milliseconds.
-async fn push(ready: Vec<Writer>, schedule: Schedule) -> f64 {
+/// Runs the writers and returns the p99 acknowledgement latency in milliseconds.
+async fn push(writers: Vec<Writer>, schedule: Schedule) -> f64 {
     let duration = Duration::from_secs(schedule.seconds.into());
-    let running = run(ready, duration, GRACE, std::future::pending(), |_| Ok(()));
+    let running = run(writers, duration, GRACE, std::future::pending(), |_| Ok(()));
     let (total, _) = running.await.unwrap();
     assert!(total.connections.errors.is_empty(), "{total}");
-    let figures = [total.live, total.bulk].into_iter().flatten();
-    let stored: Vec<_> = figures.filter(|figures| figures.stored > 0).collect();
+    let summaries = [total.live, total.bulk].into_iter().flatten();
+    let stored: Vec<_> = summaries.filter(|summary| summary.stored > 0).collect();
     assert_eq!(
         stored[0].stored,
         schedule.versions(),
@@ -226,7 +227,7 @@ async fn push(ready: Vec<Writer>, schedule: Schedule) -> f64 {
     stored[0].p99_ms.unwrap()
 }
 
-/// Has a process and all its threads run on one core.
+/// Pins a process and all its threads to one core.
 fn pin(process: u32, core: &str) {
     let mut taskset = Command::new("taskset");
     taskset.args(["-acp", core, &process.to_string()]);

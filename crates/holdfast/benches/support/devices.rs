@@ -1,35 +1,35 @@
-//! Devices that a bench plays: a space they meet in, and their sockets.
+//! Benchmark helpers that create spaces, simulated devices and their sockets.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use member::clock::UnixTime;
-use member::holdings::Holdings;
+use clock::UnixTime;
 use member::identity::{Account, Device};
+use member::local_store::LocalStore;
 use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{RawHello, RawSocket, Upgrade};
+use member::raw::{RawHello, RawSocket, UpgradeRequest};
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use minca_sync::handshake::Nonce;
 
-use super::{Served, holdfast, serve};
+use super::{HostProcess, holdfast, serve};
 
-const WAIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A public space that the host of this folder holds; it isn't running yet.
-pub(crate) fn hold_a_space(folder: &Path, founder: &Account) -> Space {
-    hold(folder, founder, Visibility::Public)
+/// Adds a public space to the stopped host in `folder`.
+pub(crate) fn host_public_space(folder: &Path, founder: &Account) -> Space {
+    host_space(folder, founder, Visibility::Public)
 }
 
-/// A space that the host of this folder holds; it isn't running yet.
-pub(crate) fn hold(folder: &Path, founder: &Account, visibility: Visibility) -> Space {
-    let space = found(founder, visibility);
+/// Adds a space to the stopped host in `folder`.
+pub(crate) fn host_space(folder: &Path, founder: &Account, visibility: Visibility) -> Space {
+    let space = create_space(founder, visibility);
     let file = folder.join("space.json");
-    std::fs::write(&file, space.as_handed_around().canonical()).unwrap();
+    std::fs::write(&file, space.constitution_json().canonical()).unwrap();
     let added = holdfast(folder, &["carry", "add"])
         .arg(&file)
         .args(["--metrics-listen", "127.0.0.1:1"])
@@ -40,15 +40,15 @@ pub(crate) fn hold(folder: &Path, founder: &Account, visibility: Visibility) -> 
     space
 }
 
-/// A space of this founder.
-pub(crate) fn found(founder: &Account, visibility: Visibility) -> Space {
+/// Creates a space with this founder.
+pub(crate) fn create_space(founder: &Account, visibility: Visibility) -> Space {
     let did = founder.did().to_string();
     let now = UnixTime::now();
     Space::found("Bench", visibility, &did, now, &mut SystemRandomness).unwrap()
 }
 
-/// A device that holds nothing of a space yet. Whether it `initiates` with the host is for
-/// their DIDs to say (05 §6.2).
+/// Creates an empty replica. The order of the DIDs decides which side initiates reconciliation (05
+/// §6.2), so devices are generated until one matches `initiates`.
 pub(crate) fn replica(
     host: &NodeUrl,
     account: &Account,
@@ -63,17 +63,17 @@ pub(crate) fn replica(
         }
     };
     let randomness = Box::new(SystemRandomness);
-    Replica::new(space.clone(), device, Holdings::in_memory(), randomness)
+    Replica::new(space.clone(), device, LocalStore::in_memory(), randomness)
 }
 
-/// Starts the host, which takes any number of sockets from here.
-pub(crate) fn serve_many(folder: &Path) -> (Served, SocketAddr) {
-    serve_many_at(folder, "127.0.0.1:0")
+/// Starts a host whose per-address socket limits are raised.
+pub(crate) fn serve_unlimited(folder: &Path) -> (HostProcess, SocketAddr) {
+    serve_unlimited_at(folder, "127.0.0.1:0")
 }
 
-/// As [`serve_many`]; its operator calls it at `metrics`.
-pub(crate) fn serve_many_at(folder: &Path, metrics: &str) -> (Served, SocketAddr) {
-    let many = [
+/// Like [`serve_unlimited`], with the metrics port at `metrics`.
+pub(crate) fn serve_unlimited_at(folder: &Path, metrics: &str) -> (HostProcess, SocketAddr) {
+    let flags = [
         "--metrics-listen",
         metrics,
         "--limits-sockets-per-address",
@@ -81,26 +81,32 @@ pub(crate) fn serve_many_at(folder: &Path, metrics: &str) -> (Served, SocketAddr
         "--limits-new-sockets-burst",
         "100000",
     ];
-    let host = serve(folder, &many);
+    let host = serve(folder, &flags);
     let address = address(&NodeUrl::parse(&host.url).unwrap());
     (host, address)
 }
 
-/// Where a host on this machine listens.
+/// The socket address in a local host's URL.
 pub(crate) fn address(url: &NodeUrl) -> SocketAddr {
     let address = url.address().trim_start_matches("ws://");
     address.trim_end_matches("/peer").parse().unwrap()
 }
 
-/// A device's socket, admitted to a public space.
+/// Opens a socket for the device and completes the handshake for a public space.
 pub(crate) async fn admit(address: SocketAddr, device: &Device, space: &str) -> RawSocket {
     let nonce = Nonce(random_bytes(&mut SystemRandomness).unwrap());
-    let mut socket = RawSocket::open(address, &Upgrade::for_space(space), WAIT)
+    let mut socket = RawSocket::open(address, &UpgradeRequest::for_space(space), TIMEOUT)
         .await
         .unwrap();
-    let entered = socket.enter(WAIT, |it| {
-        RawHello::new(space, &it.node, &it.nonce, device.key(), &nonce)
+    let handshake = socket.handshake(TIMEOUT, |challenge| {
+        RawHello::new(
+            space,
+            &challenge.node,
+            &challenge.nonce,
+            device.key(),
+            &nonce,
+        )
     });
-    entered.await.unwrap();
+    handshake.await.unwrap();
     socket
 }

@@ -1,6 +1,6 @@
-//! The binary as a host in a process of its own.
+//! Shared benchmark helpers: runs the `holdfast` binary in a child process and measures it.
 
-#![allow(dead_code, reason = "each bench uses some of it")]
+#![allow(dead_code, reason = "each benchmark uses a subset")]
 
 pub(crate) mod devices;
 pub(crate) mod small;
@@ -10,22 +10,22 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A running host. It is told to stop with this, and gives its leases back.
-pub(crate) struct Served {
+/// A running host. Dropping it stops the host gracefully, which releases its leases.
+pub(crate) struct HostProcess {
     pub(crate) process: Child,
-    /// Its node URL, with its DID.
+    /// The node URL, including the host's DID.
     pub(crate) url: String,
 }
 
-impl Served {
-    /// Ends it without a word.
+impl HostProcess {
+    /// Kills the host with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 }
 
-impl Drop for Served {
+impl Drop for HostProcess {
     fn drop(&mut self) {
         if !matches!(self.process.try_wait(), Ok(None)) {
             return;
@@ -36,7 +36,7 @@ impl Drop for Served {
     }
 }
 
-/// A command of the binary over a data folder.
+/// Builds a `holdfast` command that uses `folder` as its data folder.
 pub(crate) fn holdfast(folder: &Path, command: &[&str]) -> Command {
     let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     program.args(command).arg("--data").arg(folder);
@@ -50,8 +50,8 @@ pub(crate) fn load_command(url: &str) -> Command {
     program
 }
 
-/// Starts a host with these flags besides, and waits until it serves.
-pub(crate) fn serve(folder: &Path, flags: &[&str]) -> Served {
+/// Starts a host with additional flags and waits until it is serving.
+pub(crate) fn serve(folder: &Path, flags: &[&str]) -> HostProcess {
     let mut process = holdfast(
         folder,
         &["serve", "--listen", "127.0.0.1:0", "--log-filter", "warn"],
@@ -64,7 +64,7 @@ pub(crate) fn serve(folder: &Path, flags: &[&str]) -> Served {
     let url = lines
         .find_map(|line| line.unwrap().strip_prefix("Serving on ").map(str::to_owned))
         .unwrap();
-    Served { process, url }
+    HostProcess { process, url }
 }
 
 /// Resident memory of a process.
@@ -75,17 +75,17 @@ pub(crate) fn resident_kib(process: &Child) -> f64 {
     kib.unwrap().parse().unwrap()
 }
 
-/// Processor time a process took so far, in all its threads.
-pub(crate) fn processor_time(process: &Child) -> Duration {
+/// The CPU time that a process has used, over all its threads.
+pub(crate) fn cpu_time(process: &Child) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.id())).unwrap();
     let after_name = stat.rsplit(')').next().unwrap();
     let ticks = after_name.split_whitespace().skip(11).take(2);
     let ticks: u64 = ticks.map(|ticks| ticks.parse::<u64>().unwrap()).sum();
-    // Linux counts these in hundredths of a second, on every machine there is.
+    // Linux reports these in ticks of 10 ms.
     Duration::from_millis(ticks * 10)
 }
 
-/// What is said of a figure that is such a share of its bar.
-pub(crate) fn verdict(share: f64) -> &'static str {
-    if share <= 1.0 { "met" } else { "MISSED" }
+/// The label for a result, given as a ratio to its target.
+pub(crate) fn verdict(ratio: f64) -> &'static str {
+    if ratio <= 1.0 { "met" } else { "MISSED" }
 }

@@ -1,18 +1,18 @@
-//! Private spaces of a few records with one device each.
+//! Benchmark fixture: small private spaces with one device each.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use clock::UnixTime;
 use holdfast::admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::AdminClient;
 use holdfast::load::schedule::Schedule;
 use holdfast::load::signing::{Kind, Script, ScriptPlan};
 use hyper::Method;
-use member::clock::UnixTime;
 use member::identity::Account;
 use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{RawHello, RawSocket, Upgrade, What};
+use member::raw::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_sync::envelope::{write_sync, write_who};
@@ -24,40 +24,40 @@ use tokio::task::JoinSet;
 use super::devices;
 
 pub(crate) const RECORDS: u32 = 20;
-/// Where the host's operator calls it.
-pub(crate) const METRICS: &str = "127.0.0.1:24442";
-const WAIT: Duration = Duration::from_secs(60);
-/// Spaces filled side by side.
-const AT_ONCE: usize = 32;
+/// The host's metrics address.
+pub(crate) const METRICS_ADDRESS: &str = "127.0.0.1:24442";
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of spaces populated concurrently.
+const CONCURRENCY: usize = 32;
 
-/// A space with its one device, and what that wrote.
-pub(crate) struct Small {
+/// A space, its device and the records that the device wrote.
+pub(crate) struct SmallSpace {
     space: Space,
     script: Script,
 }
 
-/// Has the host of this folder hold so many, and stops it.
-pub(crate) async fn fill_many(folder: &Path, spaces: usize) -> Vec<Small> {
-    let (host, address) = devices::serve_many_at(folder, METRICS);
-    let mut filling = JoinSet::new();
-    let mut small = Vec::new();
+/// Starts the host in `folder`, populates `spaces` spaces, and stops it.
+pub(crate) async fn populate_spaces(folder: &Path, spaces: usize) -> Vec<SmallSpace> {
+    let (host, address) = devices::serve_unlimited_at(folder, METRICS_ADDRESS);
+    let mut tasks = JoinSet::new();
+    let mut populated = Vec::new();
     for _ in 0..spaces {
-        if filling.len() >= AT_ONCE {
-            small.push(filling.join_next().await.unwrap().unwrap());
+        if tasks.len() >= CONCURRENCY {
+            populated.push(tasks.join_next().await.unwrap().unwrap());
         }
         let folder = folder.to_owned();
-        filling.spawn(async move { fill(&folder, address).await });
+        tasks.spawn(async move { populate_space(&folder, address).await });
     }
-    small.extend(filling.join_all().await);
+    populated.extend(tasks.join_all().await);
     drop(host);
-    small
+    populated
 }
 
-/// Has the host hold a new space and its records.
-async fn fill(folder: &Path, address: SocketAddr) -> Small {
+/// Adds a new space to the host and uploads its records.
+async fn populate_space(folder: &Path, address: SocketAddr) -> SmallSpace {
     let founder = Account::new(&mut SystemRandomness).unwrap();
-    let space = devices::found(&founder, Visibility::Private);
-    let json = space.as_handed_around().canonical();
+    let space = devices::create_space(&founder, Visibility::Private);
+    let json = space.constitution_json().canonical();
     let request = CarryRequest {
         space: String::from_utf8(json).unwrap(),
         read_key: None,
@@ -81,55 +81,64 @@ async fn fill(folder: &Path, address: SocketAddr) -> Small {
         max_bytes: u64::MAX,
     };
     let script = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
-    let small = Small { space, script };
-    let mut socket = enter(address, &small).await;
-    let records = &small.script.messages[0].message;
+    let fixture = SmallSpace { space, script };
+    let mut socket = connect(address, &fixture).await;
+    let records = &fixture.script.messages[0].message;
     socket.send_binary(records).await.unwrap();
-    hear(&mut socket, "stored").await;
-    small
+    receive(&mut socket, "stored").await;
+    fixture
 }
 
-/// The device's socket, admitted, its account shown.
-pub(crate) async fn enter(address: SocketAddr, small: &Small) -> RawSocket {
-    let mut device = small.script.device.clone();
+/// Connects the space's device, completes the handshake and sends its `who`.
+pub(crate) async fn connect(address: SocketAddr, fixture: &SmallSpace) -> RawSocket {
+    let mut device = fixture.script.device.clone();
     let nonce = Nonce(random_bytes(&mut SystemRandomness).unwrap());
-    let space = small.space.id().to_string();
-    let mut socket = RawSocket::open(address, &Upgrade::for_space(&space), WAIT)
+    let space = fixture.space.id().to_string();
+    let mut socket = RawSocket::open(address, &UpgradeRequest::for_space(&space), TIMEOUT)
         .await
         .unwrap();
-    let entered = socket.enter(WAIT, |it| {
-        let hello = RawHello::new(&space, &it.node, &it.nonce, device.key(), &nonce);
-        hello.reads_with(small.space.read_key().unwrap())
+    let handshake = socket.handshake(TIMEOUT, |challenge| {
+        let hello = RawHello::new(
+            &space,
+            &challenge.node,
+            &challenge.nonce,
+            device.key(),
+            &nonce,
+        );
+        hello.with_read_key(fixture.space.read_key().unwrap())
     });
-    entered.await.unwrap();
+    handshake.await.unwrap();
     let note = device.note(UnixTime::now(), &mut SystemRandomness).unwrap();
     let who = write_who(&device.did(), note.as_ref());
     socket.send_binary(&who).await.unwrap();
     socket
 }
 
-/// Says that the device has what the host has, and hears the host's hello.
-pub(crate) async fn say_hello(socket: &mut RawSocket, small: &Small) {
+/// Sends a hello with the device's fingerprint, and asserts that the host's hello matches it.
+pub(crate) async fn exchange_hellos(socket: &mut RawSocket, fixture: &SmallSpace) {
     let mut sum = Sum::default();
-    for id in &small.script.messages[0].ids {
+    for id in &fixture.script.messages[0].ids {
         sum.add(id.digest());
     }
     let sums = [("app.load", sum.fingerprint())];
-    let hello = write_sync(&small.script.device.did(), |out| {
+    let hello = write_sync(&fixture.script.device.did(), |out| {
         write_hello(out, &Holds::All, sums, false)
     });
     socket.send_binary(&hello).await.unwrap();
-    let theirs = hear(socket, "hello").await;
+    let theirs = receive(socket, "hello").await;
     let ours = sums[0].1.iter().map(|byte| format!("{byte:02x}"));
     assert!(theirs.contains(&ours.collect::<String>()), "{theirs}");
 }
 
-/// The next message of this type.
-async fn hear(socket: &mut RawSocket, kind: &str) -> String {
+/// Returns the next message of the given type.
+async fn receive(socket: &mut RawSocket, kind: &str) -> String {
     let kind = format!("\"type\":\"{kind}\"");
     loop {
-        let heard = socket.hear(WAIT).await.expect("an answer in time");
-        if let What::Binary(message) = heard.what
+        let received = socket
+            .recv(TIMEOUT)
+            .await
+            .expect("timed out waiting for a message");
+        if let SocketEvent::Binary(message) = received.event
             && let Ok(text) = String::from_utf8(message)
             && text.contains(&kind)
         {

@@ -29,7 +29,7 @@ A setting can be given in three places. A flag overrides a variable, which overr
   descriptor limits.
 ";
 
-fn built(width: usize) -> Command {
+fn build_command(width: usize) -> Command {
     let mut command = super::command().term_width(width);
     command.build();
     command
@@ -57,7 +57,7 @@ fn settings_row(setting: &Arg) -> String {
     let choices = setting.get_possible_values();
     let choices: Vec<_> = choices
         .iter()
-        .map(|it| format!("`{}`", it.get_name()))
+        .map(|choice| format!("`{}`", choice.get_name()))
         .collect();
     let value = match choices.is_empty() {
         true => setting.get_value_names().unwrap()[0].to_lowercase(),
@@ -84,7 +84,7 @@ fn check_reference(name: &str, expected: &str) {
 #[test]
 fn the_settings_reference_is_current() {
     let mut page = format!("# Settings\n\n{GENERATED}\n\n{SETTINGS_INTRODUCTION}");
-    let command = built(100);
+    let command = build_command(100);
     let mut current = "";
     for setting in command.find_subcommand("serve").unwrap().get_arguments() {
         let Some(heading) = setting
@@ -109,7 +109,7 @@ fn the_command_reference_is_current() {
         "# Commands\n\n{GENERATED}\n\nAll commands except `load`, `member` and `replay` also accept \
          `--config` and every [setting](settings.md).\n"
     );
-    for mut command in with_descendants(&built(100)) {
+    for mut command in with_descendants(&build_command(100)) {
         let help = command.render_help().to_string();
         let usage = &help[help.find("Usage:").unwrap()..];
         let name = command.get_bin_name().unwrap_or("holdfast");
@@ -131,7 +131,7 @@ fn the_command_reference_is_current() {
 
 #[test]
 fn the_short_help_of_serve_fits_on_a_screen() {
-    let mut command = built(80);
+    let mut command = build_command(80);
     let serve = command.find_subcommand_mut("serve").unwrap();
     let help = serve.render_help().to_string();
     assert!(help.lines().count() <= 26, "{help}");
@@ -144,12 +144,12 @@ fn the_short_help_of_serve_fits_on_a_screen() {
 
 #[test]
 fn the_long_help_of_serve_lists_every_setting_with_tuning_last() {
-    let mut command = built(100);
+    let mut command = build_command(100);
     let serve = command.find_subcommand_mut("serve").unwrap();
     let help = serve.render_long_help().to_string();
     for setting in serve
         .get_arguments()
-        .filter(|it| it.get_help_heading().is_some())
+        .filter(|setting| setting.get_help_heading().is_some())
     {
         let flag = format!("  --{} <", setting.get_long().unwrap());
         assert!(help.contains(&flag), "{flag}");
@@ -161,7 +161,7 @@ fn the_long_help_of_serve_lists_every_setting_with_tuning_last() {
 
 #[test]
 fn other_commands_accept_the_settings_without_listing_them() {
-    for mut command in with_descendants(&built(100)) {
+    for mut command in with_descendants(&build_command(100)) {
         let help = command.render_long_help().to_string();
         assert_eq!(
             help.contains("--lease-ttl"),

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bucket::RemoteBucket;
 use bucket::remote::{
-    Access, AddressError, Addressing, BucketAddress, Endpoint, EndpointError, Secret, Vendor,
+    AddressError, Addressing, BucketAddress, CloudProvider, Endpoint, EndpointError,
+    ProviderConfig, Secret,
 };
 use bytesize::{KIB, MIB};
 use serde::Serialize;
@@ -214,7 +215,9 @@ impl BucketConfig {
     pub fn pull_interval(&self) -> Option<Duration> {
         // The default folder has no other writers.
         let default = self.folder.as_ref().map(|_| SHARED_FOLDER_PULL_INTERVAL);
-        self.pull_interval.or(default).filter(|it| !it.is_zero())
+        self.pull_interval
+            .or(default)
+            .filter(|interval| !interval.is_zero())
     }
 }
 
@@ -235,20 +238,20 @@ impl Config {
             return Err(BucketConfigError::Both("bucket.url", "bucket.folder"));
         }
         let address: BucketAddress = bucket.url.parse()?;
-        let endpoint = text(&bucket.endpoint).map(|endpoint| endpoint.parse::<Endpoint>());
+        let endpoint = non_empty(&bucket.endpoint).map(|endpoint| endpoint.parse::<Endpoint>());
         let endpoint = endpoint.transpose()?;
-        let is_plain_http = endpoint.as_ref().is_some_and(Endpoint::is_in_the_clear);
+        let is_plain_http = endpoint.as_ref().is_some_and(Endpoint::is_plaintext);
         if is_plain_http && !bucket.allow_http {
             return Err(BucketConfigError::Http);
         }
-        let access = bucket.access(address.vendor)?;
+        let access = bucket.access(address.provider)?;
         Ok(Some(RemoteBucket {
             name: address.name,
             prefix: address.prefix,
             endpoint,
             certificates: read("bucket.ca-file", &bucket.ca_file)?,
             allow_http: bucket.allow_http,
-            access,
+            provider: access,
         }))
     }
 }
@@ -270,8 +273,8 @@ impl BucketConfig {
             .map(|(key, _)| key)
     }
 
-    fn access(&self, vendor: Vendor) -> Result<Access, BucketConfigError> {
-        let region = text(&self.region);
+    fn access(&self, vendor: CloudProvider) -> Result<ProviderConfig, BucketConfigError> {
+        let region = non_empty(&self.region);
         let key_id = inline_or_file(
             ("bucket.key-id", &self.key_id),
             ("bucket.key-id-file", &self.key_id_file),
@@ -280,8 +283,8 @@ impl BucketConfig {
             ("bucket.secret", self.secret.expose()),
             ("bucket.secret-file", &self.secret_file),
         )?;
-        if vendor != Vendor::S3 && region.is_some() {
-            let provider = if vendor == Vendor::Google {
+        if vendor != CloudProvider::S3 && region.is_some() {
+            let provider = if vendor == CloudProvider::Google {
                 "Google"
             } else {
                 "Azure"
@@ -289,7 +292,7 @@ impl BucketConfig {
             return Err(BucketConfigError::Unsupported("bucket.region", provider));
         }
         match vendor {
-            Vendor::S3 => Ok(Access::S3 {
+            CloudProvider::S3 => Ok(ProviderConfig::S3 {
                 region,
                 addressing: match self.addressing {
                     BucketAddressing::Path => Addressing::Path,
@@ -312,13 +315,13 @@ impl BucketConfig {
                     }
                 },
             }),
-            Vendor::Google if key_id.is_some() => {
+            CloudProvider::Google if key_id.is_some() => {
                 Err(BucketConfigError::Unsupported("bucket.key-id", "Google"))
             }
-            Vendor::Google => Ok(Access::Google {
+            CloudProvider::Google => Ok(ProviderConfig::Google {
                 service_account: secret,
             }),
-            Vendor::Azure => Ok(Access::Azure {
+            CloudProvider::Azure => Ok(ProviderConfig::Azure {
                 account: key_id,
                 key: secret,
             }),
@@ -339,12 +342,12 @@ fn inline_or_file(
 }
 
 /// A setting's value; `None` if it is unset.
-fn text(setting: &str) -> Option<String> {
+fn non_empty(setting: &str) -> Option<String> {
     (!setting.is_empty()).then(|| setting.to_owned())
 }
 
 fn read(setting: &'static str, path: &str) -> Result<Option<Secret>, BucketConfigError> {
-    let secret = text(path).map(Secret::from_file).transpose();
+    let secret = non_empty(path).map(Secret::from_file).transpose();
     secret.map_err(|source| BucketConfigError::File {
         setting,
         path: path.into(),

@@ -163,7 +163,7 @@ fn with_port(text: &str, default_port: u16) -> Option<String> {
     }
     let is_name = host
         .chars()
-        .all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+        .all(|character| character.is_ascii_alphanumeric() || "-._".contains(character));
     (is_name && !host.is_empty()).then(|| format!("{host}:{port}"))
 }
 

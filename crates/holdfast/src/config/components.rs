@@ -48,10 +48,10 @@ impl Config {
             file_memory: count(self.files.upload_memory),
             file_cache_bytes: count(self.files.cache_size),
             engine: Arc::new(EngineConfig {
-                file_bytes: self.files.quota_per_space,
+                file_quota: self.files.quota_per_space,
                 parts_per_file: count(self.files.parts_per_file),
                 // With a small budget, a few full send queues would get their peers disconnected.
-                unsent_bytes: count(self.limits.message_memory / 32)
+                max_backlog_bytes: count(self.limits.message_memory / 32)
                     .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
                 ..self.sync.engine()
             }),
@@ -78,10 +78,10 @@ fn limits(limits: &LimitsConfig) -> Limits {
             .http_connections_per_address
             .min(count(limits.http_connections.div_ceil(2))),
         sockets: count(limits.sockets),
-        unadmitted: count(limits.pending_handshakes),
+        pending_handshakes: count(limits.pending_handshakes),
         sockets_per_address: count(limits.sockets_per_address),
-        unadmitted_per_address: count(limits.pending_handshakes_per_address),
-        new_per_address: Rate {
+        pending_handshakes_per_address: count(limits.pending_handshakes_per_address),
+        connection_rate_per_address: Rate {
             per_second: limits.new_sockets_per_second,
             burst: limits.new_sockets_burst,
         },
@@ -108,8 +108,8 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
         hello: limits.handshake_timeout,
         hold: lease + limits.failover_grace,
         ping: limits.ping_interval,
-        arrival: limits.receive_timeout,
-        stalled: limits.send_timeout,
+        receive: limits.receive_timeout,
+        send: limits.send_timeout,
         drain: limits.drain_timeout,
         ..Timeouts::default()
     }

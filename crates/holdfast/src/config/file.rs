@@ -25,14 +25,22 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError>
         let offset = error.span().map_or(0, |span| span.start);
         ConfigError::Syntax {
             path: path.to_owned(),
-            line: text.bytes().take(offset).filter(|it| *it == b'\n').count() + 1,
+            line: text
+                .bytes()
+                .take(offset)
+                .filter(|byte| *byte == b'\n')
+                .count()
+                + 1,
             reason: error.message().to_owned(),
         }
     })?;
     let command = keys::command();
     let mut values = BTreeMap::new();
     for (key, value) in flatten(file) {
-        let Some(setting) = command.get_arguments().find(|it| *it.get_id() == *key) else {
+        let Some(setting) = command
+            .get_arguments()
+            .find(|setting| *setting.get_id() == *key)
+        else {
             // In TOML, a top-level key that follows a table header belongs to that table.
             let misplaced = key.split_once('.').map(|(_, name)| name.to_owned());
             let misplaced = misplaced.filter(|name| keys::all().contains(name));

@@ -95,7 +95,10 @@ pub fn list_settings(mut command: Command) -> Command {
 /// accepted.
 pub fn hide_settings(command: Command, shown: &[&str]) -> Command {
     let command = command.mut_subcommands(|subcommand| hide_settings(subcommand, shown));
-    if !command.get_arguments().any(|it| it.get_id() == "config") {
+    if !command
+        .get_arguments()
+        .any(|argument| argument.get_id() == "config")
+    {
         return command;
     }
     let keys = keys::all();
@@ -124,14 +127,17 @@ fn summary(command: &Command) -> String {
     let style = command.get_styles().get_header();
     let mut text = format!("{style}Essential settings:{style:#}\n");
     for (key, summary) in ESSENTIAL {
-        let Some(setting) = command.get_arguments().find(|it| it.get_id() == key) else {
+        let Some(setting) = command
+            .get_arguments()
+            .find(|setting| setting.get_id() == key)
+        else {
             continue;
         };
         let value = setting.get_value_names().and_then(<[_]>::first);
         let usage = format!(
             "{} <{}>",
             keys::flag(key),
-            value.map_or("VALUE", |it| it.as_str())
+            value.map_or("VALUE", |name| name.as_str())
         );
         let _ = write!(text, "  {usage:<30} {summary}");
         if let ([default], false) = (

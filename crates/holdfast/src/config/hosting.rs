@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hosting::description::{LongName, check_name};
-use hosting::policy::{OpenToAll, Policy};
+use hosting::description::{NameTooLongError, check_name};
+use hosting::policy::{MissingAllowlistError, Policy};
 use minca_record::did::Did;
 use serde::Serialize;
 
@@ -179,7 +179,7 @@ impl HostingConfig {
 pub enum HostingConfigError {
     /// The name is too long.
     #[error("`hosting.name`: {0}")]
-    Name(#[from] LongName),
+    Name(#[from] NameTooLongError),
     /// The account at this position, counted from 1, is malformed.
     #[error("`hosting.accounts`: entry {0} is not a P-256 DID (did:key:zDn…)")]
     Account(usize),
@@ -187,7 +187,7 @@ pub enum HostingConfigError {
     #[error(
         "`hosting.free`: {0}. Set `hosting.accounts`, or listen on a loopback address without a proxy"
     )]
-    Open(OpenToAll),
+    Open(MissingAllowlistError),
 }
 
 impl Config {
@@ -210,7 +210,7 @@ impl Config {
         let policy = match hosting.free {
             true => Policy::free(named_accounts),
             false => Policy {
-                named_accounts,
+                allowlist: named_accounts,
                 grace_seconds: hosting.grace_period.as_secs(),
                 ..Policy::paid()
             },
@@ -268,8 +268,8 @@ mod tests {
             })
         };
         let here = "127.0.0.1:4440";
-        for alone in [here, "[::1]:4440", "[::ffff:127.0.0.1]:4440"] {
-            assert!(free(alone, None, &[]).is_ok(), "{alone}");
+        for loopback in [here, "[::1]:4440", "[::ffff:127.0.0.1]:4440"] {
+            assert!(free(loopback, None, &[]).is_ok(), "{loopback}");
         }
         for (listen, proxy) in [
             ("0.0.0.0:4440", None),
@@ -280,7 +280,7 @@ mod tests {
             let error = free(listen, proxy, &[]).unwrap_err();
             assert!(error.starts_with("`hosting.free`: "), "{error}");
             let policy = free(listen, proxy, &[ACCOUNT]).unwrap().unwrap();
-            assert!(policy.takes(&ACCOUNT.parse().unwrap()));
+            assert!(policy.allows_account(&ACCOUNT.parse().unwrap()));
         }
     }
 

@@ -28,8 +28,8 @@ pub(super) fn flag(key: &str) -> String {
     format!("--{}", key.replace('.', "-"))
 }
 
-/// The key that an unknown `name` most likely means, ignoring case and separators: one within two
-/// typos, or else one that starts alike beyond its table's name.
+/// Suggests a key for an unknown `name`, ignoring case and separators: one within two typos, or
+/// else one that shares a prefix with it beyond the table name.
 pub(super) fn nearest(name: &str) -> Option<String> {
     const MIN_SHARED_PREFIX: usize = 4;
     let normalize = |name: &str| name.to_ascii_lowercase().replace(['.', '_'], "-");

@@ -174,7 +174,11 @@ fn check(key: &str, text: &str, source: Source) -> Result<(), &'static str> {
     let is_exposed = source != Source::Environment;
     Err(match key {
         _ if is_empty && !MAY_BE_EMPTY.contains(&key) => EMPTY,
-        _ if is_location && PLACEHOLDERS.iter().any(|it| text.contains(it)) => {
+        _ if is_location
+            && PLACEHOLDERS
+                .iter()
+                .any(|placeholder| text.contains(placeholder)) =>
+        {
             "the value contains an unexpanded placeholder"
         }
         _ if is_location && text != text.trim() => "the value begins or ends with whitespace",

@@ -44,7 +44,7 @@ pub enum LimitReport {
 #[error(
     "the limit of {0} open file descriptors is too low to serve: raise the hard limit (`ulimit -Hn`, `LimitNOFILE`)"
 )]
-pub struct TooFewDescriptors(u64);
+pub struct DescriptorLimitError(u64);
 
 /// Raises the soft descriptor limit to the hard one. If that is refused, [`Resources::detect`]
 /// reports the unchanged limit.
@@ -179,19 +179,19 @@ const BUDGETS: [Budget; 7] = [
 fn budgets(config: &Config) -> impl Iterator<Item = (&'static Budget, u64)> + use<> {
     let role = config.role;
     let link_ends = if config.has_link_port() { 2 } else { 0 };
-    let unit_bytes = move |it: &Budget| match role {
-        Role::All => it.front_bytes.max(it.worker_bytes) + link_ends * it.link_bytes,
-        Role::Front => it.front_bytes + it.link_bytes,
-        Role::Worker => it.worker_bytes + it.link_bytes,
+    let unit_bytes = move |budget: &Budget| match role {
+        Role::All => budget.front_bytes.max(budget.worker_bytes) + link_ends * budget.link_bytes,
+        Role::Front => budget.front_bytes + budget.link_bytes,
+        Role::Worker => budget.worker_bytes + budget.link_bytes,
     };
     let has_tls = role.has_front() && config.tls.is_enabled();
-    let tls_bytes = move |it: &Budget| match it.key {
+    let tls_bytes = move |budget: &Budget| match budget.key {
         "limits.sockets" | "limits.http-connections" if has_tls => front::Tls::CONNECTION_BYTES,
         _ => 0,
     };
     let all = BUDGETS
         .iter()
-        .map(move |it| (it, unit_bytes(it) + tls_bytes(it)));
+        .map(move |budget| (budget, unit_bytes(budget) + tls_bytes(budget)));
     all.filter(|(_, bytes)| *bytes > 0)
 }
 
@@ -207,7 +207,7 @@ impl Loaded {
     pub fn fit(
         &mut self,
         resources: Resources,
-    ) -> [(&'static str, Result<LimitReport, TooFewDescriptors>); 3] {
+    ) -> [(&'static str, Result<LimitReport, DescriptorLimitError>); 3] {
         self.config.verify_threads.get_or_insert(resources.cpus);
         if self.is_default("limits.signature-threads") {
             let limits = &mut self.config.limits;
@@ -236,7 +236,9 @@ impl Loaded {
                 false => (budget.get)(&self.config),
             }
         }));
-        let shares: u64 = budgets(&self.config).map(|(it, _)| it.percent).sum();
+        let shares: u64 = budgets(&self.config)
+            .map(|(budget, _)| budget.percent)
+            .sum();
         for (budget, unit_bytes) in budgets(&self.config) {
             let derived = budget.floor + spare / shares * budget.percent / unit_bytes;
             if self.is_default(budget.key) && derived < (budget.get)(&self.config) {
@@ -245,7 +247,7 @@ impl Loaded {
         }
     }
 
-    fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, TooFewDescriptors> {
+    fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, DescriptorLimitError> {
         let for_bucket = (limit / 8).min(1_024);
         let for_postgres = match self.config.uses_postgres() {
             // A TLS connection is relayed through a socket pair.
@@ -254,7 +256,7 @@ impl Loaded {
         };
         let reserve = BASE_DESCRIPTORS + for_bucket + for_postgres;
         if limit < reserve + MIN_CONNECTIONS {
-            return Err(TooFewDescriptors(limit));
+            return Err(DescriptorLimitError(limit));
         }
         if !self.config.role.has_front() {
             return Ok(LimitReport::Sufficient(format!(
@@ -323,7 +325,8 @@ impl Loaded {
             return LimitReport::Sufficient(text);
         }
         text += ", so the host may be killed under load: raise the limit";
-        for (budget, _) in budgets(&self.config).filter(|(it, _)| !self.is_default(it.key)) {
+        for (budget, _) in budgets(&self.config).filter(|(budget, _)| !self.is_default(budget.key))
+        {
             text += &format!(", or lower `{}`", budget.key);
         }
         LimitReport::Insufficient(text)

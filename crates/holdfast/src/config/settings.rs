@@ -282,8 +282,8 @@ impl Config {
 
     /// The folder that serves as the bucket if `bucket.url` is unset.
     pub fn bucket_folder(&self) -> PathBuf {
-        let own = self.bucket.folder.clone();
-        own.unwrap_or_else(|| self.data.join("bucket"))
+        let configured = self.bucket.folder.clone();
+        configured.unwrap_or_else(|| self.data.join("bucket"))
     }
 
     /// The size of the verification pool, at least 1.

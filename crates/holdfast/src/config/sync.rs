@@ -144,15 +144,15 @@ impl SyncConfig {
     /// The settings of each space's engine.
     pub(super) fn engine(&self) -> EngineConfig {
         EngineConfig {
-            work_per_minute: micros(self.cpu_per_account),
+            cpu_micros_per_minute: micros(self.cpu_per_account),
             hellos_per_minute: self.hellos_per_minute.into(),
             sessions_per_minute: self.sessions_per_minute.into(),
             wants_per_minute: self.wants_per_minute.into(),
             file_wants_per_minute: self.file_wants_per_minute.into(),
             whos_per_minute: self.whos_per_minute.into(),
-            malformed_messages: self.malformed_messages,
+            max_malformed_messages: self.malformed_messages,
             waiting_bytes: count(self.waiting_quota_per_space),
-            refusals: count(self.refusal_cache_size),
+            refusal_cache_size: count(self.refusal_cache_size),
             ..EngineConfig::default()
         }
     }

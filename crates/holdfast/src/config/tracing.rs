@@ -46,7 +46,10 @@ fn endpoint(text: &str) -> Result<String, &'static str> {
 }
 
 fn ratio(text: &str) -> Result<f64, &'static str> {
-    let ratio = text.parse().ok().filter(|it| (0.0..=1.0).contains(it));
+    let ratio = text
+        .parse()
+        .ok()
+        .filter(|ratio| (0.0..=1.0).contains(ratio));
     ratio.ok_or("expected a number from 0 to 1")
 }
 

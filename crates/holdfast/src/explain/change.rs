@@ -1,96 +1,101 @@
-//! Telling of versions of access collections.
+//! Explains access changes, which are the versions of access collections.
 
 use minca_access::Event;
-use minca_access::history::{Admission, Asked, Status, Strike};
+use minca_access::history::{Admission, Requirement, Status, Strike};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
-use minca_record::version::{ChainRefusal, Missing, Refusal, Version};
+use minca_record::version::{ChainError, ChainStatus, Version, VersionError};
 
-use super::about::{about, says};
-use super::facts::{AskedFacts, ChangeFacts, StrikeFacts, Told};
-use super::held::{Access, Held};
-use super::step::{Ruling, Verdict, WhichStep, of_refusal, rule_of_refusal, step_of_judging};
+use super::explainer::{AccessVersion, Explainer};
+use super::facts::{ChangeFacts, Explanation, RequirementFacts, StrikeFacts};
+use super::step::{Ruling, SpecStep, Verdict, describe_refusal, refusal_ruling, validation_step};
+use super::subject::{describe_change, subject_json};
 
-impl Held {
-    /// Tells of a version of an access collection that is held.
-    pub(super) fn tell_access(&mut self, id: &ContentId) -> Told {
-        let ruling = self.ruling_of_access(id);
+impl Explainer {
+    /// Explains a loaded version of an access collection.
+    pub(super) fn explain_access(&mut self, id: &ContentId) -> Explanation {
+        let ruling = self.access_ruling(id);
         let (version, event) = match self.access.get(id) {
-            Some(Access::Event(both)) => (Some(both.0.clone()), Some(both.1.clone())),
-            Some(Access::NoEvent(checked, _) | Access::Chain(checked, _)) => {
+            Some(AccessVersion::Event(entry)) => (Some(entry.0.clone()), Some(entry.1.clone())),
+            Some(AccessVersion::NoEvent(checked, _) | AccessVersion::Chain(checked, _)) => {
                 (Some((**checked).clone()), None)
             }
-            Some(Access::Refused(value, refusal)) => {
+            Some(AccessVersion::Refused(value, refusal)) => {
                 let (value, refusal) = (value.clone(), *refusal);
-                return self.tell_refused(*id, &value, &refusal);
+                return self.explain_refused(*id, &value, &refusal);
             }
             None => (None, None),
         };
         let version = version.map(|checked| self.version_facts(&checked.version, Some(&checked)));
         let change = event.map(|event| self.change_facts(&event));
-        told(*id, version, ruling, change)
+        new_explanation(*id, version, ruling, change)
     }
 
-    /// Tells of a copy that fails one of steps 1 to 6 of 02 §9.
-    pub(super) fn tell_refused(&mut self, id: ContentId, copy: &Value, refusal: &Refusal) -> Told {
-        let version = Version::shape(copy.clone()).ok();
+    /// Explains a copy that fails one of steps 1 to 6 of 02 §9.
+    pub(super) fn explain_refused(
+        &mut self,
+        id: ContentId,
+        copy: &Value,
+        refusal: &VersionError,
+    ) -> Explanation {
+        let version = Version::from_json(copy.clone()).ok();
         let version = version.map(|version| self.version_facts(&version, None));
-        told(id, version, of_refusal(refusal), None)
+        new_explanation(id, version, refusal_ruling(refusal), None)
     }
 
-    /// What a version of an access collection comes to.
-    pub(super) fn ruling_of_access(&mut self, id: &ContentId) -> Ruling {
+    /// The ruling on a version of an access collection.
+    pub(super) fn access_ruling(&mut self, id: &ContentId) -> Ruling {
         match self.access.get(id) {
-            Some(Access::Event(_)) => of_status(self.history.status(id)),
-            Some(Access::NoEvent(_, no_event)) => Ruling {
+            Some(AccessVersion::Event(_)) => status_ruling(self.history.status(id)),
+            Some(AccessVersion::NoEvent(_, error)) => Ruling {
                 verdict: Verdict::NoEvent,
-                step: WhichStep::of_03("3.3"),
-                reason: Some(no_event.reason()),
-                rule: no_event.to_string(),
+                step: SpecStep::part_03("3.3"),
+                reason: Some(error.reason()),
+                rule: error.to_string(),
             },
-            Some(Access::Chain(_, chain)) => of_chain(chain),
-            Some(Access::Refused(_, refusal)) => of_refusal(refusal),
-            None => of_status(None),
+            Some(AccessVersion::Chain(_, chain)) => chain_ruling(chain),
+            Some(AccessVersion::Refused(_, refusal)) => refusal_ruling(refusal),
+            None => status_ruling(None),
         }
     }
 
     fn change_facts(&mut self, event: &Event) -> ChangeFacts {
         let id = &event.id;
-        let judged = self.history.judged_in(id);
-        let struck_of_seen = match judged.is_some() {
-            true => self.history.struck_among(&event.seen),
+        let judged = self.history.explain_event(id);
+        let seen_but_struck = match judged.is_some() {
+            true => self.history.struck_in_view(&event.seen),
             false => Vec::new(),
         };
-        let waits_for = self.waits_for(event);
+        let waits_for = self.missing_dependencies(event);
         let struck_by = self.history.struck_by(id);
         let strikes = self.history.strikes(id);
         let disarmed_by = self.history.disarmed_by(id);
-        let (author, among_valid, asked) = match judged {
+        let (author, among_valid, requirement) = match judged {
             None => (None, None, None),
             Some(judged) => (
                 Some(judged.author.into()),
                 judged.author_among_valid.map(Into::into),
-                Some(asked_facts(event, judged.asked)),
+                Some(requirement_facts(event, judged.requirement)),
             ),
         };
         ChangeFacts {
             kind: event.kind.name(),
-            about: about(&event.kind),
-            says: says(&event.kind),
-            account_is_named: self.history.names(&event.root),
+            subject: subject_json(&event.kind),
+            description: describe_change(&event.kind),
+            account_is_named: self.history.is_named(&event.root),
             author,
             author_among_valid: among_valid,
-            asked,
-            struck_of_seen: self.mentions(&struck_of_seen),
+            requirement,
+            seen_but_struck: self.change_refs(&seen_but_struck),
             struck_by: self.strike_facts(struck_by),
             strikes: self.strike_facts(strikes),
-            disarmed_by: self.mentions(&disarmed_by),
-            waits_for: self.mentions(&waits_for),
+            disarmed_by: self.change_refs(&disarmed_by),
+            waits_for: self.change_refs(&waits_for),
         }
     }
 
-    /// The ids an event's `seen` names that aren't known: not held, or waiting.
-    pub(super) fn waits_for(&self, event: &Event) -> Vec<ContentId> {
+    /// The ids in the event's `seen` that are missing or still waiting.
+    pub(super) fn missing_dependencies(&self, event: &Event) -> Vec<ContentId> {
         match self.history.admit(event) {
             Admission::SeenMissing(missing) => missing,
             Admission::Admitted | Admission::RootNotNamed => Vec::new(),
@@ -99,7 +104,7 @@ impl Held {
 
     fn strike_facts(&mut self, strikes: Vec<Strike>) -> Vec<StrikeFacts> {
         let facts = strikes.into_iter().map(|strike| StrikeFacts {
-            other: self.mention(&strike.event),
+            other: self.change_ref(&strike.event),
             is_mutual: strike.is_mutual,
             takes_effect: strike.takes_effect,
         });
@@ -107,13 +112,13 @@ impl Held {
     }
 }
 
-pub(super) fn told(
+pub(super) fn new_explanation(
     id: ContentId,
     version: Option<super::VersionFacts>,
     ruling: Ruling,
     change: Option<ChangeFacts>,
-) -> Told {
-    Told {
+) -> Explanation {
+    Explanation {
         id,
         version,
         verdict: ruling.verdict,
@@ -125,26 +130,26 @@ pub(super) fn told(
     }
 }
 
-fn asked_facts(event: &Event, asked: Asked) -> AskedFacts {
-    match asked {
-        Asked::Command { command, arguments } => AskedFacts::Command {
+fn requirement_facts(event: &Event, requirement: Requirement) -> RequirementFacts {
+    match requirement {
+        Requirement::Command { command, arguments } => RequirementFacts::Command {
             command,
-            of: vec![(event.root.to_string().into(), arguments)],
+            accounts: vec![(event.root.to_string().into(), arguments)],
         },
-        Asked::OfOpeners { command, openers } => AskedFacts::Command {
+        Requirement::OpenerCommand { command, openers } => RequirementFacts::Command {
             command,
-            of: openers,
+            accounts: openers,
         },
-        Asked::Membership => AskedFacts::Membership,
-        Asked::OwnChoice => AskedFacts::OwnChoice,
+        Requirement::Membership => RequirementFacts::Membership,
+        Requirement::SelfAction => RequirementFacts::OwnChoice,
     }
 }
 
-/// What became of an event; one that isn't in the history waits for all that can be said.
-fn of_status(status: Option<Status>) -> Ruling {
+/// The ruling for an event's status. An event that is not in the history counts as waiting.
+fn status_ruling(status: Option<Status>) -> Ruling {
     let ruling = |verdict, step, reason, rule: String| Ruling {
         verdict,
-        step: WhichStep::of_03(step),
+        step: SpecStep::part_03(step),
         reason,
         rule,
     };
@@ -160,8 +165,8 @@ fn of_status(status: Option<Status>) -> Ruling {
         Some(Status::Refused(refusal)) => ruling(
             Verdict::Refused,
             "4.5",
-            Some(refusal.word()),
-            rule_of_refusal(refusal),
+            Some(refusal.as_str()),
+            describe_refusal(refusal),
         ),
         Some(Status::Struck { by, .. }) if !by.is_empty() => ruling(
             Verdict::Struck,
@@ -171,15 +176,15 @@ fn of_status(status: Option<Status>) -> Ruling {
              unless the reduction is a revoke or a fork proof, the two are concurrent"
                 .to_owned(),
         ),
-        Some(Status::Struck { rests, .. }) => {
-            let why = rests.map_or_else(String::new, |refusal| format!(": {refusal}"));
+        Some(Status::Struck { refusal: rests, .. }) => {
+            let cause = rests.map_or_else(String::new, |refusal| format!(": {refusal}"));
             ruling(
                 Verdict::Struck,
                 "4.3.4",
-                rests.map(|refusal| refusal.word()),
+                rests.map(|refusal| refusal.as_str()),
                 format!(
                     "the change depends on a struck change: it is allowed in its author's \
-                     view, but not when struck changes are ignored{why}"
+                     view, but not when struck changes are ignored{cause}"
                 ),
             )
         }
@@ -192,8 +197,8 @@ fn of_status(status: Option<Status>) -> Ruling {
     }
 }
 
-/// Step 7 of 02 §9 failed.
-pub(super) fn of_chain(chain: &Result<Missing, ChainRefusal>) -> Ruling {
+/// The ruling on a version that did not pass step 7 of 02 §9, the chain check.
+pub(super) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
     let (verdict, reason, rule) = match chain {
         Ok(missing) => (
             Verdict::NotYet,
@@ -208,13 +213,13 @@ pub(super) fn of_chain(chain: &Result<Missing, ChainRefusal>) -> Ruling {
     };
     Ruling {
         verdict,
-        step: step_of_judging("9.7"),
+        step: validation_step("9.7"),
         reason,
         rule,
     }
 }
 
-/// The arguments on one line.
+/// Formats a command's arguments as one line of canonical JSON.
 pub(super) fn arguments_text(arguments: &Object) -> String {
     String::from_utf8_lossy(&arguments.canonical()).into_owned()
 }

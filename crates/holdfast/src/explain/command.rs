@@ -1,20 +1,20 @@
-//! The command: what it is told, and what it prints.
+//! The arguments and the entry point of `holdfast explain`.
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use member::clock::UnixTime;
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 
+use super::explainer::{Explainer, predecessor_ids};
 use super::files::FileFacts;
-use super::held::{Held, named_by};
 use super::source::{Bundle, HostSource, Source};
 use crate::config::{Config, ConfigArgs};
 use crate::plural::count;
 use crate::pretty_json::pretty;
 
-/// Files that wait of which it tells.
-const MOST_FILES: usize = 100;
+/// Maximum number of pending files to list.
+const MAX_LISTED_FILES: usize = 100;
 
 /// Arguments of `holdfast explain`.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,74 +45,75 @@ pub struct ExplainArgs {
     pub config: ConfigArgs,
 }
 
-/// What a run prints: on standard output, and beside it.
+/// The output of `holdfast explain`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
-    /// What was asked for.
-    pub told: String,
-    /// What whoever asked should know of where it comes from.
-    pub note: Option<String>,
+pub struct ExplainOutput {
+    /// The explanation, for standard output.
+    pub text: String,
+    /// A warning about the input, for standard error.
+    pub warning: Option<String>,
 }
 
-/// Explains a space, or a version of it.
+/// Explains a space's access history, or one version if `--id` is given.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
-pub async fn run(args: &ExplainArgs, config: &Config) -> Result<Said> {
+/// The arguments are invalid, the source cannot be read, or it has no version with the id.
+pub async fn run(args: &ExplainArgs, config: &Config) -> Result<ExplainOutput> {
     let id = args.id.as_deref().map(ContentId::parse).transpose();
     let id = id.context("--id")?;
-    let (source, note) = source(args, config).await?;
-    let (constitution, access) = source.access().await?;
-    let mut held = Held::new(constitution, access);
+    let (source, warning) = open_source(args, config).await?;
+    let (constitution, access) = source.access_versions().await?;
+    let mut explainer = Explainer::new(constitution, access);
     let Some(id) = id else {
-        let mut overview = held.overview();
+        let mut overview = explainer.overview();
         overview.stall = source.stall().await?;
         let now = UnixTime::now().milliseconds() / 1_000;
-        let files = source.files(MOST_FILES + 1).await?;
-        let most = config.files.quota_per_space;
-        overview.files = files.map(|files| FileFacts::of(files, MOST_FILES, most, now));
-        let told = match args.json {
-            true => pretty(&overview.as_json()),
-            false => overview.as_text(),
+        let files = source.files(MAX_LISTED_FILES + 1).await?;
+        let file_quota = config.files.quota_per_space;
+        overview.files =
+            files.map(|files| FileFacts::new(files, MAX_LISTED_FILES, file_quota, now));
+        let text = match args.json {
+            true => pretty(&overview.to_json()),
+            false => overview.to_text(),
         };
-        return Ok(Said { told, note });
+        return Ok(ExplainOutput { text, warning });
     };
-    let (mut copies, mut around) = (Vec::new(), Vec::new());
-    if !held.holds_access(&id) {
+    let (mut copies, mut predecessors) = (Vec::new(), Vec::new());
+    if !explainer.has_access_version(&id) {
         copies = source.versions(&[id]).await?;
-        let mut named: Vec<ContentId> = copies.iter().flat_map(named_by).collect();
-        named.sort_unstable();
-        named.dedup();
-        around = source.versions(&named).await?;
+        let mut predecessor_ids: Vec<ContentId> = copies.iter().flat_map(predecessor_ids).collect();
+        predecessor_ids.sort_unstable();
+        predecessor_ids.dedup();
+        predecessors = source.versions(&predecessor_ids).await?;
     }
-    let Some(told) = held.tell(&id, copies, around) else {
+    let Some(explanation) = explainer.explain(&id, copies, predecessors) else {
         if let Some(reason) = source.stall().await?.describe(&id) {
             bail!("the version is not stored: {reason}");
         }
         bail!("the space has no version with this id here");
     };
-    let told = match args.json {
-        true => pretty(&told.as_json()),
-        false => told.as_text(),
+    let text = match args.json {
+        true => pretty(&explanation.to_json()),
+        false => explanation.to_text(),
     };
-    Ok(Said { told, note })
+    Ok(ExplainOutput { text, warning })
 }
 
-async fn source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<String>)> {
+async fn open_source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<String>)> {
     match (&args.space, &args.constitution) {
         (_, Some(constitution)) => {
             if args.segments.is_empty() {
                 bail!("--constitution needs segment files or folders as arguments");
             }
             let bundle = Bundle::open(constitution, &args.segments)?;
-            let note = match bundle.passed_over() {
+            let warning = match bundle.skipped() {
                 0 => None,
                 skipped => Some(format!(
                     "skipped {}: the content does not match the hash in the file name",
                     count(skipped as u64, "segment")
                 )),
             };
-            Ok((Source::Bundle(Box::new(bundle)), note))
+            Ok((Source::Bundle(Box::new(bundle)), warning))
         }
         (Some(space), None) => {
             let space = ContentId::parse(space).context("--space")?;

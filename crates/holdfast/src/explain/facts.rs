@@ -1,139 +1,139 @@
-//! What is told of a version.
+//! The data model of an explanation, independent of the output format.
 
-use minca_access::history::{HeldRole, Place};
+use minca_access::history::{AssignedRole, MemberStatus};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text};
 
-use super::step::{Verdict, WhichStep};
+use super::step::{SpecStep, Verdict};
 
-/// An access change, named where another version is told of.
+/// A reference to an access change from the explanation of another version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mention {
-    /// Its id.
+pub struct ChangeRef {
+    /// The change's id.
     pub id: ContentId,
-    /// Its kind (03 §3.1); `None` for what is no event held.
+    /// The event kind (03 §3.1), or `None` if no event with this id is loaded.
     pub kind: Option<&'static str>,
-    /// The account it speaks for.
+    /// The account that made the change.
     pub account: Option<String>,
-    /// What it comes to: a verdict's word, `constitution`, or `missing`.
+    /// The name of a [`Verdict`], `constitution` or `missing`.
     pub status: &'static str,
 }
 
-/// What is said of the version itself.
+/// The envelope fields of a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionFacts {
-    /// Its collection.
+    /// The collection name.
     pub collection: String,
-    /// Its record key.
+    /// The record key.
     pub key: String,
-    /// Its place in the record's chain.
+    /// The position in the record's chain.
     pub seq: u64,
-    /// Its place in its author's line for the collection.
-    pub place: u64,
-    /// The key it says signed it.
+    /// The position in the author's line for the collection.
+    pub line_position: u64,
+    /// The claimed signing key.
     pub author: Text,
-    /// The account it speaks for; `None` where its signature or note doesn't check out.
+    /// The author's account, or `None` if the version failed verification.
     pub account: Option<String>,
-    /// Whether it deletes its record.
-    pub deletes: bool,
-    /// What its writer had seen of the access history.
-    pub seen: Vec<Mention>,
+    /// Whether the version deletes its record.
+    pub is_delete: bool,
+    /// The access changes that the version names in `seen`.
+    pub seen: Vec<ChangeRef>,
 }
 
-/// What an account is in a state.
+/// An account's founder status and roles in one state of the access history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlaceFacts {
-    /// Whether it is a founder, and may do everything.
+pub struct MembershipFacts {
+    /// Whether the account is a founder, which grants every permission.
     pub is_founder: bool,
-    /// Its roles and the event that assigns each, the space's id for the constitution.
-    pub roles: Vec<HeldRole>,
+    /// Each role with the event that assigned it, or with the space's id if the constitution did.
+    pub roles: Vec<AssignedRole>,
 }
 
-impl From<Place> for PlaceFacts {
-    fn from(place: Place) -> PlaceFacts {
-        PlaceFacts {
+impl From<MemberStatus> for MembershipFacts {
+    fn from(place: MemberStatus) -> MembershipFacts {
+        MembershipFacts {
             is_founder: place.is_founder,
             roles: place.roles,
         }
     }
 }
 
-/// What a change needs of who makes it.
+/// The permission that a change requires.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AskedFacts {
-    /// A command with arguments, of these accounts: the author, or who opened an invite.
+pub enum RequirementFacts {
+    /// A command that must be granted to the author or, for a join, to the accounts that opened the
+    /// invite.
     Command {
         /// The command.
         command: &'static str,
-        /// Whose roles must hold it, and with which arguments.
-        of: Vec<(Text, Object)>,
+        /// The accounts that need the grant, each with the command's arguments.
+        accounts: Vec<(Text, Object)>,
     },
-    /// Membership alone.
+    /// Only membership.
     Membership,
-    /// Nothing: it is an account's own choice.
+    /// No permission, because an account may always do this to itself.
     OwnChoice,
 }
 
-/// A reduction and what it strikes, told from the other's side.
+/// A strike between the explained change and another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrikeFacts {
     /// The other change.
-    pub other: Mention,
-    /// Whether they strike each other, which counts for nothing.
+    pub other: ChangeRef,
+    /// Whether the two changes strike each other, in which case neither strike counts.
     pub is_mutual: bool,
     /// Whether the strike takes effect.
     pub takes_effect: bool,
 }
 
-/// What is told of an access change.
+/// The details of an access change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChangeFacts {
-    /// Its kind.
+    /// The event kind.
     pub kind: &'static str,
-    /// What it is about, by the names events have for it: accounts, keys, roles,
-    /// collections, spaces.
-    pub about: Object,
-    /// The same in words, for people.
-    pub says: String,
-    /// Whether the history names its account (03 §3.4).
+    /// The accounts, keys, roles, collections and spaces that the change affects, under the event's
+    /// field names.
+    pub subject: Object,
+    /// A human-readable description of the change.
+    pub description: String,
+    /// Whether the history names the author's account (03 §3.4).
     pub account_is_named: bool,
-    /// What its author was in its own view; `None` while it waits.
-    pub author: Option<PlaceFacts>,
-    /// What its author was counting only what stands, where that is another view.
-    pub author_among_valid: Option<PlaceFacts>,
-    /// What it asked for.
-    pub asked: Option<AskedFacts>,
-    /// What of what it saw doesn't count.
-    pub struck_of_seen: Vec<Mention>,
-    /// The reductions that reach it.
+    /// The author's roles in its own view. `None` while the change is waiting.
+    pub author: Option<MembershipFacts>,
+    /// The author's roles when struck changes are ignored, if that view is different.
+    pub author_among_valid: Option<MembershipFacts>,
+    /// The permission that the change requires.
+    pub requirement: Option<RequirementFacts>,
+    /// Struck changes that the author had seen.
+    pub seen_but_struck: Vec<ChangeRef>,
+    /// The reductions that reach this change.
     pub struck_by: Vec<StrikeFacts>,
-    /// What it reaches as a reduction does.
+    /// The changes that this one reaches as a reduction.
     pub strikes: Vec<StrikeFacts>,
-    /// The revokes and fork proofs that take all but its effect on its founder from a
-    /// stepping down.
-    pub disarmed_by: Vec<Mention>,
-    /// What it waits for.
-    pub waits_for: Vec<Mention>,
+    /// For a stepdown, the revokes and fork proofs that limit it to ending the founder status.
+    pub disarmed_by: Vec<ChangeRef>,
+    /// Dependencies that are missing or still waiting.
+    pub waits_for: Vec<ChangeRef>,
 }
 
-/// How much of its body can be read here.
+/// Whether the host can read a version's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFacts {
-    /// All of it.
-    Read,
-    /// It has none: it is a delete.
+    /// The body is readable.
+    Readable,
+    /// The version is a delete and has no body.
     None,
-    /// It is sealed: a policy that reads it is taken as holding (03 §2.2).
+    /// The body is encrypted, so policies that read it are assumed to hold (03 §2.2).
     Sealed,
-    /// It is not here.
+    /// The version is a stub.
     Missing,
 }
 
 impl BodyFacts {
-    /// The word for it.
-    pub fn word(self) -> &'static str {
+    /// The name used in JSON output.
+    pub fn as_str(self) -> &'static str {
         match self {
-            BodyFacts::Read => "readable",
+            BodyFacts::Readable => "readable",
             BodyFacts::None => "none",
             BodyFacts::Sealed => "sealed",
             BodyFacts::Missing => "missing",
@@ -141,68 +141,68 @@ impl BodyFacts {
     }
 }
 
-/// The definition a version is judged under.
+/// The collection definition that a version is judged under.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DefinitionFacts {
-    /// There are no rules in `sys.*`.
-    NotAsked,
-    /// None is in force.
+    /// The collection is in `sys.*`, where no rules apply.
+    NotApplicable,
+    /// No definition is in force.
     None,
-    /// Several are latest, and none is in force (02 §6.3).
-    Contested(Vec<Mention>),
-    /// One is.
+    /// Several definitions are the latest, so none is in force (02 §6.3).
+    Contested(Vec<ChangeRef>),
+    /// One definition is in force.
     InForce {
-        /// Its change.
-        event: Mention,
-        /// Its rules by name; `None` where the definition can't be read here, or is
-        /// invalid, and so counts as none.
+        /// The change that contains the definition.
+        event: ChangeRef,
+        /// The names of its rules. `None` if the definition is unreadable or invalid, in which case
+        /// it is ignored.
         rules: Option<Vec<&'static str>>,
     },
 }
 
-/// What is told of an ordinary version that was judged.
+/// The details of a version outside the access collections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordFacts {
-    /// The command it runs; `None` in `sys.*`, where membership is asked for.
+    /// The command that the version invokes. `None` in `sys.*`, which requires only membership.
     pub command: Option<&'static str>,
-    /// Whether its account is that of the record's first version; `None` where that
-    /// version isn't held.
+    /// Whether the author's account created the record. `None` if the record's first version is
+    /// missing.
     pub by_creator: Option<bool>,
-    /// Its body.
+    /// Whether the body is readable.
     pub body: BodyFacts,
-    /// What its author was as its writer saw the space; `None` where that isn't known.
-    pub author_as_seen: Option<PlaceFacts>,
-    /// The same, counting only what stands.
-    pub author_at: Option<PlaceFacts>,
-    /// The change that withdrew it.
-    pub withdrawn_by: Option<Mention>,
-    /// What of what its writer saw doesn't count.
-    pub struck_of_seen: Vec<Mention>,
-    /// What is missing to judge it.
-    pub missing: Vec<Mention>,
-    /// The definition in force as of what its writer saw; `None` where that isn't known.
+    /// The author's roles in the writer's view, if that view is known.
+    pub author_as_seen: Option<MembershipFacts>,
+    /// The author's roles in that view when struck changes are ignored.
+    pub author_among_valid: Option<MembershipFacts>,
+    /// The change that withdrew the version.
+    pub withdrawn_by: Option<ChangeRef>,
+    /// Struck changes that the writer had seen.
+    pub seen_but_struck: Vec<ChangeRef>,
+    /// Missing dependencies that prevent a verdict.
+    pub missing: Vec<ChangeRef>,
+    /// The definition in force in the writer's view, if that view is known.
     pub definition: Option<DefinitionFacts>,
-    /// Rules that can't be checked here, by name.
+    /// The names of the rules that the host cannot check.
     pub unchecked: Vec<&'static str>,
 }
 
-/// Everything told of one version.
+/// The verdict on one version, and the facts behind it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
-    /// Its id.
+pub struct Explanation {
+    /// The version's id.
     pub id: ContentId,
-    /// The version itself; `None` where it is malformed.
+    /// The envelope fields, or `None` if the version is malformed.
     pub version: Option<VersionFacts>,
-    /// What it comes to.
+    /// The verdict.
     pub verdict: Verdict,
-    /// The step that gave the verdict.
-    pub step: WhichStep,
-    /// A word for programs, where the protocol or the program has one.
+    /// The protocol step that produced the verdict.
+    pub step: SpecStep,
+    /// A machine-readable reason code, if there is one.
     pub reason: Option<&'static str>,
-    /// The rule in words.
+    /// A human-readable statement of the rule that applied.
     pub rule: String,
-    /// For a version that yields an event.
+    /// Set for a version that yields an access event.
     pub change: Option<ChangeFacts>,
-    /// For an ordinary version that was judged.
+    /// Set for a version outside the access collections that passed verification.
     pub record: Option<RecordFacts>,
 }

@@ -1,121 +1,132 @@
-//! Which files a space has, and which wait to be fetched, since when and for what.
+//! Reports a space's stored and pending files, with the reason each file is still pending.
 
 use std::fmt;
 
-use bucket::FILE_PART;
-use engine::rows::Takes;
+use bucket::FILE_PART_BYTES;
+use engine::rows::IngestMode;
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 
-use super::source::HeldFiles;
+use super::source::SpaceFiles;
 
-/// A space's files at a host.
+/// The state of a space's files on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileFacts {
-    /// Bytes of those it has, with their chunk lists.
+    /// Bytes of stored files, including their chunk lists.
     pub bytes: u64,
-    /// Those that versions name and that it hasn't, wanted last first.
-    pub waiting: Vec<WaitingFile>,
-    /// Whether more wait.
-    pub is_more: bool,
-    /// Versions whose files aren't fetched, since they don't stand.
+    /// Files that versions name but the host lacks, most recently wanted first.
+    pub pending: Vec<PendingFile>,
+    /// Whether `pending` was truncated.
+    pub is_pending_truncated: bool,
+    /// Versions that do not stand, so their files are not fetched.
     pub withheld: Vec<ContentId>,
-    /// Whether there are more of these.
-    pub is_more_withheld: bool,
-    /// When this was so, in seconds since 1970.
+    /// Whether `withheld` was truncated.
+    pub is_withheld_truncated: bool,
+    /// The time of the report, in Unix seconds.
     pub now: u64,
 }
 
-/// A file that waits.
+/// A file that the host has not fetched yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WaitingFile {
-    /// Its id, and its size as versions name it.
-    pub named: NamedFile,
-    /// Since when, in seconds since 1970.
+pub struct PendingFile {
+    /// The file's id and declared size.
+    pub named: FileRef,
+    /// When the file became pending, in Unix seconds.
     pub since: u64,
-    /// How many of its parts are in the bucket.
+    /// The number of parts already in the bucket.
     pub parts: u64,
-    /// What it waits for.
-    pub why: Why,
+    /// The reason why the file is pending.
+    pub reason: PendingReason,
 }
 
-/// What a file waits for.
+/// Why a file has not been fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
-    /// That the space is frozen no more.
+pub enum PendingReason {
+    /// The space is frozen.
     Frozen,
-    /// That somebody who asks for the space has room.
-    Full,
-    /// That somebody asks for the space: it is held as a carry space alone.
-    NotHeld,
-    /// That the space has fewer bytes of files, or may have more.
-    Room {
-        /// What it may have.
-        most: u64,
+    /// Every subscription that references the space has used up its quota.
+    QuotaReached,
+    /// The space is hosted only as a carry space.
+    CarrySpaceOnly,
+    /// The file would exceed the per-space limit on file bytes.
+    FileLimit {
+        /// The limit in bytes.
+        max_bytes: u64,
     },
-    /// That who has the space carried has more room than this.
-    Quota {
-        /// Bytes that the space may take beyond those it has.
-        left: u64,
+    /// The file is larger than the remaining quota of the space's subscriptions.
+    ExceedsQuota {
+        /// The remaining quota in bytes.
+        remaining: u64,
     },
-    /// A device that has it, or the bucket: which of them failed isn't stored.
-    Device,
-    /// A device that has the rest, or the bucket.
-    Rest {
-        /// Parts that are in the bucket.
-        there: u64,
-        /// All of them.
-        of: u64,
+    /// No device has sent the file, or the upload to the bucket failed. The database does not
+    /// record which.
+    NotReceived,
+    /// Some parts have not been received or uploaded.
+    Incomplete {
+        /// The number of parts in the bucket.
+        stored: u64,
+        /// The total number of parts.
+        total: u64,
     },
 }
 
-/// The bucket's refusals are in the host's log and nowhere else.
-const OR_THE_BUCKET: &str = ", or for the bucket if the log shows failed uploads";
+/// Failed uploads are recorded only in the host's log.
+const BUCKET_HINT: &str = ", or for the bucket if the log shows failed uploads";
 
 impl FileFacts {
-    /// What is told of at most `most_told` files of a space that may have `most_bytes` of them, and of
-    /// as many versions whose files aren't fetched.
-    pub fn of(held: HeldFiles, most_told: usize, most_bytes: Option<u64>, now: u64) -> FileFacts {
-        let (files, takes, mut withheld) = (held.to_fetch, held.takes, held.withheld);
-        let bytes = files.kept_bytes;
-        let is_more = files.files.len() > most_told;
-        let is_more_withheld = withheld.len() > most_told;
-        withheld.truncate(most_told);
-        let waiting = files.files.into_iter().take(most_told).map(|file| {
-            let parts = file.parts.len() as u64;
-            let of = file.named.size.div_ceil(FILE_PART);
-            let is_over = |most: &u64| bytes.saturating_add(file.lacks_room_for()) > *most;
-            let left = held.room.filter(|left| file.lacks_room_for() > *left);
-            let why = match (takes, most_bytes.filter(is_over), parts) {
-                (Takes::Frozen, ..) => Why::Frozen,
-                (Takes::AllButFiles, _, 0) => Why::Full,
-                (Takes::System { .. }, ..) => Why::NotHeld,
-                (_, Some(most), _) => Why::Room { most },
-                (_, None, 0) if let Some(left) = left => Why::Quota { left },
-                (_, None, 0) => Why::Device,
-                (_, None, there) => Why::Rest { there, of },
+    /// Builds the report, listing at most `max_listed` pending files and withheld versions each.
+    /// `max_bytes` is the per-space limit on file bytes.
+    pub fn new(
+        state: SpaceFiles,
+        max_listed: usize,
+        max_bytes: Option<u64>,
+        now: u64,
+    ) -> FileFacts {
+        let (files, mode, mut withheld) = (state.to_fetch, state.ingest_mode, state.withheld);
+        let bytes = files.stored_bytes;
+        let is_pending_truncated = files.files.len() > max_listed;
+        let is_withheld_truncated = withheld.len() > max_listed;
+        withheld.truncate(max_listed);
+        let pending = files.files.into_iter().take(max_listed).map(|file| {
+            let parts = file.stored_parts.len() as u64;
+            let total = file.named.size.div_ceil(FILE_PART_BYTES);
+            let is_over =
+                |max_bytes: &u64| bytes.saturating_add(file.remaining_bytes()) > *max_bytes;
+            let remaining = state
+                .remaining_quota
+                .filter(|remaining| file.remaining_bytes() > *remaining);
+            let reason = match (mode, max_bytes.filter(is_over), parts) {
+                (IngestMode::Frozen, ..) => PendingReason::Frozen,
+                (IngestMode::NoNewFiles, _, 0) => PendingReason::QuotaReached,
+                (IngestMode::SystemOnly { .. }, ..) => PendingReason::CarrySpaceOnly,
+                (_, Some(max_bytes), _) => PendingReason::FileLimit { max_bytes },
+                (_, None, 0) if let Some(remaining) = remaining => {
+                    PendingReason::ExceedsQuota { remaining }
+                }
+                (_, None, 0) => PendingReason::NotReceived,
+                (_, None, stored) => PendingReason::Incomplete { stored, total },
             };
-            WaitingFile {
+            PendingFile {
                 named: file.named,
-                since: file.since,
+                since: file.wanted_since,
                 parts,
-                why,
+                reason,
             }
         });
         FileFacts {
             bytes,
-            waiting: waiting.collect(),
-            is_more,
+            pending: pending.collect(),
+            is_pending_truncated,
             withheld,
-            is_more_withheld,
+            is_withheld_truncated,
             now,
         }
     }
 }
 
-impl WaitingFile {
-    /// For how long it has waited, in words.
-    pub fn so_long(&self, now: u64) -> String {
+impl PendingFile {
+    /// Formats how long the file has been pending, such as "for 5 min".
+    pub fn format_age(&self, now: u64) -> String {
         let seconds = now.saturating_sub(self.since);
         match seconds {
             0..120 => format!("for {seconds} s"),
@@ -126,52 +137,54 @@ impl WaitingFile {
     }
 }
 
-impl Why {
-    /// A word for programs.
-    pub fn word(&self) -> &'static str {
+impl PendingReason {
+    /// The reason code used in JSON output.
+    pub fn as_str(&self) -> &'static str {
         match self {
-            Why::Frozen => "frozen",
-            Why::Full => "quota-reached",
-            Why::NotHeld => "carry-space-only",
-            Why::Room { .. } => "file-limit",
-            Why::Quota { .. } => "exceeds-quota",
-            Why::Device => "not-received",
-            Why::Rest { .. } => "incomplete",
+            PendingReason::Frozen => "frozen",
+            PendingReason::QuotaReached => "quota-reached",
+            PendingReason::CarrySpaceOnly => "carry-space-only",
+            PendingReason::FileLimit { .. } => "file-limit",
+            PendingReason::ExceedsQuota { .. } => "exceeds-quota",
+            PendingReason::NotReceived => "not-received",
+            PendingReason::Incomplete { .. } => "incomplete",
         }
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Frozen => write!(
+            PendingReason::Frozen => write!(
                 f,
                 "blocked: the space is frozen because its subscriptions are far above their \
                  quotas"
             ),
-            Why::Full => write!(
+            PendingReason::QuotaReached => write!(
                 f,
                 "blocked: the space's subscriptions have used up their quotas"
             ),
-            Why::NotHeld => write!(
+            PendingReason::CarrySpaceOnly => write!(
                 f,
                 "blocked: the space is hosted only as a carry space, which stores only `sys.*` \
                  versions"
             ),
-            Why::Room { most } => write!(
+            PendingReason::FileLimit { max_bytes } => write!(
                 f,
-                "blocked: the space is limited to {most} bytes of files \
+                "blocked: the space is limited to {max_bytes} bytes of files \
                  (`files.quota-per-space`)"
             ),
-            Why::Quota { left } => write!(
+            PendingReason::ExceedsQuota { remaining } => write!(
                 f,
-                "blocked: the file exceeds the remaining quota of {left} bytes"
+                "blocked: the file exceeds the remaining quota of {remaining} bytes"
             ),
-            Why::Device => write!(f, "waiting for a device that has it{OR_THE_BUCKET}"),
-            Why::Rest { there, of } => write!(
+            PendingReason::NotReceived => {
+                write!(f, "waiting for a device that has it{BUCKET_HINT}")
+            }
+            PendingReason::Incomplete { stored, total } => write!(
                 f,
-                "{there} of {of} parts stored; waiting for a device that has the \
-                 rest{OR_THE_BUCKET}"
+                "{stored} of {total} parts stored; waiting for a device that has the \
+                 rest{BUCKET_HINT}"
             ),
         }
     }
@@ -180,80 +193,97 @@ impl fmt::Display for Why {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::rows::{FileToFetch, FilesToFetch};
+    use engine::rows::{PendingFile, PendingFiles};
     use minca_record::files::FileId;
 
-    fn waiting(size: u64, parts: Vec<u32>) -> FileToFetch {
+    fn pending_file(size: u64, parts: Vec<u32>) -> PendingFile {
         let id = FileId::from_bytes([7; 32]);
-        FileToFetch {
-            named: NamedFile { id, size },
-            since: 1_000,
-            parts,
+        PendingFile {
+            named: FileRef { id, size },
+            wanted_since: 1_000,
+            stored_parts: parts,
         }
     }
 
-    fn held(files: Vec<FileToFetch>, takes: Takes) -> HeldFiles {
-        let to_fetch = FilesToFetch {
+    fn space_files(files: Vec<PendingFile>, mode: IngestMode) -> SpaceFiles {
+        let to_fetch = PendingFiles {
             files,
-            kept_bytes: 1_000,
+            stored_bytes: 1_000,
         };
-        HeldFiles {
+        SpaceFiles {
             to_fetch,
             withheld: Vec::new(),
-            takes,
-            room: None,
+            ingest_mode: mode,
+            remaining_quota: None,
         }
     }
 
     #[test]
-    fn each_file_that_waits_says_for_what_and_how_long() {
+    fn pending_files_report_their_reason_and_age() {
         let files = vec![
-            waiting(10, vec![]),
-            waiting(11 << 20, vec![0, 2]),
-            waiting(100 << 20, vec![]),
-            waiting(1, vec![]),
+            pending_file(10, vec![]),
+            pending_file(11 << 20, vec![0, 2]),
+            pending_file(100 << 20, vec![]),
+            pending_file(1, vec![]),
         ];
-        let facts = FileFacts::of(held(files, Takes::All), 3, Some(50 << 20), 4_000);
-        let why: Vec<Why> = facts.waiting.iter().map(|file| file.why).collect();
-        let most = 50 << 20;
+        let facts = FileFacts::new(
+            space_files(files, IngestMode::All),
+            3,
+            Some(50 << 20),
+            4_000,
+        );
+        let reasons: Vec<PendingReason> = facts.pending.iter().map(|file| file.reason).collect();
+        let max_bytes = 50 << 20;
         assert_eq!(
-            why,
+            reasons,
             [
-                Why::Device,
-                Why::Rest { there: 2, of: 3 },
-                Why::Room { most }
+                PendingReason::NotReceived,
+                PendingReason::Incomplete {
+                    stored: 2,
+                    total: 3
+                },
+                PendingReason::FileLimit { max_bytes }
             ]
         );
-        assert!(facts.is_more);
-        assert_eq!(facts.waiting[0].so_long(facts.now), "for 50 min");
+        assert!(facts.is_pending_truncated);
+        assert_eq!(facts.pending[0].format_age(facts.now), "for 50 min");
     }
 
     #[test]
-    fn a_file_larger_than_the_room_that_is_left_waits_for_that() {
-        let files = HeldFiles {
-            room: Some(100 + 32),
-            ..held(vec![waiting(100, vec![]), waiting(101, vec![])], Takes::All)
+    fn a_file_larger_than_the_remaining_quota_is_reported_as_blocked() {
+        let files = SpaceFiles {
+            remaining_quota: Some(100 + 32),
+            ..space_files(
+                vec![pending_file(100, vec![]), pending_file(101, vec![])],
+                IngestMode::All,
+            )
         };
-        let facts = FileFacts::of(files, 9, None, 4_000);
-        let why: Vec<Why> = facts.waiting.iter().map(|file| file.why).collect();
-        assert_eq!(why, [Why::Device, Why::Quota { left: 132 }]);
+        let facts = FileFacts::new(files, 9, None, 4_000);
+        let reasons: Vec<PendingReason> = facts.pending.iter().map(|file| file.reason).collect();
+        assert_eq!(
+            reasons,
+            [
+                PendingReason::NotReceived,
+                PendingReason::ExceedsQuota { remaining: 132 }
+            ]
+        );
     }
 
     #[test]
-    fn no_device_is_waited_for_where_the_space_takes_in_no_files() {
-        let system = Takes::System {
-            most_bytes: 1,
-            bytes: 0,
+    fn files_are_blocked_if_the_ingest_mode_excludes_them() {
+        let system = IngestMode::SystemOnly {
+            max_bytes: 1,
+            used_bytes: 0,
         };
         let expected = [
-            (Takes::Frozen, Why::Frozen),
-            (Takes::AllButFiles, Why::Full),
-            (system, Why::NotHeld),
+            (IngestMode::Frozen, PendingReason::Frozen),
+            (IngestMode::NoNewFiles, PendingReason::QuotaReached),
+            (system, PendingReason::CarrySpaceOnly),
         ];
-        for (takes, why) in expected {
-            let files = vec![waiting(10, vec![]), waiting(100, vec![])];
-            let facts = FileFacts::of(held(files, takes), 9, Some(50), 4_000);
-            assert!(facts.waiting.iter().all(|file| file.why == why));
+        for (mode, reason) in expected {
+            let files = vec![pending_file(10, vec![]), pending_file(100, vec![])];
+            let facts = FileFacts::new(space_files(files, mode), 9, Some(50), 4_000);
+            assert!(facts.pending.iter().all(|file| file.reason == reason));
         }
     }
 }

@@ -1,32 +1,32 @@
-//! `holdfast explain`: why a version of a space counts, or doesn't.
+//! `holdfast explain`: shows why a version was accepted or refused.
 //!
-//! [`Held`] is a space's constitution and access versions, replayed; it tells of the
-//! space ([`Overview`]) and of one version ([`Told`]). It is pure: where versions come
-//! from is [`source`]'s, and [`as_text`](Told::as_text) and `as_json` put what is told
-//! into words. Ids and accounts are told, never a body.
+//! [`Explainer`] replays a space's access history without any I/O, and produces an [`Overview`] of
+//! the space or an [`Explanation`] of one version. [`source`] loads the versions from a database or
+//! from segment files. [`Explanation::to_text`] and [`Explanation::to_json`] render the result. The
+//! output contains ids and accounts, but never a version's body.
 
-mod about;
 mod change;
 mod command;
+mod explainer;
 mod facts;
 mod files;
-mod held;
 mod overview;
 mod record;
+mod render_json;
+mod render_text;
 mod rules;
 pub mod source;
 mod stall;
 mod step;
-mod write_json;
-mod write_text;
+mod subject;
 
 pub use command::{ExplainArgs, run};
+pub use explainer::{Explainer, claimed_id, is_access, predecessor_ids};
 pub use facts::{
-    AskedFacts, BodyFacts, ChangeFacts, DefinitionFacts, Mention, PlaceFacts, RecordFacts,
-    StrikeFacts, Told, VersionFacts,
+    BodyFacts, ChangeFacts, ChangeRef, DefinitionFacts, Explanation, MembershipFacts, RecordFacts,
+    RequirementFacts, StrikeFacts, VersionFacts,
 };
-pub use files::{FileFacts, WaitingFile};
-pub use held::{Held, id_of, is_access, named_by};
-pub use overview::{Member, NotApplied, Overview};
+pub use files::{FileFacts, PendingFile};
+pub use overview::{Member, Overview, UnappliedChange};
 pub use stall::{Blocker, StallReport};
-pub use step::{Verdict, WhichStep};
+pub use step::{SpecStep, Verdict};

@@ -1,98 +1,98 @@
-//! A space's access history at a glance.
+//! Summarizes a space's access history: heads, members and changes that were not applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_access::history::{HeldRole, Status};
+use minca_access::history::{AssignedRole, Status};
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
-use super::facts::Mention;
+use super::explainer::Explainer;
+use super::facts::ChangeRef;
 use super::files::FileFacts;
-use super::held::Held;
 use super::stall::StallReport;
-use super::step::{Verdict, WhichStep};
+use super::step::{SpecStep, Verdict};
 
-/// Who is a member now.
+/// A current member of the space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The account.
     pub account: Text,
-    /// Whether it is a founder.
+    /// Whether the account is a founder.
     pub is_founder: bool,
-    /// Its roles, and what assigns each.
-    pub roles: Vec<HeldRole>,
+    /// Each role with the change that assigned it.
+    pub roles: Vec<AssignedRole>,
 }
 
-/// A version of an access collection that isn't applied.
+/// A version of an access collection that was not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotApplied {
-    /// It, and what it comes to.
-    pub change: Mention,
-    /// What it comes to.
+pub struct UnappliedChange {
+    /// The change.
+    pub change: ChangeRef,
+    /// The verdict.
     pub verdict: Verdict,
-    /// The step that says so.
-    pub step: WhichStep,
-    /// A word for programs.
+    /// The protocol step that produced the verdict.
+    pub step: SpecStep,
+    /// A machine-readable reason code.
     pub reason: Option<&'static str>,
-    /// The rule in words.
+    /// A human-readable statement of the rule that applied.
     pub rule: String,
-    /// The reductions that strike it.
+    /// The reductions that strike the change.
     pub struck_by: Vec<ContentId>,
-    /// What it waits for.
-    pub waits_for: Vec<Mention>,
+    /// Dependencies that are missing or still waiting.
+    pub waits_for: Vec<ChangeRef>,
 }
 
-/// See the module's documentation.
+/// A summary of a space's access history, files and stalled versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overview {
-    /// The space.
+    /// The space's id.
     pub space: ContentId,
-    /// Whether it is private.
+    /// Whether the space is private.
     pub is_private: bool,
-    /// How many versions of access collections there are of each verdict.
+    /// The number of access versions by verdict.
     pub counts: BTreeMap<Verdict, usize>,
-    /// What a writer names in `seen` now.
+    /// The current heads of the history, which a new write would name in `seen`.
     pub heads: Vec<ContentId>,
     /// The members, sorted.
     pub members: Vec<Member>,
-    /// Whether the key is due for a change; `None` in a public space.
+    /// Whether a key rotation is due. `None` in a public space.
     pub key_due: Option<bool>,
-    /// Everything that isn't applied, by id.
-    pub not_applied: Vec<NotApplied>,
-    /// Its files, where they are known of.
+    /// The changes that were not applied, sorted by id.
+    pub not_applied: Vec<UnappliedChange>,
+    /// The state of the space's files. `None` if the source does not record it.
     pub files: Option<FileFacts>,
     /// Versions that wait at the host for a dependency.
     pub stall: StallReport,
 }
 
-impl Held {
-    /// Tells of the access history as a whole.
+impl Explainer {
+    /// Summarizes the access history.
     pub fn overview(&mut self) -> Overview {
         let ids: Vec<ContentId> = self.access.keys().copied().collect();
         let mut counts = BTreeMap::new();
         let mut not_applied = Vec::new();
         for id in ids {
-            let ruling = self.ruling_of_access(&id);
+            let ruling = self.access_ruling(&id);
             *counts.entry(ruling.verdict).or_default() += 1;
             if ruling.verdict == Verdict::Applied {
                 continue;
             }
             let waits_for = match (ruling.verdict, self.event(&id).cloned()) {
-                (Verdict::Waiting, Some(event)) => self.waits_for(&event),
+                (Verdict::Waiting, Some(event)) => self.missing_dependencies(&event),
                 _ => Vec::new(),
             };
             let struck_by = match self.history.status(&id) {
                 Some(Status::Struck { by, .. }) => by,
                 _ => Vec::new(),
             };
-            not_applied.push(NotApplied {
-                change: self.mention(&id),
+            not_applied.push(UnappliedChange {
+                change: self.change_ref(&id),
                 verdict: ruling.verdict,
                 step: ruling.step,
                 reason: ruling.reason,
                 rule: ruling.rule,
                 struck_by,
-                waits_for: self.mentions(&waits_for),
+                waits_for: self.change_refs(&waits_for),
             });
         }
         Overview {
@@ -104,7 +104,7 @@ impl Held {
             key_due: self
                 .constitution
                 .is_private()
-                .then(|| self.history.key_is_due()),
+                .then(|| self.history.is_key_due()),
             not_applied,
             files: None,
             stall: StallReport::default(),
@@ -112,13 +112,16 @@ impl Held {
     }
 
     fn members(&mut self) -> Vec<Member> {
-        let mut now = self.history.current();
-        let founders: BTreeSet<Text> = now.founders.into_iter().collect();
-        let assigned = now.assigned.keys().cloned();
+        let mut current = self.history.current();
+        let founders: BTreeSet<Text> = current.founders.into_iter().collect();
+        let assigned = current.assigned.keys().cloned();
         let accounts: BTreeSet<Text> = founders.iter().cloned().chain(assigned).collect();
         let members = accounts.into_iter().map(|account| {
-            let roles = now.assigned.remove(&account).unwrap_or_default();
-            let roles = roles.into_iter().map(|(role, by)| HeldRole { role, by });
+            let roles = current.assigned.remove(&account).unwrap_or_default();
+            let roles = roles.into_iter().map(|(role, by)| AssignedRole {
+                role,
+                assigned_by: by,
+            });
             Member {
                 is_founder: founders.contains(&account),
                 roles: roles.collect(),

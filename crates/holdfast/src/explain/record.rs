@@ -1,75 +1,87 @@
-//! Telling of versions outside the access collections.
+//! Explains versions outside the access collections.
 
-use minca_access::history::{Body, Judgement, Record, RecordInvocation, Step, Verdict as Came};
+use minca_access::history::{
+    Body, Judgement, Record, RecordInvocation, Step, Verdict as HistoryVerdict,
+};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
-use minca_record::required::{RECORD_DELETE, RECORD_WRITE};
+use minca_record::requirement::{RECORD_DELETE, RECORD_WRITE};
 use minca_record::rules::{FirstVersion, has_rules};
-use minca_record::version::{Checked, Held as HeldPlace, Missing, Version, check, follows};
+use minca_record::version::{
+    ChainEntry as ChainPosition, ChainStatus, VerifiedVersion, Version, check, check_chain_links,
+};
 
-use super::change::{of_chain, told};
-use super::facts::{BodyFacts, PlaceFacts, RecordFacts, Told};
-use super::held::{Held, id_of};
-use super::step::{Ruling, Verdict, WhichStep, rule_of};
+use super::change::{chain_ruling, new_explanation};
+use super::explainer::{Explainer, claimed_id};
+use super::facts::{BodyFacts, Explanation, MembershipFacts, RecordFacts};
+use super::step::{Ruling, SpecStep, Verdict, describe_step};
 
-impl Held {
-    /// Tells of an ordinary version that passes steps 1 to 6 of 02 §9; `around` are
-    /// copies of what it follows and of its record's first version.
-    pub(super) fn tell_record(&mut self, checked: Checked, around: Vec<Value>) -> Told {
+impl Explainer {
+    /// Explains a version that passes steps 1 to 6 of 02 §9. `predecessors` holds copies of the
+    /// previous version and of the record's first version.
+    pub(super) fn explain_record(
+        &mut self,
+        checked: VerifiedVersion,
+        predecessors: Vec<Value>,
+    ) -> Explanation {
         let version = &checked.version;
         let chain = version.chain();
-        let prev = chain.and_then(|chain| self.named(&chain.prev, &around));
-        let genesis = chain.and_then(|chain| self.named(&chain.genesis, &around));
-        let place = |checked: &Option<Checked>| {
+        let prev = chain.and_then(|chain| self.best_copy(&chain.prev, &predecessors));
+        let genesis = chain.and_then(|chain| self.best_copy(&chain.genesis, &predecessors));
+        let position = |checked: &Option<VerifiedVersion>| {
             let version = checked.as_ref().map(|checked| &checked.version);
-            version.map(HeldPlace::from)
+            version.map(ChainPosition::from)
         };
-        let chain = follows(version, place(&prev).as_ref(), place(&genesis).as_ref());
+        let chain = check_chain_links(
+            version,
+            position(&prev).as_ref(),
+            position(&genesis).as_ref(),
+        );
         let mut facts = RecordFacts {
-            command: command_of(version),
+            command: required_command(version),
             by_creator: match version.seq() {
                 0 => Some(true),
                 _ => genesis.as_ref().map(|first| first.root == checked.root),
             },
             body: self.body_facts(version),
             author_as_seen: None,
-            author_at: None,
+            author_among_valid: None,
             withdrawn_by: None,
-            struck_of_seen: Vec::new(),
+            seen_but_struck: Vec::new(),
             missing: Vec::new(),
             definition: None,
             unchecked: Vec::new(),
         };
         let ruling = match chain {
-            Ok(Missing::Nothing) => self.judge(&checked, genesis.as_ref(), &mut facts),
+            Ok(ChainStatus::Complete) => self.judge(&checked, genesis.as_ref(), &mut facts),
             other => {
-                if let Ok(Missing::Prev(id) | Missing::Genesis(id)) = &other {
-                    facts.missing = vec![self.mention(id)];
+                if let Ok(ChainStatus::MissingPrev(id) | ChainStatus::MissingGenesis(id)) = &other {
+                    facts.missing = vec![self.change_ref(id)];
                 }
-                of_chain(&other)
+                chain_ruling(&other)
             }
         };
         let version = self.version_facts(version, Some(&checked));
-        Told {
+        Explanation {
             record: Some(facts),
-            ..told(checked.version.id(), Some(version), ruling, None)
+            ..new_explanation(checked.version.id(), Some(version), ruling, None)
         }
     }
 
-    /// A copy that passes of a version named, a whole one before a stub.
-    fn named(&self, id: &ContentId, copies: &[Value]) -> Option<Checked> {
-        let copies = copies.iter().filter(|copy| id_of(copy) == Some(*id));
+    /// Finds a valid copy of `id`, preferring a whole version to a stub.
+    fn best_copy(&self, id: &ContentId, copies: &[Value]) -> Option<VerifiedVersion> {
+        let copies = copies.iter().filter(|copy| claimed_id(copy) == Some(*id));
         let checked = copies.filter_map(|copy| check(copy.clone(), self.constitution.id()).ok());
-        let mut checked: Vec<Checked> = checked.collect();
+        let mut checked: Vec<VerifiedVersion> = checked.collect();
         checked.sort_by_key(|checked| checked.version.is_stub());
         checked.into_iter().next()
     }
 
-    /// 02 §9.4 B, in its order.
+    /// Applies the steps of 02 §9.4 B in order.
     fn judge(
         &mut self,
-        checked: &Checked,
-        first: Option<&Checked>,
+        checked: &VerifiedVersion,
+        first: Option<&VerifiedVersion>,
         facts: &mut RecordFacts,
     ) -> Ruling {
         let version = &checked.version;
@@ -82,28 +94,30 @@ impl Held {
             author: &checked.author,
             seen: version.seen(),
             collection: version.collection(),
-            place: version.log().n,
+            log_position: version.log().n,
             invocation: &invocation,
         };
         let judgement = self.history.standing(&record, None);
-        if let Ok((as_seen, at)) = self.history.places_as_of(&checked.root, version.seen()) {
-            facts.author_as_seen = Some(PlaceFacts::from(as_seen));
-            facts.author_at = Some(PlaceFacts::from(at));
-            let struck = self.history.struck_among(version.seen());
-            facts.struck_of_seen = self.mentions(&struck);
+        if let Ok((as_seen, among_valid)) =
+            self.history.member_status_at(&checked.root, version.seen())
+        {
+            facts.author_as_seen = Some(MembershipFacts::from(as_seen));
+            facts.author_among_valid = Some(MembershipFacts::from(among_valid));
+            let struck = self.history.struck_in_view(version.seen());
+            facts.seen_but_struck = self.change_refs(&struck);
         }
-        facts.missing = self.mentions(&judgement.missing);
-        facts.withdrawn_by = judgement.by.map(|by| self.mention(&by));
+        facts.missing = self.change_refs(&judgement.missing);
+        facts.withdrawn_by = judgement.withdrawn_by.map(|by| self.change_ref(&by));
         let first = first.map_or_else(FirstVersion::default, |first| (&first.version).into());
-        let broken = match judgement.missing.is_empty() {
+        let violation = match judgement.missing.is_empty() {
             true => self.check_definition(checked, first, judgement.verdict, facts),
             false => None,
         };
-        broken.unwrap_or_else(|| self.of_judgement(&judgement))
+        violation.unwrap_or_else(|| self.judgement_ruling(&judgement))
     }
 
-    fn of_judgement(&self, judgement: &Judgement) -> Ruling {
-        let by = judgement.by.and_then(|by| self.event(&by));
+    fn judgement_ruling(&self, judgement: &Judgement) -> Ruling {
+        let by = judgement.withdrawn_by.and_then(|by| self.event(&by));
         let reason = match (judgement.step, by.map(|event| event.kind.name())) {
             (Step::Standing(5) | Step::Judge(1), _) => Some("seen-missing"),
             (Step::Standing(7) | Step::Judge(3), _) => Some("not-allowed"),
@@ -116,29 +130,29 @@ impl Held {
         };
         Ruling {
             verdict: match judgement.verdict {
-                Came::Stands => Verdict::Stands,
-                Came::Withdrawn => Verdict::Withdrawn,
-                Came::Refused => Verdict::Refused,
-                Came::NotYet => Verdict::NotYet,
+                HistoryVerdict::Stands => Verdict::Stands,
+                HistoryVerdict::Withdrawn => Verdict::Withdrawn,
+                HistoryVerdict::Refused => Verdict::Refused,
+                HistoryVerdict::NotYet => Verdict::NotYet,
             },
-            step: WhichStep::of_03(&judgement.step.to_string()),
+            step: SpecStep::part_03(&judgement.step.to_string()),
             reason,
-            rule: rule_of(judgement.step).to_owned(),
+            rule: describe_step(judgement.step).to_owned(),
         }
     }
 
     fn body_facts(&self, version: &Version) -> BodyFacts {
         match Body::without_keys(version, self.constitution.is_private()) {
-            Body::Read(Some(_)) => BodyFacts::Read,
-            Body::Read(None) => BodyFacts::None,
+            Body::Readable(Some(_)) => BodyFacts::Readable,
+            Body::Readable(None) => BodyFacts::None,
             Body::Sealed => BodyFacts::Sealed,
             Body::Stub => BodyFacts::Missing,
         }
     }
 }
 
-/// The command a version runs; in `sys.*` none is asked for.
-fn command_of(version: &Version) -> Option<&'static str> {
+/// The command that a version invokes. `None` in `sys.*`, which requires no command.
+fn required_command(version: &Version) -> Option<&'static str> {
     match (has_rules(version.collection()), version.deleted()) {
         (false, _) => None,
         (true, true) => Some(RECORD_DELETE),

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use engine::rows::WaitingRow;
 use minca_record::content_id::ContentId;
 
-/// Dependencies listed at most.
+/// Maximum number of blockers to list.
 const MAX_LISTED: usize = 100;
 
 /// A version that others wait for and that the host does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// Its id.
+    /// The version's id.
     pub id: ContentId,
     /// The number of versions that wait for it directly.
     pub dependents: usize,
@@ -55,16 +55,18 @@ impl StallReport {
         let mut blockers: BTreeMap<_, _> = blockers.collect();
         for row in &waiting {
             for id in &row.missing {
-                blockers.entry(*id).and_modify(|it| it.dependents += 1);
+                blockers
+                    .entry(*id)
+                    .and_modify(|blocker| blocker.dependents += 1);
             }
             if let Some((id, reason)) = &row.refused {
                 blockers
                     .entry(*id)
-                    .and_modify(|it| it.refused = Some(reason.clone()));
+                    .and_modify(|blocker| blocker.refused = Some(reason.clone()));
             }
         }
         let mut blockers: Vec<_> = blockers.into_values().collect();
-        blockers.sort_by_key(|it| Reverse((it.refused.is_some(), it.dependents)));
+        blockers.sort_by_key(|blocker| Reverse((blocker.refused.is_some(), blocker.dependents)));
         StallReport { waiting, blockers }
     }
 
@@ -80,7 +82,7 @@ impl StallReport {
 
     /// The reason a version is not stored, if it waits or is waited for.
     pub(super) fn describe(&self, id: &ContentId) -> Option<String> {
-        if let Some(blocker) = self.blockers.iter().find(|it| it.id == *id) {
+        if let Some(blocker) = self.blockers.iter().find(|blocker| blocker.id == *id) {
             return Some(blocker.describe());
         }
         let row = self.waiting.iter().find(|row| row.id == *id)?;

@@ -1,34 +1,34 @@
-//! Verdicts, and the steps of the protocol that give them.
+//! Verdicts, and the protocol steps that produce them.
 
 use std::fmt;
 
 use minca_access::history::{Refusal as ChangeRefusal, Step};
-use minca_record::version::Refusal;
+use minca_record::version::VersionError;
 
-/// What a version comes to.
+/// The outcome of judging a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Verdict {
-    /// An access change that counts.
+    /// An access change that takes effect.
     Applied,
-    /// An ordinary version that counts.
+    /// A version outside the access collections that takes effect.
     Stands,
-    /// An access change that was allowed, and doesn't count.
+    /// An access change that was allowed but has no effect.
     Struck,
-    /// Stored, and counts for nothing.
+    /// A version that is stored but has no effect.
     Withdrawn,
-    /// Its writer might not, or it is malformed.
+    /// The version is malformed, or its writer lacked permission.
     Refused,
-    /// An access change whose `seen` isn't known.
+    /// An access change whose `seen` names a missing or waiting change.
     Waiting,
-    /// Nobody can say yet.
+    /// The version cannot be judged until more data arrives.
     NotYet,
-    /// A version of an access collection that says no change.
+    /// A version of an access collection that yields no event.
     NoEvent,
 }
 
 impl Verdict {
-    /// The word for it.
-    pub fn word(self) -> &'static str {
+    /// The name used in text and JSON output.
+    pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Applied => "applied",
             Verdict::Stands => "stands",
@@ -42,75 +42,79 @@ impl Verdict {
     }
 }
 
-/// A step of the protocol's text.
+/// A reference to a step in the protocol specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WhichStep {
+pub struct SpecStep {
     /// The part, `02` or `03`.
     pub part: &'static str,
-    /// Section and step, as `5.1.4`.
+    /// The section and step, such as `5.1.4`.
     pub number: String,
 }
 
-impl WhichStep {
-    pub(super) fn of_03(number: &str) -> WhichStep {
-        WhichStep {
+impl SpecStep {
+    pub(super) fn part_03(number: &str) -> SpecStep {
+        SpecStep {
             part: "03",
             number: number.to_owned(),
         }
     }
 
-    pub(super) fn of_02(number: &str) -> WhichStep {
-        WhichStep {
+    pub(super) fn part_02(number: &str) -> SpecStep {
+        SpecStep {
             part: "02",
             number: number.to_owned(),
         }
     }
 }
 
-impl fmt::Display for WhichStep {
+impl fmt::Display for SpecStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} §{}", self.part, self.number)
     }
 }
 
-/// A verdict with the step that gave it, and the rule there in words.
+/// A verdict, the step that produced it, and a description of that step's rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ruling {
     pub(super) verdict: Verdict,
-    pub(super) step: WhichStep,
-    /// The word for it that programs branch on, where there is one.
+    pub(super) step: SpecStep,
+    /// A machine-readable reason code, if there is one.
     pub(super) reason: Option<&'static str>,
     pub(super) rule: String,
 }
 
-/// One of steps 1 to 6 of 02 §9 failed.
-pub(super) fn of_refusal(refusal: &Refusal) -> Ruling {
+/// The ruling on a version that fails one of steps 1 to 6 of 02 §9.
+pub(super) fn refusal_ruling(refusal: &VersionError) -> Ruling {
     let step = match refusal {
-        Refusal::Shape(_) => "9.1",
-        Refusal::WrongSpace => "9.2",
-        Refusal::RetainedStub => "9.3",
-        Refusal::IdMismatch
-        | Refusal::AuthorNotAKey
-        | Refusal::SignatureInvalid
-        | Refusal::BodyMismatch => "9.4",
-        Refusal::Note(_) | Refusal::NoteTime | Refusal::NoteScope | Refusal::NotForAccount => "9.5",
-        Refusal::KeyOwner => "9.6",
+        VersionError::Shape(_) => "9.1",
+        VersionError::WrongSpace => "9.2",
+        VersionError::RetainedStub => "9.3",
+        VersionError::IdMismatch
+        | VersionError::AuthorNotAKey
+        | VersionError::SignatureInvalid
+        | VersionError::BodyMismatch => "9.4",
+        VersionError::Note(_)
+        | VersionError::NoteTime
+        | VersionError::NoteScope
+        | VersionError::NotForAccount => "9.5",
+        VersionError::KeyOwner => "9.6",
     };
     Ruling {
         verdict: Verdict::Refused,
-        step: step_of_judging(step),
+        step: validation_step(step),
         reason: Some(refusal.reason()),
         rule: refusal.to_string(),
     }
 }
 
-/// A step of the table in 02 §9, which has sections of the same numbers.
-pub(super) fn step_of_judging(number: &str) -> WhichStep {
-    WhichStep::of_02(&number.replacen("9.", "9 step ", 1))
+/// Formats a row of the table in 02 §9 as "9 step N", because §9 has subsections with the same
+/// numbers.
+pub(super) fn validation_step(number: &str) -> SpecStep {
+    SpecStep::part_02(&number.replacen("9.", "9 step ", 1))
 }
 
-/// The words for a verdict of 03 §5.1 or §5.2.
-pub(super) fn rule_of(step: Step) -> &'static str {
+/// Describes the rule at a step of 03 §5.1 or §5.2.
+pub(super) fn describe_step(step: Step) -> &'static str {
     match step {
         Step::Standing(5) | Step::Judge(1) => {
             "some access changes that the writer had seen are missing, so the version cannot \
@@ -145,7 +149,7 @@ pub(super) fn rule_of(step: Step) -> &'static str {
     }
 }
 
-/// The words for a change refused by the grant rule (03 §4.5).
-pub(super) fn rule_of_refusal(refusal: ChangeRefusal) -> String {
+/// Describes a refusal under the grant rule (03 §4.5).
+pub(super) fn describe_refusal(refusal: ChangeRefusal) -> String {
     format!("in its author's view: {refusal}")
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, value_parser};
+use clock::UnixTime;
 use futures::{StreamExt, TryStreamExt, stream};
 use hosting::device::origin;
-use member::clock::UnixTime;
-use member::commands::node_url;
-use member::hosts::call::{CallError, HostClient};
-use member::hosts::trying::Trial;
+use member::commands::parse_node_url;
+use member::hosts::api::{CallError, HostClient};
+use member::hosts::trial::Trial;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::space::Space;
@@ -89,11 +89,11 @@ pub async fn run(
     args: LoadArgs,
     interrupt: impl Future<Output = ()>,
     out: &mut (dyn Write + Send),
-    notes: &mut (dyn Write + Send),
+    progress: &mut (dyn Write + Send),
 ) -> Result<bool> {
     tokio::pin!(interrupt);
     let (subscription, writers) = tokio::select! {
-        prepared = Box::pin(prepare(&args, notes)) => prepared?,
+        prepared = Box::pin(prepare(&args, progress)) => prepared?,
         () = &mut interrupt => bail!("interrupted before anything was sent"),
     };
     let mut print = |line: Line<'_>| -> Result<()> {
@@ -107,12 +107,12 @@ pub async fn run(
     let report = |second| print(Line::Second(&second));
     let (mut total, mut receipts) =
         runner::run(writers, duration, grace, interrupt, report).await?;
-    writeln!(notes, "Reading back")?;
+    writeln!(progress, "Reading back")?;
     total.read_back = Some(read_back(&mut receipts, grace).await);
     print(Line::Total(&total))?;
     if let Err(error) = subscription.end().await {
         writeln!(
-            notes,
+            progress,
             "Detaching failed, so the host keeps the spaces: {error}"
         )?;
     }
@@ -125,7 +125,7 @@ pub async fn run(
 /// The arguments are invalid, or the host is unreachable or refuses. The message gives the remedy.
 pub async fn prepare(
     args: &LoadArgs,
-    notes: &mut (dyn Write + Send),
+    progress: &mut (dyn Write + Send),
 ) -> Result<(Trial, Vec<Writer>)> {
     ensure!(
         args.rate > 0 || args.bulk_rate > 0,
@@ -134,7 +134,7 @@ pub async fn prepare(
     let urls: Arc<[NodeUrl]> = args
         .urls
         .iter()
-        .map(|url| node_url(url))
+        .map(|url| parse_node_url(url))
         .collect::<Result<_>>()?;
     let account = match &args.account {
         Some(path) => {
@@ -151,9 +151,9 @@ pub async fn prepare(
         .map(|_| Space::found("Load", visibility, &founder, now, &mut SystemRandomness))
         .collect::<Result<_, _>>()?;
     let subscribed = subscribe(urls.first().context("set --url")?, &account, &spaces).await;
-    let subscription = subscribed.map_err(|error| explain(&error, &account))?;
+    let subscription = subscribed.map_err(|error| with_remedy(&error, &account))?;
     writeln!(
-        notes,
+        progress,
         "Subscribed with {}; signing",
         count(spaces.len() as u64, "space")
     )?;
@@ -176,7 +176,11 @@ pub async fn prepare(
              `limits.sockets-per-address` and `limits.new-sockets-per-second`"
         )
     })?;
-    writeln!(notes, "Connected {}", count(writers.len() as u64, "device"))?;
+    writeln!(
+        progress,
+        "Connected {}",
+        count(writers.len() as u64, "device")
+    )?;
     Ok((subscription, writers))
 }
 
@@ -199,21 +203,21 @@ fn open_account(path: &Path) -> Result<Account> {
 async fn subscribe(url: &NodeUrl, account: &Account, spaces: &[Space]) -> Result<Trial> {
     let client = HostClient::new(&origin(&url.address().replacen("ws", "http", 1))?);
     let host = client.describe().await?;
-    Trial::begin(client, &host, url, account, spaces, SUBSCRIBE_TIMEOUT).await
+    Trial::start(client, &host, url, account, spaces, SUBSCRIBE_TIMEOUT).await
 }
 
 /// Adds a remedy to a failure to subscribe.
-fn explain(error: &anyhow::Error, account: &Account) -> anyhow::Error {
+fn with_remedy(error: &anyhow::Error, account: &Account) -> anyhow::Error {
     let remedy = match error.downcast_ref() {
-        Some(CallError::Refused { status: 402, .. }) => format!(
+        Some(CallError::Rejected { status: 402, .. }) => format!(
             "Keep the account with --account FILE, and mark it as paid: `holdfast admin paid-until {} DATE`",
             Trial::subscription_key(account).did()
         ),
-        Some(CallError::Refused { status: 403, .. }) => format!(
+        Some(CallError::Rejected { status: 403, .. }) => format!(
             "Keep the account with --account FILE, and add it to the host's `hosting.accounts`: {}",
             account.did()
         ),
-        Some(CallError::Refused { status: 429, .. }) => "Wait, or raise the host's \
+        Some(CallError::Rejected { status: 429, .. }) => "Wait, or raise the host's \
             `hosting.new-subscriptions-per-day` and `hosting.carry-calls-per-hour`"
             .to_owned(),
         _ => "Check --url, and that the host is ready and has `hosting.enabled`".to_owned(),

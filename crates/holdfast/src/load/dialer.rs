@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use member::client::pushing::{self, Answers, Pusher};
-use member::client::{Caller, ConnectError};
-use member::clock::UnixTime;
+use clock::UnixTime;
+use member::client::push_only::{self, Pusher, ResponseReader};
+use member::client::{ConnectError, DialParams};
 use member::identity::Device;
 use member::randomness::{SystemRandomness, random_bytes};
 use member::space::Space;
@@ -45,18 +45,18 @@ impl Dialer {
     }
 
     /// Makes one attempt, at the next URL.
-    pub(super) async fn dial(&mut self) -> Result<(Pusher, Answers), ConnectError> {
+    pub(super) async fn dial(&mut self) -> Result<(Pusher, ResponseReader), ConnectError> {
         let url = &self.urls[self.next];
         self.next = (self.next + 1) % self.urls.len();
         let note = self.device.note(UnixTime::now(), &mut SystemRandomness)?;
-        let caller = Caller {
+        let caller = DialParams {
             space: &self.space.id().to_string(),
             session: self.device.key(),
             read_keys: self.space.read_keys().collect(),
             nonce: Nonce(random_bytes(&mut SystemRandomness)?),
             extra_roots: Vec::new(),
         };
-        Ok(pushing::open(url, &caller, note.as_ref()).await?)
+        Ok(push_only::open(url, &caller, note.as_ref()).await?)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::{StreamExt, stream};
-use member::client::pushing::want;
+use member::client::push_only::want;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::version::{Version, check_body, check_id};
@@ -52,13 +52,13 @@ impl ReadBack {
 /// Reads all versions back. Gives up once one device has spent `retry_for` waiting to redial.
 pub async fn read_back(receipts: &mut [Receipt], retry_for: Duration) -> ReadBack {
     let mut result = ReadBack {
-        unreadable: receipts.iter().map(|it| it.ids.len()).sum(),
+        unreadable: receipts.iter().map(|receipt| receipt.ids.len()).sum(),
         ..ReadBack::default()
     };
     let reads = receipts
         .iter_mut()
-        .filter(|it| !it.ids.is_empty())
-        .map(|it| it.read(retry_for));
+        .filter(|receipt| !receipt.ids.is_empty())
+        .map(|receipt| receipt.read(retry_for));
     let mut reads = stream::iter(reads).buffer_unordered(CONCURRENCY);
     while result.error.is_none()
         && let Some(read) = reads.next().await
@@ -105,7 +105,7 @@ impl Receipt {
         let (mut pusher, mut answers) = self.dialer.dial().await?;
         for page in self.ids[result.found + result.missing..].chunks(self.page_size) {
             pusher.send(want(&self.dialer.session(), page)).await?;
-            let response = timeout(RESPONSE_TIMEOUT, answers.versions()).await;
+            let response = timeout(RESPONSE_TIMEOUT, answers.next_versions()).await;
             let versions = response.context("the host did not answer a request for versions")??;
             let intact: HashSet<ContentId> = versions.into_iter().filter_map(intact_id).collect();
             let found = page.iter().filter(|id| intact.contains(id)).count();
@@ -118,7 +118,7 @@ impl Receipt {
 
 /// The id of a version that has a body and matches its hashes.
 fn intact_id(value: Value) -> Option<ContentId> {
-    let version = Version::shape(value).ok()?;
+    let version = Version::from_json(value).ok()?;
     let is_intact =
         version.body().is_some() && check_id(&version).is_ok() && check_body(&version).is_ok();
     is_intact.then(|| version.id())

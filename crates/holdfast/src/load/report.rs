@@ -98,35 +98,42 @@ impl fmt::Display for Total {
             ""
         };
         writeln!(f, "\nTotal after {:.1} s{suffix}:", self.seconds)?;
-        for (kind, it) in kinds(&self.live, &self.bulk) {
-            writeln!(f, "  {kind}  {it}")?;
+        for (kind, summary) in kinds(&self.live, &self.bulk) {
+            writeln!(f, "  {kind}  {summary}")?;
             writeln!(
                 f,
                 "        {} bytes; {:.1} sent/s, {:.1} stored/s; max send lag {:.1} ms",
-                it.bytes, it.sent_per_second, it.stored_per_second, it.max_send_lag_ms,
+                summary.bytes,
+                summary.sent_per_second,
+                summary.stored_per_second,
+                summary.max_send_lag_ms,
             )?;
         }
         if self.unsent > 0 {
             writeln!(f, "  {} not sent", count(self.unsent, "version"))?;
         }
-        let it = &self.connections;
+        let connections = &self.connections;
         writeln!(
             f,
             "  {}, {}, {}",
-            count(it.redials, "redial"),
-            count(it.refused_handshakes, "refused handshake"),
-            count(it.failed_connects, "failed connect")
+            count(connections.redials, "redial"),
+            count(connections.refused_handshakes, "refused handshake"),
+            count(connections.failed_connects, "failed connect")
         )?;
-        for (error, count) in &it.errors {
+        for (error, count) in &connections.errors {
             writeln!(f, "    {count} × {error}")?;
         }
-        if let Some(it) = &self.read_back {
-            writeln!(f, "  read back {}, missing {}", it.found, it.missing)?;
-            if let Some(error) = &it.error {
+        if let Some(read_back) = &self.read_back {
+            writeln!(
+                f,
+                "  read back {}, missing {}",
+                read_back.found, read_back.missing
+            )?;
+            if let Some(error) = &read_back.error {
                 writeln!(
                     f,
                     "  {} could not be checked: {error}",
-                    count(it.unreadable as u64, "version")
+                    count(read_back.unreadable as u64, "version")
                 )?;
             }
         }
@@ -176,7 +183,7 @@ mod tests {
             (2, 1, 0, true, false),
         ] {
             let (mut stats, second) = (Stats::default(), Duration::from_secs(1));
-            let live = stats.of(Kind::Live);
+            let live = stats.for_kind(Kind::Live);
             live.plan(3);
             live.sent(sent, 1000, Duration::ZERO);
             (0..stored).for_each(|_| live.stored(Duration::ZERO, second));

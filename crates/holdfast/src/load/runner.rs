@@ -39,7 +39,11 @@ pub async fn run(
     let mut tasks = JoinSet::new();
     for writer in writers {
         let (script, state) = (writer.script(), Arc::clone(&state));
-        state.stats.lock().of(script.kind).plan(script.versions());
+        state
+            .stats
+            .lock()
+            .for_kind(script.kind)
+            .plan(script.versions());
         tasks.spawn(async move { writer.run(&state).await });
     }
     let mut seconds = interval_at(start + SECOND, SECOND);

@@ -42,7 +42,7 @@ impl Schedule {
     }
 
     /// The message numbers assigned to `socket`, round-robin over `sockets`.
-    pub fn messages_of(&self, socket: u32, sockets: u32) -> impl Iterator<Item = u64> + use<> {
+    pub fn socket_messages(&self, socket: u32, sockets: u32) -> impl Iterator<Item = u64> + use<> {
         let step = usize::try_from(sockets.max(1)).unwrap_or(usize::MAX);
         (u64::from(socket)..self.messages()).step_by(step)
     }
@@ -77,12 +77,12 @@ mod tests {
         }
 
         #[test]
-        fn every_version_goes_out_once_within_the_time_over_one_socket(
+        fn every_version_is_scheduled_once_within_the_duration(
             schedule in schedule(),
             sockets in 1u32..9,
         ) {
             let mut numbers: Vec<u64> = (0..sockets)
-                .flat_map(|socket| schedule.messages_of(socket, sockets))
+                .flat_map(|socket| schedule.socket_messages(socket, sockets))
                 .collect();
             numbers.sort_unstable();
             prop_assert_eq!(&numbers, &(0..schedule.messages()).collect::<Vec<_>>());

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use member::client::pushing::{batch, live_push};
-use member::clock::UnixTime;
+use clock::UnixTime;
+use member::client::push_only::{batch, live_push};
 use member::identity::Device;
 use member::randomness::Randomness;
 use member::space::Space;
@@ -12,7 +12,7 @@ use member::write::{Draft, Position, new_record_key};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
-use minca_record::version::{LogPlace, Version};
+use minca_record::version::{LogPosition, Version};
 use minca_sync::envelope::MAX_MESSAGE_BYTES;
 
 use super::schedule::Schedule;
@@ -41,7 +41,7 @@ pub struct SignedMessage {
 }
 
 /// Heap memory of a message, in bytes.
-fn bytes_of(signed: &SignedMessage) -> u64 {
+fn heap_bytes(signed: &SignedMessage) -> u64 {
     (signed.message.capacity() + signed.ids.capacity() * size_of::<ContentId>()) as u64
 }
 
@@ -59,7 +59,10 @@ pub struct Script {
 impl Script {
     /// Total number of versions.
     pub fn versions(&self) -> u64 {
-        self.messages.iter().map(|it| it.ids.len() as u64).sum()
+        self.messages
+            .iter()
+            .map(|message| message.ids.len() as u64)
+            .sum()
     }
 }
 
@@ -92,35 +95,36 @@ impl ScriptPlan {
         let did = self.device.did();
         let note = self.device.note(now, randomness)?;
         let (socket, sockets) = self.socket;
-        let mut place = LogPlace { n: 0, prev: None };
+        let mut log_position = LogPosition { n: 0, prev: None };
         let mut messages = Vec::new();
         let mut bytes = 0;
-        for number in self.schedule.messages_of(socket, sockets) {
+        for number in self.schedule.socket_messages(socket, sockets) {
             let mut ids = Vec::new();
-            let mut forms = Vec::new();
+            let mut encoded = Vec::new();
             for _ in 0..self.schedule.versions_in(number) {
                 let key = new_record_key(&root, randomness)?;
-                let body = Object::from([("text", text(self.text_bytes, randomness)?)]);
+                let body = Object::from([("text", random_text(self.text_bytes, randomness)?)]);
                 let body =
                     self.space
                         .seal(COLLECTION, &key, body.into(), Vec::new(), randomness)?;
                 let id = self.space.id();
-                let mut draft = Draft::new(id, COLLECTION, &key, Position::FIRST, place, now);
+                let mut draft =
+                    Draft::new(id, COLLECTION, &key, Position::FIRST, log_position, now);
                 draft = draft.body(body);
                 if let Some(note) = &note {
                     draft = draft.set("proof", note.clone());
                 }
-                let version = Version::shape(draft.sign(self.device.key()).into())?;
-                place = LogPlace {
-                    n: place.n + 1,
+                let version = Version::from_json(draft.sign(self.device.key()).into())?;
+                log_position = LogPosition {
+                    n: log_position.n + 1,
                     prev: Some(version.id()),
                 };
                 ids.push(version.id());
-                forms.push(version.canonical());
+                encoded.push(version.canonical());
             }
-            let mut message = match (self.kind, forms.as_slice()) {
-                (Kind::Live, [form]) => live_push(&did, form),
-                _ => batch(&did, forms.iter().map(Vec::as_slice)),
+            let mut message = match (self.kind, encoded.as_slice()) {
+                (Kind::Live, [version]) => live_push(&did, version),
+                _ => batch(&did, encoded.iter().map(Vec::as_slice)),
             };
             ensure!(
                 message.len() <= MAX_MESSAGE_BYTES,
@@ -134,7 +138,7 @@ impl ScriptPlan {
                 message,
                 ids,
             };
-            bytes += bytes_of(&signed);
+            bytes += heap_bytes(&signed);
             ensure!(
                 bytes <= self.max_bytes,
                 "the pre-signed versions exceed {} bytes per device: lower the rate, --duration or --body-size",
@@ -151,7 +155,7 @@ impl ScriptPlan {
 }
 
 /// Random text, which compresses to no less than three quarters.
-fn text(length: usize, randomness: &mut dyn Randomness) -> Result<String> {
+fn random_text(length: usize, randomness: &mut dyn Randomness) -> Result<String> {
     let mut bytes = vec![0; (length * 3).div_ceil(4)];
     randomness.fill(&mut bytes)?;
     let mut text = base64url::encode(&bytes);
@@ -163,10 +167,10 @@ fn text(length: usize, randomness: &mut dyn Randomness) -> Result<String> {
 mod tests {
     use super::*;
     use member::identity::Account;
-    use member::randomness::FixedRandomness;
+    use member::randomness::SeededRandomness;
     use minca_record::constitution::Visibility;
 
-    fn plan(visibility: Visibility, randomness: &mut FixedRandomness) -> ScriptPlan {
+    fn plan(visibility: Visibility, randomness: &mut SeededRandomness) -> ScriptPlan {
         let account = Account::new(randomness).unwrap();
         let founder = account.did().to_string();
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
@@ -188,7 +192,7 @@ mod tests {
     #[test]
     fn a_script_has_its_share_of_messages_with_the_requested_body_size() {
         for visibility in [Visibility::Public, Visibility::Private] {
-            let mut randomness = FixedRandomness::new(4);
+            let mut randomness = SeededRandomness::new(4);
             let plan = plan(visibility, &mut randomness);
             let space = plan.space.clone();
             let now = UnixTime::from_milliseconds(1_790_424_000_000);
@@ -203,8 +207,9 @@ mod tests {
             assert_eq!(first["id"], script.messages[0].ids[0].to_string());
             let second = &envelope["payload"]["versions"][1];
             assert_eq!(second["log"]["prev"], first["id"], "a line has no gaps");
-            let read = minca_record::json::read(first.to_string().as_bytes(), 64).unwrap();
-            let member::space::Opened::Body(body) = space.open(&Version::shape(read).unwrap())
+            let read = minca_record::json::from_slice(first.to_string().as_bytes(), 64).unwrap();
+            let member::space::OpenedBody::Body(body) =
+                space.open(&Version::from_json(read).unwrap())
             else {
                 panic!("expected a body");
             };
@@ -215,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_script_over_the_memory_budget_is_refused() {
-        let mut randomness = FixedRandomness::new(4);
+        let mut randomness = SeededRandomness::new(4);
         let mut plan = plan(Visibility::Public, &mut randomness);
         plan.max_bytes = 10_000;
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
@@ -224,7 +229,7 @@ mod tests {
 
     #[test]
     fn an_oversized_batch_is_refused() {
-        let mut randomness = FixedRandomness::new(4);
+        let mut randomness = SeededRandomness::new(4);
         let mut plan = plan(Visibility::Public, &mut randomness);
         plan.schedule.batch_size = 20;
         plan.text_bytes = MAX_MESSAGE_BYTES / 20;

@@ -34,7 +34,7 @@ pub struct ConnectionStats {
 }
 
 impl Stats {
-    pub(super) fn of(&mut self, kind: Kind) -> &mut WriteStats {
+    pub(super) fn for_kind(&mut self, kind: Kind) -> &mut WriteStats {
         match kind {
             Kind::Live => &mut self.live,
             Kind::Bulk => &mut self.bulk,
@@ -69,9 +69,10 @@ impl Stats {
 
     /// Ends the current one-second interval, `at` seconds after the start.
     pub(super) fn second(&mut self, at: u64) -> Second {
-        let [live, bulk] = [&mut self.live, &mut self.bulk].map(|it| {
-            it.is_used()
-                .then(|| it.take_interval(Duration::from_secs(1)))
+        let [live, bulk] = [&mut self.live, &mut self.bulk].map(|stats| {
+            stats
+                .is_used()
+                .then(|| stats.take_interval(Duration::from_secs(1)))
         });
         Second {
             at,
@@ -83,7 +84,7 @@ impl Stats {
 
     pub(super) fn total(&self, elapsed: Duration, sending: Duration, interrupted: bool) -> Total {
         let [live, bulk] =
-            [&self.live, &self.bulk].map(|it| it.is_used().then(|| it.overall(sending)));
+            [&self.live, &self.bulk].map(|stats| stats.is_used().then(|| stats.overall(sending)));
         Total {
             seconds: elapsed.as_secs_f64(),
             live,
@@ -123,12 +124,12 @@ impl WriteStats {
         self.planned += versions;
     }
 
-    /// Records a message first sent `late` after its scheduled time.
-    pub(super) fn sent(&mut self, versions: u64, bytes: u64, late: Duration) {
+    /// Records the first send of a message, `lag` after its scheduled time.
+    pub(super) fn sent(&mut self, versions: u64, bytes: u64, lag: Duration) {
         self.total.sent += versions;
         self.total.bytes += bytes;
-        self.total.max_send_lag = self.total.max_send_lag.max(late);
-        self.reported.max_send_lag = self.reported.max_send_lag.max(late);
+        self.total.max_send_lag = self.total.max_send_lag.max(lag);
+        self.reported.max_send_lag = self.reported.max_send_lag.max(lag);
     }
 
     /// Records an acknowledgement. Both times are relative to the start.

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use member::client::pushing::{Answers, Pusher};
+use member::client::push_only::{Pusher, ResponseReader};
 use member::client::{ConnectError, ConnectionError};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ pub(super) struct RunState {
 /// A connected device and its script.
 pub struct Writer {
     dialer: Dialer,
-    socket: (Pusher, Answers),
+    socket: (Pusher, ResponseReader),
     script: Script,
 }
 
@@ -94,9 +94,11 @@ impl Writer {
         };
         let finished = async {
             let mut progress = progress.subscribe();
-            let all_sent = progress.wait_for(|it| it.sent == script.messages.len());
+            let all_sent = progress.wait_for(|state| state.sent == script.messages.len());
             run.drain.run_until_cancelled(all_sent).await;
-            let _ = progress.wait_for(|it| it.unacknowledged.is_empty()).await;
+            let _ = progress
+                .wait_for(|state| state.unacknowledged.is_empty())
+                .await;
         };
         tokio::select! {
             () = writing => {}
@@ -105,14 +107,16 @@ impl Writer {
         }
         let progress = progress.borrow();
         let sent = &script.messages[..progress.sent];
-        let ids = sent.iter().flat_map(|it| it.ids.iter().copied());
+        let ids = sent.iter().flat_map(|signed| signed.ids.iter().copied());
         let acknowledged = ids.filter(|id| !progress.unacknowledged.contains_key(id));
-        let version_bytes = sent.first().map_or(1, |it| it.message.len() / it.ids.len());
+        let version_bytes = sent
+            .first()
+            .map_or(1, |signed| signed.message.len() / signed.ids.len());
         Receipt::new(dialer, acknowledged.collect(), version_bytes)
     }
 }
 
-async fn redial(dialer: &mut Dialer, run: &RunState) -> (Pusher, Answers) {
+async fn redial(dialer: &mut Dialer, run: &RunState) -> (Pusher, ResponseReader) {
     let mut failures = 0;
     loop {
         sleep(redial_delay(failures)).await;
@@ -145,11 +149,12 @@ async fn send(
             let (versions, bytes) = (signed.ids.len() as u64, signed.message.len() as u64);
             run.stats
                 .lock()
-                .of(script.kind)
+                .for_kind(script.kind)
                 .sent(versions, bytes, due.elapsed());
-            progress.send_modify(|it| {
-                it.sent += 1;
-                it.unacknowledged
+            progress.send_modify(|state| {
+                state.sent += 1;
+                state
+                    .unacknowledged
                     .extend(signed.ids.iter().map(|id| (*id, signed.due)));
             });
         }
@@ -164,21 +169,21 @@ async fn send(
 
 /// Records acknowledgements until the socket fails.
 async fn receive(
-    mut answers: Answers,
+    mut answers: ResponseReader,
     script: &Script,
     progress: &watch::Sender<Progress>,
     run: &RunState,
 ) -> ConnectionError {
     loop {
-        let ids = match answers.stored().await {
+        let ids = match answers.next_stored().await {
             Ok(ids) => ids,
             Err(error) => return error,
         };
         let at = run.start.elapsed();
         let mut stats = run.stats.lock();
-        progress.send_modify(|it| {
-            for due in ids.iter().filter_map(|id| it.unacknowledged.remove(id)) {
-                stats.of(script.kind).stored(due, at);
+        progress.send_modify(|state| {
+            for due in ids.iter().filter_map(|id| state.unacknowledged.remove(id)) {
+                stats.for_kind(script.kind).stored(due, at);
             }
         });
     }

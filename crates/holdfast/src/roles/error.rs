@@ -11,18 +11,18 @@ use crate::config::{ClusterConfigError, HostingConfigError, TlsConfigError};
 use crate::database::DatabaseError;
 use crate::host_key::HostKeyError;
 use crate::open_bucket::OpenBucketError;
-use crate::ownership::Mismatch;
+use crate::ownership::OwnershipError;
 
 /// Why a host did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// The database can't be used.
+    /// The database cannot be opened.
     #[error(transparent)]
     Database(#[from] DatabaseError),
-    /// The database failed once it was open.
+    /// A database operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The settings name no bucket, or one that can't be opened.
+    /// The bucket cannot be opened.
     #[error("bucket: {0}")]
     OpenBucket(#[from] OpenBucketError),
     /// The bucket failed.
@@ -31,7 +31,7 @@ pub enum HostError {
     /// The bucket lacks a required operation.
     #[error("bucket check failed: {0}")]
     Probe(#[from] ProbeError),
-    /// There is no host key to serve with.
+    /// The host key is missing or invalid.
     #[error(transparent)]
     HostKey(#[from] HostKeyError),
     /// The hosting settings are invalid.
@@ -42,7 +42,7 @@ pub enum HostError {
     Recovery(anyhow::Error),
     /// The database and the bucket do not belong together.
     #[error(transparent)]
-    Mismatch(#[from] Mismatch),
+    Ownership(#[from] OwnershipError),
     /// A port cannot be bound.
     #[error(
         "cannot listen on {address} (see `listen`, `metrics-listen`, `admin-listen` and `link.listen`): {source}"
@@ -72,7 +72,7 @@ pub enum HostError {
     /// A metric is registered twice.
     #[error("cannot register metrics: {0}")]
     Metrics(#[from] prometheus::Error),
-    /// The system gave no random bytes.
+    /// The system random number generator failed.
     #[error("the system random number generator failed: {0}")]
     Randomness(#[from] getrandom::Error),
 }

@@ -45,7 +45,7 @@ impl FrontRole {
                 suspended: services.addresses.front(),
                 ..config.front()
             },
-            HostIdentity::of(services.key.clone()),
+            HostIdentity::new(services.key.clone()),
             Arc::clone(&directory) as _,
             metrics,
         );

@@ -22,7 +22,7 @@ use worker::Worker;
 
 use crate::admin_access::{self, AdminFiles};
 use crate::config::Config;
-use crate::host_key::Made;
+use crate::host_key::KeyOrigin;
 use front_role::FrontRole;
 use metrics::Metrics;
 use operator::{MetricsPort, OperatorPorts};
@@ -142,7 +142,7 @@ impl Host {
 
     /// Whether this start created the host key.
     pub fn is_new(&self) -> bool {
-        self.services.made == Made::Now
+        self.services.key_origin == KeyOrigin::Created
     }
 
     /// Whether this process accepts devices.
@@ -180,7 +180,7 @@ impl Host {
     }
 
     /// The reason why the process must stop, if there is one.
-    pub fn broken(&self) -> Option<&'static str> {
+    pub fn fatal_error(&self) -> Option<&'static str> {
         let has_failed = self.operator.has_failed()
             || self.front.as_ref().is_some_and(FrontRole::has_failed)
             || self.worker.as_ref().is_some_and(WorkerRole::has_failed);

@@ -12,11 +12,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{HostError, listen};
 use crate::config::Config;
-use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, ReadyCheck, serve_until};
+use crate::metrics_server::{DeferredRoutes, MetricsServer, NotReady, ReadyCheck, serve_until};
 
 pub(super) struct OperatorPorts {
     registry: Registry,
-    admin_routes: LateRoutes,
+    admin_routes: DeferredRoutes,
     metrics: Arc<MetricsPort>,
     admin: Server,
 }
@@ -95,7 +95,7 @@ impl OperatorPorts {
         metrics: Arc<MetricsPort>,
     ) -> Result<OperatorPorts, HostError> {
         let (admin, admin_address) = listen(config.admin_listen).await?;
-        let (registry, admin_routes) = (Registry::new(), LateRoutes::default());
+        let (registry, admin_routes) = (Registry::new(), DeferredRoutes::default());
         metrics.registry.send_replace(registry.clone());
         metrics.set_unready("waiting for the database");
         Ok(OperatorPorts {

@@ -90,9 +90,9 @@ impl ProcessState {
         if let Some(restored) = recovered.map_err(HostError::Recovery)? {
             self.rollbacks.inc_by(u64::from(!self.is_restart));
             tracing::warn!(
-                spaces = restored.lost,
+                spaces = restored.scheduled,
                 released_spaces = restored.released,
-                subscriptions = restored.lost_subscriptions,
+                subscriptions = restored.restored_subscriptions,
                 unreadable_documents = restored.unreadable,
                 "database rollback detected: the database was older than the bucket, so spaces are \
                  being restored from it; repeat any recent suspension or bucket pause"
@@ -115,7 +115,7 @@ impl Host {
         let mut owned_shards = BTreeSet::new();
         loop {
             // Read first and reported last, because a rollback can also take the leases away.
-            let broken = self.broken();
+            let fatal_error = self.fatal_error();
             let check = self.check_for_rollback(&mut owned_shards);
             if let Ok(Err(error)) = tokio::time::timeout(CHECK_TIMEOUT, check).await {
                 // The worker reports outages.
@@ -124,7 +124,7 @@ impl Host {
             if self.services.database.recovery().detector().has_tripped() {
                 return Failure::Rollback;
             }
-            if let Some(reason) = broken {
+            if let Some(reason) = fatal_error {
                 return Failure::Fatal(reason);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -139,7 +139,10 @@ impl Host {
         recovery.check_counters().await?;
         let shards = (0..self.services.database.store().shards()).map(Shard);
         let owned: BTreeSet<_> = shards
-            .filter(|shard| self.worker().is_some_and(|it| it.holds(*shard)))
+            .filter(|shard| {
+                self.worker()
+                    .is_some_and(|worker| worker.owns_shard(*shard))
+            })
             .collect();
         // After a takeover, only the bucket shows whether the previous owner's commits were lost.
         if !owned.is_subset(owned_shards) && self.services.database.is_shared() {
@@ -171,7 +174,7 @@ impl Host {
         }
         let mut process = self.process.clone();
         process.is_restart = true;
-        process.was_paused = self.worker().is_some_and(|it| it.is_paused());
+        process.was_paused = self.worker().is_some_and(|worker| worker.is_paused());
         process.rollbacks.inc();
         self.stop().await;
         let should_retry = |error: &HostError| !matches!(error, HostError::HostKey(_));

@@ -7,6 +7,7 @@ use api::admin::{AddressList, Admin, AdminToken};
 use api::hosting::SubscriptionService;
 use axum::Router;
 use bucket::Bucket;
+use clock::unix_seconds;
 use hosting::policy::Policy;
 use jobs::Runner;
 use minca_record::signing::SigningKey;
@@ -16,10 +17,9 @@ use super::HostError;
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::rollback::ProcessState;
-use crate::clock::seconds_since_1970;
 use crate::config::Config;
 use crate::database::{Database, wait_for};
-use crate::host_key::{self, Made};
+use crate::host_key::{self, KeyOrigin};
 use crate::open_bucket::open_bucket;
 use crate::ownership;
 
@@ -27,7 +27,7 @@ pub(super) struct Services {
     pub(super) database: Database,
     pub(super) bucket: Bucket,
     pub(super) key: SigningKey,
-    pub(super) made: Made,
+    pub(super) key_origin: KeyOrigin,
     pub(super) control: Control,
     pub(super) addresses: Arc<AddressList>,
     /// `None` if hosting is off, like `subscriptions`.
@@ -67,7 +67,8 @@ impl Services {
         let bucket = open_bucket(config).await?;
         let bucket = bucket.with_metrics(metrics.bucket.clone());
         bucket.probe().await?;
-        let (key, made) = ownership::claim(config, &database, &bucket, process.purpose()).await?;
+        let (key, key_origin) =
+            ownership::claim(config, &database, &bucket, process.purpose()).await?;
         let mut bucket = process.recover(config, &database, bucket).await?;
         if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
@@ -76,10 +77,12 @@ impl Services {
         let mut policy = config.hosting()?;
         if let Some(policy) = &mut policy {
             // A clock that was set back must not shorten the grace period.
-            let clock = store::check_clock(&**store, seconds_since_1970()).await?;
-            policy.charges_since = hosting.note_terms(policy.is_free, clock.latest()).await?;
+            let clock = store::check_clock(&**store, unix_seconds()).await?;
+            policy.charges_since = hosting
+                .record_billing_mode(policy.is_free, clock.latest())
+                .await?;
         }
-        let secret = host_key::bucket_secret_in(&config.host_key_file())?;
+        let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let subscriptions = policy.clone().map(|policy| {
             Arc::new(SubscriptionService::new(
                 Arc::clone(store),
@@ -87,10 +90,10 @@ impl Services {
                 bucket.clone(),
                 secret,
                 policy,
-                seconds_since_1970,
+                unix_seconds,
             ))
         });
-        let addresses = Arc::new(AddressList::start(Arc::clone(hosting)).await?);
+        let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);
         let jobs = Runner::new(metrics.jobs.clone());
         addresses.spawn_reload(&jobs, &**store);
         Ok(Services {
@@ -98,7 +101,7 @@ impl Services {
             database,
             bucket,
             key,
-            made,
+            key_origin,
             addresses,
             policy,
             subscriptions,
@@ -114,7 +117,7 @@ impl Services {
             audit: Arc::clone(self.database.audit()),
             addresses: Arc::clone(&self.addresses),
             service: self.subscriptions.clone(),
-            clock: seconds_since_1970,
+            clock: unix_seconds,
         };
         api::admin::routes(admin, token)
     }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clock::unix_seconds;
 use hosting::policy::Policy;
 use instrumentation::{Registry, gauge_value};
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use prometheus::IntGaugeVec;
 use store::{HostingStore, LeaderLease};
 use tokio::sync::watch;
-
-use crate::clock::seconds_since_1970;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval grows with the query's duration, so the job uses at most 1 % of one connection.
@@ -87,7 +86,7 @@ impl TotalsJob {
     async fn refresh(self) -> Result<Next, Error> {
         let started = Instant::now();
         let policy = self.policy.clone().unwrap_or_else(Policy::paid);
-        let totals = self.store.totals(&policy, seconds_since_1970()).await?;
+        let totals = self.store.totals(&policy, unix_seconds()).await?;
         let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
             gauges.with_label_values(labels).set(gauge_value(value));
         };

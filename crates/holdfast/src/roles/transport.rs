@@ -174,7 +174,7 @@ pub(crate) async fn connect_to_worker(
     let is_loopback = address.starts_with("localhost:")
         || address
             .parse()
-            .is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+            .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
     let remedy = match is_loopback {
         true => {
             ". This is a loopback address: if the worker runs on another machine or in another \

@@ -10,25 +10,26 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bucket::{
-    Bucket, BucketError, FlushError, Mended, Pace, Progress, Proof, What, mend_space, prove_space,
+    Bucket, BucketError, FlushError, InconsistencyKind, RepairReport, ScrubProgress, ScrubReport,
+    ScrubThrottle, repair_space, scrub_space,
 };
+use clock::unix_seconds;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
 use store::{Lease, Store, StoreError};
 
-use crate::carry::{new_holder, take_lease};
-use crate::clock::seconds_since_1970;
+use crate::carry::{acquire_lease, new_holder};
 use crate::config::{Config, ConfigArgs};
 use crate::database::{Database, DatabaseError};
-use crate::open_bucket::BesideHost;
+use crate::open_bucket::CommandBucket;
 use crate::ownership::{self, Ownership, Purpose};
 use crate::plural::count;
 use crate::restore;
 
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
 
-/// Spaces asked for at once.
-const PAGE: usize = 500;
+/// Rows read per query.
+const PAGE_SIZE: usize = 500;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -52,17 +53,21 @@ pub struct VerifyArgs {
     pub config: ConfigArgs,
 }
 
-/// Verifies spaces of the database and the bucket that the settings name, and reports
-/// progress to `notes`.
+/// Verifies spaces against the configured database and bucket, and writes progress to
+/// `progress_out`.
 ///
 /// # Errors
 /// The database or the bucket cannot be used, or a repair was requested while workers run.
-pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> Result<Report> {
-    let asked = args.spaces.iter().map(|space| ContentId::parse(space));
-    let asked: Vec<ContentId> = asked
+pub async fn run(
+    args: &VerifyArgs,
+    config: &Config,
+    progress_out: &mut dyn Write,
+) -> Result<Report> {
+    let requested = args.spaces.iter().map(|space| ContentId::parse(space));
+    let requested: Vec<ContentId> = requested
         .collect::<Result<_, _>>()
         .context("invalid space id")?;
-    // Opening a store makes it, and there is nothing to verify in a new one.
+    // Opening the store would create it, and a new store has nothing to verify.
     if !config.uses_postgres() && !config.data.try_exists()? {
         bail!(
             "the data folder {} does not exist; check --data",
@@ -70,7 +75,7 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
         );
     }
     let opened = match config.uses_postgres() {
-        true => Database::open_beside(config).await,
+        true => Database::open_unlocked(config).await,
         false => Database::open(config).await,
     };
     let database = match opened {
@@ -87,17 +92,17 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
         }
         opened => opened?,
     };
-    let verified = match BesideHost::open(config).await {
+    let verified = match CommandBucket::open(config).await {
         Ok(opened) => {
             let verifier = Verifier {
                 config,
                 database: &database,
                 bucket: opened.bucket.clone(),
-                repairs: args.repair,
-                notes,
+                should_repair: args.repair,
+                progress_out,
                 report: Report::default(),
             };
-            let report = verifier.run(asked).await;
+            let report = verifier.run(requested).await;
             opened.close().await;
             report
         }
@@ -111,22 +116,22 @@ struct Verifier<'a> {
     config: &'a Config,
     database: &'a Database,
     bucket: Bucket,
-    repairs: bool,
-    notes: &'a mut dyn Write,
+    should_repair: bool,
+    progress_out: &'a mut dyn Write,
     report: Report,
 }
 
 impl Verifier<'_> {
-    async fn run(mut self, asked: Vec<ContentId>) -> Result<Report> {
-        let found = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
-        found.check(self.config, Purpose::Verify)?;
+    async fn run(mut self, requested: Vec<ContentId>) -> Result<Report> {
+        let ownership = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
+        ownership.check(self.config, Purpose::Verify)?;
         let recovery = self.database.recovery();
         let status = self.bucket.checkpoint_status(&**recovery).await?;
-        self.report.rolled_back = status.needs_recovery() && !self.repairs;
-        if self.repairs {
+        self.report.rolled_back = status.needs_recovery() && !self.should_repair;
+        if self.should_repair {
             restore::ensure_no_workers(self.database).await?;
             self.report.recovered = status.needs_recovery();
-            if self.report.recovered || found.lacks_record() {
+            if self.report.recovered || ownership.lacks_record() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
             }
             // First, because repairs based on stale rows would damage the bucket.
@@ -135,8 +140,8 @@ impl Verifier<'_> {
                 .bucket
                 .with_checkpoints(Arc::clone(recovery), self.database.is_shared());
         }
-        if !asked.is_empty() {
-            for space in asked {
+        if !requested.is_empty() {
+            for space in requested {
                 if !self.verify(&space).await? {
                     bail!("space {space} is not hosted here");
                 }
@@ -144,21 +149,21 @@ impl Verifier<'_> {
             return Ok(self.report);
         }
         self.count_unknown_spaces().await?;
-        if self.repairs && self.report.unknown_spaces > 0 {
+        if self.should_repair && self.report.unknown_spaces > 0 {
             restore::merge(self.config, self.database, &self.bucket, false).await?;
             self.count_unknown_spaces().await?;
         }
         // Before the slow part, because it fails without the host key.
         let (config, database, report) = (self.config, self.database, &mut self.report);
-        subscriptions::verify(config, database, &self.bucket, self.repairs, report).await?;
+        subscriptions::verify(config, database, &self.bucket, self.should_repair, report).await?;
         let mut after = None;
         loop {
-            let page = self.store().carried(after, PAGE).await?;
-            after = page.last().map(|carried| carried.space);
-            for carried in &page {
-                self.verify(&carried.space).await?;
+            let page = self.store().hosted_spaces(after, PAGE_SIZE).await?;
+            after = page.last().map(|hosted| hosted.space);
+            for hosted in &page {
+                self.verify(&hosted.space).await?;
             }
-            if page.len() < PAGE {
+            if page.len() < PAGE_SIZE {
                 break;
             }
         }
@@ -169,7 +174,7 @@ impl Verifier<'_> {
     async fn count_unknown_spaces(&mut self) -> Result<()> {
         self.report.unknown_spaces = 0;
         let bucket = self.bucket.clone();
-        let mut listed = bucket.carried_spaces();
+        let mut listed = bucket.hosted_space_ids();
         while let Some(space) = listed.next().await {
             self.report.unknown_spaces += u64::from(self.is_unknown(&space?).await?);
         }
@@ -182,23 +187,28 @@ impl Verifier<'_> {
         let state = self
             .database
             .hosting()
-            .why_held(space)
+            .references(space)
             .await?
             .unwrap_or_default();
-        let is_referenced = state.by_operator || state.asked.iter().any(|(_, waits)| !waits);
-        if state.is_held || is_referenced || self.is_document_pending(space).await? {
+        let is_referenced = state.by_operator
+            || state
+                .by_subscriptions
+                .iter()
+                .any(|(_, is_waiting)| !is_waiting);
+        if state.is_hosted || is_referenced || self.is_document_pending(space).await? {
             return Ok(false);
         }
-        match self.bucket.get_carried(space).await {
+        match self.bucket.get_metadata(space).await {
             Err(BucketError::NotFound) => Ok(false),
-            Ok(_) | Err(BucketError::BadDocument(_)) => Ok(true),
+            Ok(_) | Err(BucketError::InvalidDocument(_)) => Ok(true),
             Err(error) => Err(error.into()),
         }
     }
 
     /// Whether a running worker has yet to write or remove the space's document.
     async fn is_document_pending(&self, space: &ContentId) -> Result<bool> {
-        Ok(self.store().unlisted(space).await?.is_some() && self.database.has_workers().await?)
+        Ok(self.store().pending_metadata_backup(space).await?.is_some()
+            && self.database.has_workers().await?)
     }
 
     fn store(&self) -> &dyn Store {
@@ -207,39 +217,49 @@ impl Verifier<'_> {
 
     /// Verifies a space, and repairs it if requested. False if it is not hosted.
     async fn verify(&mut self, space: &ContentId) -> Result<bool> {
-        let Some(mut proof) = self.check(space).await? else {
+        let Some(mut result) = self.check(space).await? else {
             return Ok(false);
         };
         // A worker may have been between its writes to the database and the bucket.
-        if !proof.differences.is_empty() && self.database.has_workers().await? {
+        if !result.inconsistencies.is_empty() && self.database.has_workers().await? {
             let is_pending = self.is_document_pending(space).await?;
-            let again = self.check(space).await?.unwrap_or_default().differences;
-            let confirmed: HashSet<What> = again.into_iter().map(|it| it.what).collect();
-            proof.differences.retain(|it| {
-                confirmed.contains(&it.what) && !(is_pending && it.what == What::NotListed)
+            let rechecked = self.check(space).await?.unwrap_or_default().inconsistencies;
+            let confirmed: HashSet<InconsistencyKind> = rechecked
+                .into_iter()
+                .map(|difference| difference.kind)
+                .collect();
+            result.inconsistencies.retain(|difference| {
+                confirmed.contains(&difference.kind)
+                    && !(is_pending && difference.kind == InconsistencyKind::MissingMetadata)
             });
         }
-        let mended = match self.repairs && !proof.differences.is_empty() {
-            true => Some(self.repair(space, &proof).await?),
+        let repaired = match self.should_repair && !result.inconsistencies.is_empty() {
+            true => Some(self.repair(space, &result).await?),
             false => None,
         };
-        self.report.add(*space, &proof, mended.as_ref());
+        self.report.add(*space, &result, repaired.as_ref());
         Ok(true)
     }
 
-    async fn check(&mut self, space: &ContentId) -> Result<Option<Proof>> {
-        let progress = Progress::default();
+    async fn check(&mut self, space: &ContentId) -> Result<Option<ScrubReport>> {
+        let progress = ScrubProgress::default();
         let store = &**self.database.store();
-        let proving = prove_space(store, &self.bucket, space, Pace::full(), &progress);
-        let mut proving = std::pin::pin!(proving);
+        let scrub = scrub_space(
+            store,
+            &self.bucket,
+            space,
+            ScrubThrottle::unlimited(),
+            &progress,
+        );
+        let mut scrub = std::pin::pin!(scrub);
         loop {
-            match tokio::time::timeout(PROGRESS_INTERVAL, &mut proving).await {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut scrub).await {
                 // Removed during the check.
-                Ok(Err(FlushError::Store(StoreError::NotHeld))) => return Ok(None),
-                Ok(proof) => return Ok(proof?),
+                Ok(Err(FlushError::Store(StoreError::NotHosted))) => return Ok(None),
+                Ok(result) => return Ok(result?),
                 // The pipe may be closed.
                 Err(_) => drop(writeln!(
-                    self.notes,
+                    self.progress_out,
                     "Verified {}; current space: {}, {}, {} MiB of files",
                     count(self.report.spaces, "space"),
                     count(progress.versions(), "version"),
@@ -250,37 +270,37 @@ impl Verifier<'_> {
         }
     }
 
-    async fn repair(&self, space: &ContentId, proof: &Proof) -> Result<Mended> {
+    async fn repair(&self, space: &ContentId, result: &ScrubReport) -> Result<RepairReport> {
         let store = self.store();
         let shard = store.shard_of(space);
-        let lease = take_lease(self.config, self.database, shard, new_holder()?).await?;
-        let mut fresh = [0; 16];
-        getrandom::fill(&mut fresh)?;
+        let lease = acquire_lease(self.config, self.database, shard, new_holder()?).await?;
+        let mut writer_id = [0; 16];
+        getrandom::fill(&mut writer_id)?;
         let segment_bytes = self.config.worker().segment_bytes;
-        let mending = mend_space(
+        let repair = repair_space(
             store,
             &self.bucket,
             &lease,
             space,
-            proof,
-            fresh,
-            seconds_since_1970(),
+            result,
+            writer_id,
+            unix_seconds(),
             segment_bytes,
         );
-        let mended = tokio::select! {
-            mended = mending => mended?,
+        let repaired = tokio::select! {
+            repaired = repair => repaired?,
             error = self.renew(&lease) => return Err(error),
         };
         store.release_lease(&lease).await?;
-        Ok(mended)
+        Ok(repaired)
     }
 
-    /// Renews a lease for as long as that works.
+    /// Renews a lease until a renewal fails, and returns that error.
     async fn renew(&self, lease: &Lease) -> anyhow::Error {
-        let lasts = self.config.lease_ttl;
+        let ttl = self.config.lease_ttl;
         loop {
-            tokio::time::sleep(lasts / 3).await;
-            if let Err(error) = self.store().renew_lease(lease, lasts).await {
+            tokio::time::sleep(ttl / 3).await;
+            if let Err(error) = self.store().renew_lease(lease, ttl).await {
                 return error.into();
             }
         }

@@ -1,39 +1,40 @@
-//! What `holdfast verify` found, for people and for programs.
+//! The report of `holdfast verify`, as text or JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use anyhow::Result;
-use bucket::{Difference, Mend, Mended, Proof, What};
+use bucket::{Inconsistency, InconsistencyKind, RepairReport, RepairSource, ScrubReport};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use serde::Serialize;
 
 use crate::plural::count;
 
-/// The most differences of one kind that are told one by one, in each space.
-const MOST_TOLD: u64 = 10;
+/// Maximum differences listed per space for each kind and repair source.
+const MAX_LISTED: u64 = 10;
 
-/// What was found in all spaces.
+/// The results for all verified spaces.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
     /// Spaces verified.
     pub spaces: u64,
-    /// Versions in them, each of which was checked.
+    /// Versions checked.
     pub versions: u64,
-    /// Segments in the bucket, each of which was read.
+    /// Segments read from the bucket.
     pub segments: u64,
-    /// Unrecorded segments whose versions are all in the database: harmless, and deleted in time.
+    /// Unrecorded segments whose versions are all in the database. They are harmless and are
+    /// eventually deleted.
     pub orphaned_segments: u64,
-    /// Files in the bucket, each chunk of which was read.
+    /// Files read in full from the bucket.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of those files in bytes.
     pub file_bytes: u64,
-    /// Files in the bucket that no version names: harmless.
+    /// Files in the bucket that no version names. They are harmless.
     pub orphaned_files: u64,
-    /// Spaces that are yet to be read back from the bucket, and were not verified.
+    /// Spaces that were skipped because they still need a restore.
     pub pending_restores: u64,
-    /// Spaces that the bucket lists as held and the database doesn't know.
+    /// Spaces that the bucket lists as hosted but the database lacks.
     pub unknown_spaces: u64,
     /// Subscriptions whose backup in the bucket is missing, outdated or damaged.
     pub missing_subscription_backups: u64,
@@ -43,116 +44,123 @@ pub struct Report {
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
     pub recovered: bool,
-    /// Spaces in which something differed.
+    /// Spaces with at least one difference.
     pub inconsistent_spaces: Vec<SpaceView>,
 }
 
-/// A space in which something differed.
+/// The differences found in one space.
 #[derive(Clone, Debug, Serialize)]
 pub struct SpaceView {
     /// The space's id.
     pub space: String,
-    /// How many differences of each kind, by what can mend them: `bucket`, `store`,
-    /// `devices`, `nothing`.
+    /// The number of differences by kind, and then by repair source: `bucket`, `store`, `devices`
+    /// or `nothing`.
     pub counts: BTreeMap<&'static str, BTreeMap<&'static str, u64>>,
-    /// The first of each kind.
+    /// The first few differences of each kind.
     pub differences: Vec<DifferenceView>,
-    /// What came of mending them, where that was asked for.
+    /// The result of the repair, if one was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair: Option<RepairView>,
 }
 
-/// One difference.
+/// One difference between the expected and the stored data.
 #[derive(Clone, Debug, Serialize)]
 pub struct DifferenceView {
-    /// Its kind.
+    /// The kind of difference.
     pub kind: &'static str,
-    /// The version, collection or segment it is about.
+    /// The affected version, collection, segment or file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    /// What is wrong with it, in a word.
+    /// A machine-readable reason code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<&'static str>,
-    /// What can mend it.
+    /// The source from which the difference can be repaired.
     pub repair_source: &'static str,
     /// The difference and its remedy, in one line.
     pub message: String,
 }
 
-/// What came of mending a space.
+/// The result of repairing one space.
 #[derive(Clone, Debug, Serialize)]
 pub struct RepairView {
     /// Versions written to the bucket.
     pub versions_written: u64,
-    /// Files put right: those that the bucket lacks are fetched from devices again.
+    /// Files repaired. Those missing from the bucket are fetched from devices again.
     pub files_repaired: u64,
-    /// The host reads the space back from the bucket when it starts.
+    /// Whether the host will restore the space from the bucket when it starts.
     pub restore_scheduled: bool,
-    /// Differences that are left.
+    /// Differences that could not be repaired.
     pub remaining_differences: u64,
 }
 
 impl Report {
-    /// Whether nothing differs, or nothing does any more.
-    pub fn is_good(&self) -> bool {
-        let is_mended = |space: &SpaceView| {
+    /// Whether there are no differences, or all were repaired.
+    pub fn is_consistent(&self) -> bool {
+        let is_repaired = |space: &SpaceView| {
             space
                 .repair
                 .as_ref()
-                .is_some_and(|it| it.remaining_differences == 0)
+                .is_some_and(|repair| repair.remaining_differences == 0)
         };
         !self.rolled_back
             && self.unknown_spaces == 0
             && self.missing_subscription_backups == 0
-            && self.inconsistent_spaces.iter().all(is_mended)
+            && self.inconsistent_spaces.iter().all(is_repaired)
     }
 
-    pub(super) fn add(&mut self, space: ContentId, proof: &Proof, mended: Option<&Mended>) {
+    pub(super) fn add(
+        &mut self,
+        space: ContentId,
+        result: &ScrubReport,
+        repaired: Option<&RepairReport>,
+    ) {
         self.spaces += 1;
-        self.versions += proof.versions;
-        self.segments += proof.segments;
-        self.orphaned_segments += proof.left_over;
-        self.files += proof.files;
-        self.file_bytes += proof.file_bytes;
-        self.orphaned_files += proof.left_over_files.len() as u64;
-        self.pending_restores += u64::from(proof.is_lost);
-        if proof.differences.is_empty() {
+        self.versions += result.versions;
+        self.segments += result.segments;
+        self.orphaned_segments += result.redundant_segments;
+        self.files += result.files;
+        self.file_bytes += result.file_bytes;
+        self.orphaned_files += result.orphaned_files.len() as u64;
+        self.pending_restores += u64::from(result.is_restore_pending);
+        if result.inconsistencies.is_empty() {
             return;
         }
         let mut counts: BTreeMap<_, BTreeMap<_, u64>> = BTreeMap::new();
-        let mut told = Vec::new();
-        for difference in &proof.differences {
-            let by_mend = counts.entry(difference.what.word()).or_default();
-            let count = by_mend.entry(difference.mend.word()).or_default();
+        let mut listed = Vec::new();
+        for difference in &result.inconsistencies {
+            let by_source = counts.entry(difference.kind.as_str()).or_default();
+            let count = by_source
+                .entry(difference.repair_source.as_str())
+                .or_default();
             *count += 1;
-            if *count <= MOST_TOLD {
-                told.push(DifferenceView::from(difference));
+            if *count <= MAX_LISTED {
+                listed.push(DifferenceView::from(difference));
             }
         }
         self.inconsistent_spaces.push(SpaceView {
             space: space.to_string(),
             counts,
-            differences: told,
-            repair: mended.map(|mended| RepairView {
-                versions_written: mended.written,
-                files_repaired: mended.files,
-                restore_scheduled: mended.is_read_back,
-                remaining_differences: mended.left.differences.len() as u64,
+            differences: listed,
+            repair: repaired.map(|repaired| RepairView {
+                versions_written: repaired.written,
+                files_repaired: repaired.files,
+                restore_scheduled: repaired.is_restore_scheduled,
+                remaining_differences: repaired.remaining.inconsistencies.len() as u64,
             }),
         });
     }
 
-    /// All of it, as lines or as JSON.
+    /// Renders the report as text or JSON.
     ///
     /// # Errors
-    /// None that is known of: it can be written as JSON.
-    pub fn told(&self, as_json: bool) -> Result<String> {
+    /// Serialization failed, which is not expected to happen.
+    pub fn render(&self, as_json: bool) -> Result<String> {
         if as_json {
             return Ok(serde_json::to_string_pretty(self)? + "\n");
         }
         let mut text = String::new();
         for space in &self.inconsistent_spaces {
-            space.tell(&mut text)?;
+            space.write_text(&mut text)?;
         }
         writeln!(
             text,
@@ -162,7 +170,7 @@ impl Report {
             count(self.segments, "segment"),
             count(self.files, "file"),
             match self.inconsistent_spaces.len() as u64 {
-                0 if !self.is_good() => "The database and the bucket differ.".to_owned(),
+                0 if !self.is_consistent() => "The database and the bucket differ.".to_owned(),
                 0 if self.pending_restores > 0 =>
                     "The restore is not finished; a running host completes it.".to_owned(),
                 0 => "No differences found.".to_owned(),
@@ -222,15 +230,15 @@ impl Report {
 }
 
 impl SpaceView {
-    fn tell(&self, text: &mut String) -> std::fmt::Result {
+    fn write_text(&self, text: &mut String) -> std::fmt::Result {
         writeln!(text, "{}", self.space)?;
         for difference in &self.differences {
             writeln!(text, "  {}", difference.message)?;
         }
-        let all: u64 = self.counts.values().flat_map(BTreeMap::values).sum();
-        let told = self.differences.len() as u64;
-        if all > told {
-            writeln!(text, "  and {} more", all - told)?;
+        let total: u64 = self.counts.values().flat_map(BTreeMap::values).sum();
+        let listed = self.differences.len() as u64;
+        if total > listed {
+            writeln!(text, "  and {} more", total - listed)?;
         }
         let Some(repair) = &self.repair else {
             return Ok(());
@@ -254,70 +262,85 @@ impl SpaceView {
         }
         match repair.remaining_differences {
             0 => writeln!(text, "  Repaired."),
-            left => writeln!(text, "  Could not repair {}.", count(left, "difference")),
+            remaining => writeln!(
+                text,
+                "  Could not repair {}.",
+                count(remaining, "difference")
+            ),
         }
     }
 }
 
-fn message(difference: &Difference, subject: Option<&str>, reason: Option<&str>) -> String {
-    let problem = match difference.what {
-        What::Constitution => "the constitution is damaged in the database",
-        What::Damaged { .. } => "damaged in the database",
-        What::Row { .. } => "the database row does not match the version",
-        What::Disowned { .. } => "stored, but refused by the space's access history",
-        What::Head { .. } => "newer than the record's current version in the database",
-        What::NotInStore { .. } => "missing from the database",
-        What::NotInBucket { .. } => "missing from the bucket",
-        What::Sum { .. } => "the collection's sync sums in the database are wrong",
-        What::Totals => "the version or byte count in the database is wrong",
-        What::NotListed => "the bucket does not list the space, so a restore would miss it",
-        What::Segment { .. } => "the segment is missing or damaged in the bucket",
-        What::SegmentNotInStore { .. } => "the segment has versions that the database lacks",
-        What::File { .. } => "the file is missing or damaged in the bucket",
-        What::FileNotInStore { .. } => "the file is in the bucket but not recorded in the database",
+fn message(difference: &Inconsistency, subject: Option<&str>, reason: Option<&str>) -> String {
+    let problem = match difference.kind {
+        InconsistencyKind::Constitution => "the constitution is damaged in the database",
+        InconsistencyKind::Corrupt { .. } => "damaged in the database",
+        InconsistencyKind::Row { .. } => "the database row does not match the version",
+        InconsistencyKind::Refused { .. } => "stored, but refused by the space's access history",
+        InconsistencyKind::Head { .. } => "newer than the record's current version in the database",
+        InconsistencyKind::NotInStore { .. } => "missing from the database",
+        InconsistencyKind::NotInBucket { .. } => "missing from the bucket",
+        InconsistencyKind::Sum { .. } => "the collection's sync sums in the database are wrong",
+        InconsistencyKind::Totals => "the version or byte count in the database is wrong",
+        InconsistencyKind::MissingMetadata => {
+            "the bucket does not list the space, so a restore would miss it"
+        }
+        InconsistencyKind::Segment { .. } => "the segment is missing or damaged in the bucket",
+        InconsistencyKind::SegmentNotInStore { .. } => {
+            "the segment has versions that the database lacks"
+        }
+        InconsistencyKind::File { .. } => "the file is missing or damaged in the bucket",
+        InconsistencyKind::FileNotInStore { .. } => {
+            "the file is in the bucket but not recorded in the database"
+        }
     };
-    let remedy = match difference.mend {
-        Mend::FromStore => "repairable from the database",
-        Mend::FromBucket => "repairable from the bucket",
-        Mend::ByDevices => "recoverable only from a device that has a copy",
-        Mend::Nothing => "not repairable",
+    let remedy = match difference.repair_source {
+        RepairSource::Store => "repairable from the database",
+        RepairSource::Bucket => "repairable from the bucket",
+        RepairSource::Devices => "recoverable only from a device that has a copy",
+        RepairSource::Unrepairable => "not repairable",
     };
     // Collection names come from devices and may contain terminal control characters.
-    let subject = subject.map_or(String::new(), |it| format!("{}: ", it.escape_debug()));
-    let reason = reason.map_or(String::new(), |it| format!(" ({it})"));
+    let subject = subject.map_or(String::new(), |subject| {
+        format!("{}: ", subject.escape_debug())
+    });
+    let reason = reason.map_or(String::new(), |reason| format!(" ({reason})"));
     format!("{subject}{problem}{reason}; {remedy}")
 }
 
-impl From<&Difference> for DifferenceView {
-    fn from(difference: &Difference) -> DifferenceView {
-        let what = &difference.what;
-        let (subject, reason) = match what {
-            What::Damaged { version, reason } | What::Disowned { version, reason } => {
+impl From<&Inconsistency> for DifferenceView {
+    fn from(difference: &Inconsistency) -> DifferenceView {
+        let kind = &difference.kind;
+        let (subject, reason) = match kind {
+            InconsistencyKind::Corrupt { version, reason }
+            | InconsistencyKind::Refused { version, reason } => {
                 (Some(version.to_string()), Some(*reason))
             }
-            What::Segment {
+            InconsistencyKind::Segment {
                 writer,
                 name,
                 fault,
             } => {
                 let path = format!("{}/{name}", hex::encode(writer));
-                (Some(path), Some(fault.word()))
+                (Some(path), Some(fault.as_str()))
             }
-            What::SegmentNotInStore { segment } => {
+            InconsistencyKind::SegmentNotInStore { segment } => {
                 let path = format!("{}/{}", hex::encode(&segment.writer), segment.name);
                 (Some(path), None)
             }
-            What::Sum { collection } => (Some(collection.clone()), None),
-            What::File { file, fault } => (Some(file.named.id.to_string()), Some(fault.word())),
-            What::FileNotInStore { file } => (Some(file.named.id.to_string()), None),
-            what => (what.version().map(|version| version.to_string()), None),
+            InconsistencyKind::Sum { collection } => (Some(collection.clone()), None),
+            InconsistencyKind::File { file, fault } => {
+                (Some(file.named.id.to_string()), Some(fault.as_str()))
+            }
+            InconsistencyKind::FileNotInStore { file } => (Some(file.named.id.to_string()), None),
+            kind => (kind.version().map(|version| version.to_string()), None),
         };
         DifferenceView {
-            kind: what.word(),
+            kind: kind.as_str(),
             message: message(difference, subject.as_deref(), reason),
             subject,
             reason,
-            repair_source: difference.mend.word(),
+            repair_source: difference.repair_source.as_str(),
         }
     }
 }

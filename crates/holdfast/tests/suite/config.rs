@@ -102,7 +102,7 @@ fn a_missing_file_is_an_error() {
 
 #[test]
 fn unknown_keys_are_errors_that_suggest_the_nearest_setting() {
-    for (text, named, hint) in [
+    for (text, key, hint) in [
         ("listne = '127.0.0.1:1'", "listne", "`listen`?"),
         ("lease-seconds = 15", "lease-seconds", "`lease-ttl`?"),
         (
@@ -118,7 +118,7 @@ fn unknown_keys_are_errors_that_suggest_the_nearest_setting() {
     ] {
         let error = file_error(text);
         assert!(
-            error.starts_with(&format!("unknown setting `{named}`")),
+            error.starts_with(&format!("unknown setting `{key}`")),
             "{error}"
         );
         assert!(error.ends_with(hint), "{error}");
@@ -292,8 +292,8 @@ fn postgres_is_selected_by_exactly_one_url_setting() {
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("url");
-    let named = format!("--store-url-file={}", file.display());
-    let loaded = load_all(&[&named], &[]).unwrap();
+    let flag = format!("--store-url-file={}", file.display());
+    let loaded = load_all(&[&flag], &[]).unwrap();
     let missing = loaded.config.postgres().unwrap_err().to_string();
     assert!(
         missing.starts_with("cannot read `store.url-file`"),
@@ -306,7 +306,7 @@ fn postgres_is_selected_by_exactly_one_url_setting() {
     assert!(wrong.contains("expected postgres://"), "{wrong}");
     assert!(!wrong.contains("secret"), "{wrong}");
 
-    let both = load_all(&[&named, "--store-url=postgres://db.example/holdfast"], &[]).unwrap();
+    let both = load_all(&[&flag, "--store-url=postgres://db.example/holdfast"], &[]).unwrap();
     let both = both.config.postgres().unwrap_err().to_string();
     assert_eq!(
         both,

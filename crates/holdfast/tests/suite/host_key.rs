@@ -1,28 +1,28 @@
-//! The host key is made once, kept, and never quietly another.
+//! The host key is created once, persisted, and never silently replaced.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use holdfast::host_key::{HostKeyError, KeptData, Made, did_in, open_or_make};
+use holdfast::host_key::{ExistingData, HostKeyError, KeyOrigin, open_or_create, read_did};
 use minca_record::derive;
 
 const SEED: [u8; 32] = [7; 32];
 const OTHER_SEED: [u8; 32] = [8; 32];
 
-fn nothing() -> KeptData {
-    KeptData::default()
+fn no_data() -> ExistingData {
+    ExistingData::default()
 }
 
-fn something() -> KeptData {
-    KeptData {
-        is_any: true,
+fn unclaimed_data() -> ExistingData {
+    ExistingData {
+        has_data: true,
         did: None,
     }
 }
 
-fn kept_under(did: &str) -> KeptData {
-    KeptData {
-        is_any: true,
+fn data_owned_by(did: &str) -> ExistingData {
+    ExistingData {
+        has_data: true,
         did: Some(did.to_owned()),
     }
 }
@@ -32,7 +32,7 @@ fn write(path: &Path, text: impl AsRef<[u8]>, mode: u32) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
 }
 
-fn names(folder: &Path) -> Vec<String> {
+fn file_names(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap();
     let mut names: Vec<_> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -42,45 +42,45 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_key_is_made_once_and_is_the_same_ever_after() {
+fn the_key_is_created_once_and_then_reused() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("data/host.key");
-    let (key, made) = open_or_make(&path, &nothing(), &SEED).unwrap();
-    assert_eq!(made, Made::Now);
+    let (key, origin) = open_or_create(&path, &no_data(), &SEED).unwrap();
+    assert_eq!(origin, KeyOrigin::Created);
     assert_eq!(key.did(), derive::identity_key(&SEED).did());
 
     let did = key.did().to_string();
-    let (again, made) = open_or_make(&path, &kept_under(&did), &OTHER_SEED).unwrap();
-    assert_eq!(made, Made::Before);
-    assert_eq!(again.did(), key.did());
-    assert_eq!(did_in(&path).unwrap(), key.did());
+    let (reopened, origin) = open_or_create(&path, &data_owned_by(&did), &OTHER_SEED).unwrap();
+    assert_eq!(origin, KeyOrigin::Existing);
+    assert_eq!(reopened.did(), key.did());
+    assert_eq!(read_did(&path).unwrap(), key.did());
 }
 
 #[test]
 fn the_file_is_one_line_that_only_its_owner_may_read() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
-    open_or_make(&path, &nothing(), &SEED).unwrap();
+    open_or_create(&path, &no_data(), &SEED).unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
     assert_eq!(text, "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc\n");
     assert_eq!(
         std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777,
         0o600
     );
-    assert_eq!(names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), ["host.key"]);
 }
 
 #[test]
-fn a_key_half_written_before_a_crash_is_written_anew() {
+fn a_partly_written_key_is_replaced_after_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     write(&folder.path().join("host.key.tmp"), "BwcHBw", 0o644);
-    let (key, made) = open_or_make(&path, &nothing(), &SEED).unwrap();
+    let (key, origin) = open_or_create(&path, &no_data(), &SEED).unwrap();
     assert_eq!(
-        (key.did(), made),
-        (derive::identity_key(&SEED).did(), Made::Now)
+        (key.did(), origin),
+        (derive::identity_key(&SEED).did(), KeyOrigin::Created)
     );
-    assert_eq!(names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), ["host.key"]);
     assert_eq!(
         std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777,
         0o600
@@ -88,42 +88,42 @@ fn a_key_half_written_before_a_crash_is_written_anew() {
 }
 
 #[test]
-fn a_key_missing_beside_data_is_an_error_that_says_what_to_do_and_makes_none() {
+fn a_missing_key_with_existing_data_is_an_error_and_is_not_recreated() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     let did = derive::identity_key(&SEED).did().to_string();
-    let only_the_fact = KeptData {
-        is_any: false,
+    let only_did = ExistingData {
+        has_data: false,
         did: Some(did.clone()),
     };
-    for kept in [something(), kept_under(&did), only_the_fact] {
-        let error = open_or_make(&path, &kept, &SEED).unwrap_err();
+    for existing in [unclaimed_data(), data_owned_by(&did), only_did] {
+        let error = open_or_create(&path, &existing, &SEED).unwrap_err();
         assert!(
-            matches!(error, HostKeyError::MissingBesideData { .. }),
+            matches!(error, HostKeyError::MissingWithData { .. }),
             "{error}"
         );
         assert!(error.to_string().contains("Restore the file"), "{error}");
-        assert!(names(folder.path()).is_empty());
+        assert!(file_names(folder.path()).is_empty());
     }
 }
 
 #[test]
-fn a_key_put_beside_data_that_names_no_host_yet_is_taken() {
+fn an_existing_key_is_accepted_if_the_data_records_no_did() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
-    open_or_make(&path, &nothing(), &SEED).unwrap();
-    let (_, made) = open_or_make(&path, &something(), &OTHER_SEED).unwrap();
-    assert_eq!(made, Made::Before);
+    open_or_create(&path, &no_data(), &SEED).unwrap();
+    let (_, origin) = open_or_create(&path, &unclaimed_data(), &OTHER_SEED).unwrap();
+    assert_eq!(origin, KeyOrigin::Existing);
 }
 
 #[test]
-fn a_key_that_is_not_the_databases_is_an_error() {
+fn a_key_that_does_not_match_the_database_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
-    open_or_make(&path, &nothing(), &SEED).unwrap();
+    open_or_create(&path, &no_data(), &SEED).unwrap();
     let other = derive::identity_key(&OTHER_SEED).did().to_string();
     for did in [other.as_str(), "", "no did"] {
-        let error = open_or_make(&path, &kept_under(did), &OTHER_SEED).unwrap_err();
+        let error = open_or_create(&path, &data_owned_by(did), &OTHER_SEED).unwrap_err();
         assert!(matches!(error, HostKeyError::OtherHost { .. }), "{error}");
         assert!(
             did.is_empty() || !error.to_string().contains(did),
@@ -133,31 +133,31 @@ fn a_key_that_is_not_the_databases_is_an_error() {
 }
 
 #[test]
-fn permissions_that_let_others_in_are_an_error() {
+fn permissions_that_give_others_access_are_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     let text = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc\n";
     for refused in [0o644, 0o604, 0o602, 0o666] {
         write(&path, text, refused);
-        let error = open_or_make(&path, &nothing(), &SEED).unwrap_err();
+        let error = open_or_create(&path, &no_data(), &SEED).unwrap_err();
         assert!(
             matches!(error, HostKeyError::Permissions { mode, .. } if mode == refused),
             "{error}"
         );
         assert!(matches!(
-            did_in(&path),
+            read_did(&path),
             Err(HostKeyError::Permissions { .. })
         ));
     }
-    for taken in [0o600, 0o400, 0o440, 0o640, 0o660] {
-        write(&path, text, taken);
-        open_or_make(&path, &nothing(), &OTHER_SEED).unwrap();
+    for accepted in [0o600, 0o400, 0o440, 0o640, 0o660] {
+        write(&path, text, accepted);
+        open_or_create(&path, &no_data(), &OTHER_SEED).unwrap();
         std::fs::remove_file(&path).unwrap();
     }
 }
 
 #[test]
-fn contents_that_are_no_seed_are_an_error_that_does_not_tell_them() {
+fn a_malformed_seed_is_rejected_without_being_quoted() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     let long = "B".repeat(10_000);
@@ -174,46 +174,46 @@ fn contents_that_are_no_seed_are_an_error_that_does_not_tell_them() {
     ];
     for text in cases {
         write(&path, text, 0o600);
-        let error = open_or_make(&path, &nothing(), &SEED).unwrap_err();
-        assert!(matches!(error, HostKeyError::Contents { .. }), "{error}");
+        let error = open_or_create(&path, &no_data(), &SEED).unwrap_err();
+        assert!(matches!(error, HostKeyError::Malformed { .. }), "{error}");
         assert!(!error.to_string().contains("BwcHBw"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), text);
     }
 }
 
 #[test]
-fn a_folder_in_the_keys_place_is_an_error() {
+fn a_folder_at_the_key_path_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
-    let error = open_or_make(folder.path(), &nothing(), &SEED).unwrap_err();
-    assert!(matches!(error, HostKeyError::NoFile { .. }), "{error}");
+    let error = open_or_create(folder.path(), &no_data(), &SEED).unwrap_err();
+    assert!(matches!(error, HostKeyError::NotAFile { .. }), "{error}");
 }
 
 #[test]
-fn a_link_is_followed_to_a_key_and_never_filled_when_it_leads_nowhere() {
+fn a_symlink_is_followed_and_a_dangling_one_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     let mounted = folder.path().join("mounted");
     symlink(&mounted, &path).unwrap();
-    let error = open_or_make(&path, &nothing(), &SEED).unwrap_err();
+    let error = open_or_create(&path, &no_data(), &SEED).unwrap_err();
     assert!(matches!(error, HostKeyError::Io { .. }), "{error}");
-    assert_eq!(names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), ["host.key"]);
 
     write(
         &mounted,
         "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc",
         0o400,
     );
-    let (key, made) = open_or_make(&path, &something(), &OTHER_SEED).unwrap();
+    let (key, origin) = open_or_create(&path, &unclaimed_data(), &OTHER_SEED).unwrap();
     assert_eq!(
-        (key.did(), made),
-        (derive::identity_key(&SEED).did(), Made::Before)
+        (key.did(), origin),
+        (derive::identity_key(&SEED).did(), KeyOrigin::Existing)
     );
 }
 
 #[test]
-fn printing_the_did_makes_no_key() {
+fn reading_the_did_does_not_create_a_key() {
     let folder = tempfile::tempdir().unwrap();
-    let error = did_in(&folder.path().join("host.key")).unwrap_err();
+    let error = read_did(&folder.path().join("host.key")).unwrap_err();
     assert!(matches!(error, HostKeyError::Missing { .. }), "{error}");
-    assert!(names(folder.path()).is_empty());
+    assert!(file_names(folder.path()).is_empty());
 }

@@ -1,4 +1,4 @@
-//! The operator's port: metrics, live, ready.
+//! Tests of the metrics port: `/metrics`, `/live` and `/ready`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ async fn get(address: SocketAddr, path: &str) -> (u16, String, String) {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, head.to_ascii_lowercase(), body.to_owned())
 }
 
 #[tokio::test]
-async fn it_tells_metrics_and_health_until_it_is_stopped() {
+async fn metrics_and_health_are_served_until_shutdown() {
     let registry = Registry::new();
     let counter = registry
         .counter("minca_host_versions_total", "Versions")
@@ -30,8 +30,8 @@ async fn it_tells_metrics_and_health_until_it_is_stopped() {
     counter.inc_by(3);
 
     let is_ready = Arc::new(AtomicBool::new(false));
-    let seen = Arc::clone(&is_ready);
-    let ready = Arc::new(move || match seen.load(Ordering::SeqCst) {
+    let flag = Arc::clone(&is_ready);
+    let ready = Arc::new(move || match flag.load(Ordering::SeqCst) {
         true => Ok(()),
         false => Err(NotReady("the database does not answer".to_owned())),
     });
@@ -75,7 +75,7 @@ async fn it_tells_metrics_and_health_until_it_is_stopped() {
 }
 
 #[tokio::test]
-async fn a_request_that_never_ends_does_not_hold_the_stop_up() {
+async fn an_incomplete_request_does_not_block_shutdown() {
     let server = MetricsServer::bind("127.0.0.1:0".parse().unwrap())
         .await
         .unwrap();
@@ -87,7 +87,7 @@ async fn a_request_that_never_ends_does_not_hold_the_stop_up() {
     let serving = tokio::spawn(server.serve(registry, ready, async { drop(stopped.await) }));
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(b"GET /live HTTP/1.1\r\nho").await.unwrap();
-    // By the time of this answer the other connection is served too.
+    // Once this response arrives, the first connection has been accepted too.
     assert_eq!(get(address, "/live").await.0, 200);
 
     stop.send(()).unwrap();
@@ -96,7 +96,7 @@ async fn a_request_that_never_ends_does_not_hold_the_stop_up() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_an_error() {
+async fn a_port_in_use_is_an_error() {
     let first = MetricsServer::bind("127.0.0.1:0".parse().unwrap())
         .await
         .unwrap();

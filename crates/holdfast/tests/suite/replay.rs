@@ -1,4 +1,4 @@
-//! `holdfast replay`: over every committed case, and over what is none.
+//! Tests of `holdfast replay` on the committed test vectors and on invalid input.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use holdfast::replay::{ReplayArgs, ReplayError, check, replay, run};
 use minca_record::content_id::ContentId;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
 
 fn folder() -> PathBuf {
@@ -16,14 +16,20 @@ fn folder() -> PathBuf {
 fn cases() -> Vec<PathBuf> {
     let files = std::fs::read_dir(folder()).unwrap();
     let mut paths: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "json")
+    });
     paths.sort();
     paths
 }
 
-fn some_case() -> Object {
+fn sample_case() -> Object {
     let bytes = std::fs::read(&cases()[0]).unwrap();
-    read(&bytes, MESSAGE_DEPTH).unwrap().into_object().unwrap()
+    from_slice(&bytes, MAX_MESSAGE_DEPTH)
+        .unwrap()
+        .into_object()
+        .unwrap()
 }
 
 fn args(case: &Path) -> ReplayArgs {
@@ -35,7 +41,7 @@ fn args(case: &Path) -> ReplayArgs {
 }
 
 #[test]
-fn every_committed_case_comes_to_what_it_expects() {
+fn every_committed_case_produces_its_expected_result() {
     let cases = cases();
     assert_eq!(cases.len(), 60);
     for path in cases {
@@ -45,7 +51,7 @@ fn every_committed_case_comes_to_what_it_expects() {
 }
 
 #[test]
-fn what_is_printed_can_stand_as_the_case_s_expectation() {
+fn the_output_is_valid_as_the_cases_expectation() {
     for path in cases().iter().take(5) {
         let printed = run(&args(path)).unwrap();
         assert_eq!(printed.lines().count(), 1);
@@ -55,23 +61,29 @@ fn what_is_printed_can_stand_as_the_case_s_expectation() {
         };
         let pretty = run(&pretty).unwrap();
         assert!(pretty.lines().count() > 20);
-        let printed = read(printed.as_bytes(), MESSAGE_DEPTH).unwrap();
-        assert_eq!(read(pretty.as_bytes(), MESSAGE_DEPTH).unwrap(), printed);
+        let printed = from_slice(printed.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+        assert_eq!(
+            from_slice(pretty.as_bytes(), MAX_MESSAGE_DEPTH).unwrap(),
+            printed
+        );
         let case = std::fs::read(path).unwrap();
-        let mut case = read(&case, MESSAGE_DEPTH).unwrap().into_object().unwrap();
+        let mut case = from_slice(&case, MAX_MESSAGE_DEPTH)
+            .unwrap()
+            .into_object()
+            .unwrap();
         case.insert("expect", printed);
         check(&case.canonical()).unwrap();
     }
 }
 
 #[test]
-fn a_check_names_what_differs() {
-    let mut case = some_case();
+fn a_failed_check_lists_the_differences() {
+    let mut case = sample_case();
     let mut expect = case.get("expect").unwrap().as_object().unwrap().clone();
     expect.insert("heads", Vec::<Value>::new());
     case.insert("expect", expect);
     let error = check(&case.canonical()).unwrap_err();
-    assert!(matches!(&error, ReplayError::Differs(one) if one.len() == 1));
+    assert!(matches!(&error, ReplayError::Differs(differences) if differences.len() == 1));
     assert!(error.to_string().contains("/heads: expected [], got [\"b"));
     case.remove("expect");
     let error = check(&case.canonical()).unwrap_err();
@@ -79,20 +91,21 @@ fn a_check_names_what_differs() {
 }
 
 #[test]
-fn what_is_no_case_is_refused_by_its_place() {
+fn an_invalid_case_is_rejected_with_the_error_location() {
     let error = |bytes: &[u8]| replay(bytes).unwrap_err().to_string();
     assert!(error(b"{\"format\"").contains("at byte 9"));
     assert!(error(&[b'['; 1_000_000]).contains("deeper than 128"));
     assert!(error(b"[]").contains("the case: expected an object"));
-    let mut case = some_case();
+    let mut case = sample_case();
     let mut event = Object::from([("kind", "assign")]);
     event.insert("root", SigningKey::from_uniform(&[1; 48]).did().to_string());
     case.insert("events", vec![Value::from(event)]);
-    let said = error(&case.canonical());
-    assert_eq!(said, "events[0].did: expected a string, found nothing");
+    let message = error(&case.canonical());
+    assert_eq!(message, "events[0].did: expected a string, found nothing");
 }
 
-/// Two founders' accounts give and take a hundred others' role, sometimes apart.
+/// Builds a case in which two founders assign and unassign a role for 100 accounts, sometimes
+/// concurrently.
 fn long_case(events: usize) -> Object {
     let did = |number: usize| {
         let mut seed = [7; 48];
@@ -100,7 +113,7 @@ fn long_case(events: usize) -> Object {
         SigningKey::from_uniform(&seed).did().to_string()
     };
     let accounts: Vec<String> = (0..102).map(did).collect();
-    let mut case = some_case();
+    let mut case = sample_case();
     let constitution = case.get("constitution").unwrap().as_object().unwrap();
     let mut constitution = constitution.clone();
     let founders = vec![Value::from(&*accounts[0]), Value::from(&*accounts[1])];
@@ -116,7 +129,7 @@ fn long_case(events: usize) -> Object {
             0 => space.clone(),
             _ => id(number - 1 - usize::from(number > 10 && number % 7 == 0)),
         };
-        let key = minca_access::keys::assign(&(&**member).into(), &"member".into());
+        let key = minca_access::record_keys::assign(&(&**member).into(), &"member".into());
         Value::from(Object::from([
             ("id", Value::from(id(number))),
             ("key", key.into()),
@@ -166,7 +179,7 @@ fn the_program_replays_checks_and_reads_standard_input() {
         .unwrap();
     assert!(output.status.success() && output.stdout.is_empty());
 
-    let mut case = some_case();
+    let mut case = sample_case();
     case.insert("expect", Object::new());
     let mut child = holdfast(&["-", "--check"])
         .stdin(Stdio::piped())
@@ -181,21 +194,21 @@ fn the_program_replays_checks_and_reads_standard_input() {
         .unwrap();
     let output = child.wait_with_output().unwrap();
     assert!(!output.status.success());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("/status: expected nothing"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("/status: expected nothing"), "{stderr}");
 
     let missing = holdfast(&["/nowhere/at/all.json"]).output().unwrap();
     assert!(!missing.status.success() && !missing.stderr.is_empty());
 }
 
 #[test]
-fn what_is_no_case_is_told_with_the_file_it_is_in() {
+fn errors_name_the_case_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("none.json");
     let missing = run(&args(&path)).unwrap_err().to_string();
     assert!(missing.starts_with(&format!("{}: cannot read the case", path.display())));
     std::fs::write(&path, "{}").unwrap();
-    let told = run(&args(&path)).unwrap_err().to_string();
+    let message = run(&args(&path)).unwrap_err().to_string();
     let expected = "format: expected \"minca-access-case/1\", found nothing";
-    assert_eq!(told, format!("{}: {expected}", path.display()));
+    assert_eq!(message, format!("{}: {expected}", path.display()));
 }

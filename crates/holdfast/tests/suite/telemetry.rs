@@ -1,4 +1,4 @@
-//! Log lines in either form, and what the filter lets through.
+//! Tests of the text and JSON log formats and of the log filter.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -42,7 +42,7 @@ fn logged(format: LogFormat, filter: &str) -> String {
 }
 
 #[test]
-fn text_lines_are_for_people() {
+fn text_format_writes_plain_lines() {
     let text = logged(LogFormat::Text, "info");
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines.len(), 2, "{text}");
@@ -53,7 +53,7 @@ fn text_lines_are_for_people() {
 }
 
 #[test]
-fn json_lines_are_an_object_each() {
+fn json_format_writes_one_object_per_line() {
     let text = logged(LogFormat::Json, "info");
     let lines: Vec<Value> = text
         .lines()
@@ -67,7 +67,7 @@ fn json_lines_are_an_object_each() {
 }
 
 #[test]
-fn the_filter_goes_by_target() {
+fn the_filter_selects_by_target_and_level() {
     let text = logged(LogFormat::Text, "off,loud=warn");
     assert!(
         text.contains("from elsewhere") && !text.contains("taken in"),
@@ -78,7 +78,7 @@ fn the_filter_goes_by_target() {
 }
 
 #[test]
-fn a_filter_that_is_none_is_an_error() {
+fn an_invalid_filter_is_an_error() {
     let result = subscriber(
         &config(LogFormat::Text, "info,worker=loud"),
         false,

@@ -1,7 +1,7 @@
-//! What a host says of itself, and what a device takes of it (08 §3).
+//! Serializing and parsing host descriptions and origins (08 §3).
 
-use hosting::description::{Description, LongName, MAX_HOST_NAME, check_name};
-use hosting::device::{DescribedHost, NoDescription, origin};
+use hosting::description::{Description, MAX_HOST_NAME_LENGTH, NameTooLongError, check_name};
+use hosting::device::{DescriptionError, ParsedDescription, origin};
 use minca_record::url::UrlError;
 
 use testkit::accounts::did;
@@ -17,24 +17,29 @@ fn description() -> Description {
 }
 
 #[test]
-fn a_host_describes_itself_as_the_protocol_shows_it() {
+fn description_matches_the_protocol_example() {
     let expected = format!(
         r#"{{"minca":"host/1","did":"{}","name":"Example hosting","free":false,"price":"$4 a month or $36 a year","peer":"/peer"}}"#,
         did("host")
     );
     assert_eq!(description().to_json(), expected);
-    let read = DescribedHost::read(expected.as_bytes()).unwrap();
-    let taken = (read.did, &*read.name, read.is_free, read.peer.as_deref());
+    let parsed = ParsedDescription::parse(expected.as_bytes()).unwrap();
+    let fields = (
+        parsed.did,
+        &*parsed.name,
+        parsed.is_free,
+        parsed.peer.as_deref(),
+    );
     assert_eq!(
-        taken,
+        fields,
         (did("host"), "Example hosting", false, Some("/peer"))
     );
-    assert_eq!(read.price.as_deref(), Some("$4 a month or $36 a year"));
-    assert_eq!(read.terms, None);
+    assert_eq!(parsed.price.as_deref(), Some("$4 a month or $36 a year"));
+    assert_eq!(parsed.terms, None);
 }
 
 #[test]
-fn a_device_refuses_another_format_and_a_host_without_a_key() {
+fn description_with_unknown_format_or_invalid_did_is_rejected() {
     let good = description().to_json();
     let key = did("host").to_string();
     for bad in [
@@ -45,24 +50,24 @@ fn a_device_refuses_another_format_and_a_host_without_a_key() {
         "{".into(),
     ] {
         assert_eq!(
-            DescribedHost::read(bad.as_bytes()),
-            Err(NoDescription),
+            ParsedDescription::parse(bad.as_bytes()),
+            Err(DescriptionError),
             "{bad}"
         );
     }
 }
 
 #[test]
-fn a_hosts_name_has_an_end() {
+fn host_name_length_is_limited() {
     let check = |characters| check_name(&"é".repeat(characters));
-    assert_eq!(check(MAX_HOST_NAME), Ok(()));
-    let long = MAX_HOST_NAME + 1;
-    assert_eq!(check(long), Err(LongName(long)));
+    assert_eq!(check(MAX_HOST_NAME_LENGTH), Ok(()));
+    let long = MAX_HOST_NAME_LENGTH + 1;
+    assert_eq!(check(long), Err(NameTooLongError(long)));
 }
 
 #[test]
-fn a_host_has_one_origin_however_it_is_typed() {
-    for (typed, expected) in [
+fn origin_is_normalized() {
+    for (input, expected) in [
         ("https://host.example", "https://host.example"),
         (
             " HTTPS://Host.Example:443/pay?a=b#c ",
@@ -72,9 +77,9 @@ fn a_host_has_one_origin_however_it_is_typed() {
         ("http://localhost:80", "http://localhost"),
         ("http://127.0.0.1:4280/", "http://127.0.0.1:4280"),
     ] {
-        assert_eq!(origin(typed).as_deref(), Ok(expected), "{typed}");
+        assert_eq!(origin(input).as_deref(), Ok(expected), "{input}");
     }
-    for (typed, expected) in [
+    for (input, expected) in [
         ("host.example", UrlError::Scheme),
         ("wss://host.example", UrlError::Scheme),
         ("http://host.example", UrlError::Scheme),
@@ -82,6 +87,6 @@ fn a_host_has_one_origin_however_it_is_typed() {
         ("https://", UrlError::Authority),
         ("https://høst.example", UrlError::Character),
     ] {
-        assert_eq!(origin(typed), Err(expected), "{typed}");
+        assert_eq!(origin(input), Err(expected), "{input}");
     }
 }

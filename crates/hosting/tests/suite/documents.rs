@@ -1,15 +1,15 @@
-//! Subscriptions as the bucket keeps them (08 §14.2).
+//! Encoding, decoding and merging subscription documents (08 §14.2).
 
-use hosting::document::{BucketSecret, NoSubscription, document_name, merge, read, write};
+use hosting::document::{BucketSecret, DocumentError, decode, document_name, encode, merge};
 use hosting::subscription::{
     Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember,
 };
 use proptest::prelude::*;
 
-use testkit::accounts::{NOW, did, some_id};
+use testkit::accounts::{NOW, did, dummy_id};
 
 fn secret(n: u8) -> BucketSecret {
-    BucketSecret::of_host(&[n; 32])
+    BucketSecret::from_host_seed(&[n; 32])
 }
 
 fn json(text: &str) -> JsonText {
@@ -23,12 +23,12 @@ fn full() -> Subscription {
         revision: 7,
         carry: Some(Carry {
             account: did("account"),
-            space: some_id(1),
+            space: dummy_id(1),
             invite: "invite".into(),
         }),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
         invoice: Some(Invoice {
-            at: NOW,
+            issued_at: NOW,
             json: json(&format!(r#"{{"plan":"a","at":{NOW}}}"#)),
         }),
         unknown: [
@@ -48,65 +48,74 @@ fn name() -> String {
 }
 
 #[test]
-fn a_document_reads_as_it_was_written_and_keeps_what_it_doesnt_know() {
+fn document_round_trips_with_unknown_members() {
     let subscription = full();
-    let sealed = write(&subscription, Some((&secret(1), [3; 12]))).unwrap();
-    assert_eq!(read(&name(), &sealed, &secret(1)), Ok(subscription.clone()));
+    let sealed = encode(&subscription, Some((&secret(1), [3; 12]))).unwrap();
+    assert_eq!(
+        decode(&name(), &sealed, &secret(1)),
+        Ok(subscription.clone())
+    );
     let text = String::from_utf8(sealed).unwrap();
     for hidden in ["carry", "invite", "pass", "plan", "latest"] {
         assert!(!text.contains(hidden), "{hidden} in {text}");
     }
-    // Not to the last digit alone, but to the last space.
+    // Unknown members are preserved byte for byte.
     assert!(text.contains(r#""later":{"z":1,"a":[1.50]}"#), "{text}");
 
-    let open = write(&subscription, None).unwrap();
-    let mut read = read(&name(), &open, &secret(1)).unwrap();
-    let latest = read.unknown.get_mut("latest").unwrap();
+    let cleartext = encode(&subscription, None).unwrap();
+    let mut decoded = decode(&name(), &cleartext, &secret(1)).unwrap();
+    let latest = decoded.unknown.get_mut("latest").unwrap();
     assert!(!latest.is_sealed);
     latest.is_sealed = true;
-    assert_eq!(read, subscription);
+    assert_eq!(decoded, subscription);
 }
 
 #[test]
-fn a_subscription_with_nothing_to_hide_has_nothing_sealed() {
+fn document_without_secrets_has_no_sealed_part() {
     let subscription = Subscription::new(full().id, NOW);
-    let sealed = write(&subscription, Some((&secret(1), [3; 12]))).unwrap();
-    assert_eq!(sealed, write(&subscription, None).unwrap());
+    let sealed = encode(&subscription, Some((&secret(1), [3; 12]))).unwrap();
+    assert_eq!(sealed, encode(&subscription, None).unwrap());
 }
 
 #[test]
-fn a_document_counts_under_its_own_name_and_its_hosts_secret_alone() {
-    let document = write(&full(), Some((&secret(1), [3; 12]))).unwrap();
-    let refused = |name: &str, secret| read(name, &document, &secret).unwrap_err();
-    assert_eq!(refused(&name(), secret(2)), NoSubscription::Sealed);
-    let another = document_name(&SubscriptionId::Space(some_id(1)));
-    assert_eq!(refused(&another, secret(1)), NoSubscription::Name);
+fn document_is_bound_to_its_name_and_host_secret() {
+    let document = encode(&full(), Some((&secret(1), [3; 12]))).unwrap();
+    let decode_error = |name: &str, secret| decode(name, &document, &secret).unwrap_err();
+    assert_eq!(
+        decode_error(&name(), secret(2)),
+        DocumentError::Undecryptable
+    );
+    let another = document_name(&SubscriptionId::Space(dummy_id(1)));
+    assert_eq!(
+        decode_error(&another, secret(1)),
+        DocumentError::NameMismatch
+    );
 
-    // What was sealed for one subscription opens in no other's document.
+    // The sealed part cannot be moved to another subscription's document.
     let other = SubscriptionId::Account(did("other"));
     let text = String::from_utf8(document).unwrap();
     let moved = text.replace(&full().id.to_string(), &other.to_string());
-    let moved = read(&document_name(&other), moved.as_bytes(), &secret(1));
-    assert_eq!(moved, Err(NoSubscription::Sealed));
+    let moved = decode(&document_name(&other), moved.as_bytes(), &secret(1));
+    assert_eq!(moved, Err(DocumentError::Undecryptable));
 }
 
 #[test]
-fn what_is_in_the_clear_beside_what_is_sealed_doesnt_count() {
-    let document = write(&full(), Some((&secret(1), [3; 12]))).unwrap();
+fn cleartext_secrets_are_ignored_in_a_sealed_document() {
+    let document = encode(&full(), Some((&secret(1), [3; 12]))).unwrap();
     let text = String::from_utf8(document).unwrap();
     let added = text.replacen('{', r#"{"pass":{},"#, 1);
-    assert_eq!(read(&name(), added.as_bytes(), &secret(1)), Ok(full()));
+    assert_eq!(decode(&name(), added.as_bytes(), &secret(1)), Ok(full()));
 }
 
 #[test]
-fn a_member_that_isnt_what_it_should_be_is_named() {
+fn error_names_the_invalid_member() {
     let id = full().id;
-    let with = |members: &str| {
+    let decode_with = |members: &str| {
         let text = format!(r#"{{"id":"{id}",{members}}}"#);
-        read(&name(), text.as_bytes(), &secret(1)).map(|_| ())
+        decode(&name(), text.as_bytes(), &secret(1)).map(|_| ())
     };
-    assert_eq!(with(r#""paidUntil":0,"since":1"#), Ok(()));
-    for (members, at_fault) in [
+    assert_eq!(decode_with(r#""paidUntil":0,"since":1"#), Ok(()));
+    for (members, invalid_member) in [
         (r#""since":1"#, "paidUntil"),
         (r#""paidUntil":-1,"since":1"#, "paidUntil"),
         (r#""paidUntil":0"#, "since"),
@@ -117,7 +126,10 @@ fn a_member_that_isnt_what_it_should_be_is_named() {
             "invoice",
         ),
     ] {
-        assert_eq!(with(members), Err(NoSubscription::Member(at_fault)));
+        assert_eq!(
+            decode_with(members),
+            Err(DocumentError::Member(invalid_member))
+        );
     }
 }
 
@@ -153,20 +165,20 @@ fn merging_a_backup_keeps_paid_time_and_is_idempotent() {
 
 proptest! {
     #[test]
-    fn whatever_is_kept_comes_back(
+    fn any_subscription_round_trips(
         (paid_until, since, revision) in (0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53),
         nonce: [u8; 12],
     ) {
         let subscription = Subscription {
             paid_until,
             revision,
-            ..Subscription::new(SubscriptionId::Space(some_id(2)), since)
+            ..Subscription::new(SubscriptionId::Space(dummy_id(2)), since)
         };
         let name = document_name(&subscription.id);
-        for secret_with in [None, Some((&secret(1), nonce))] {
-            let document = write(&subscription, secret_with).unwrap();
-            let read = read(&name, &document, &secret(1));
-            prop_assert_eq!(read, Ok(subscription.clone()));
+        for encryption in [None, Some((&secret(1), nonce))] {
+            let document = encode(&subscription, encryption).unwrap();
+            let decoded = decode(&name, &document, &secret(1));
+            prop_assert_eq!(decoded, Ok(subscription.clone()));
         }
     }
 }

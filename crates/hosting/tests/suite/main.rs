@@ -1,15 +1,15 @@
-//! All tests that read vectors, play subscribers or try properties.
+//! Integration tests for the `hosting` crate: protocol vectors, examples and property tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
-mod attaching;
+mod attachments;
 mod calls;
 mod carry_spaces;
 mod description;
 mod documents;
-mod own;
-mod reading;
-mod reasons;
-mod room;
+mod parsers;
+mod quota;
+mod retention;
+mod self_funded;
 mod subscriptions;
 mod vectors;

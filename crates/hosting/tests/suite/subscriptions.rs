@@ -1,25 +1,27 @@
-//! The life of a subscription, the sweep, and what a status tells (08 §7, §8).
+//! Subscription lifecycle, sweeping and status reports (08 §7, §8).
 
 use std::collections::BTreeSet;
 
 use hosting::pass::pass_body;
-use hosting::policy::{OpenToAll, Policy};
-use hosting::reasons::End;
-use hosting::room::Room;
+use hosting::policy::{MissingAllowlistError, Policy};
+use hosting::quota::QuotaReport;
+use hosting::references::EndReason;
 use hosting::status::Status;
 use hosting::subscription::{
-    Carry, INVOICE_SECONDS, Invoice, JsonText, State, Subscription, SubscriptionId,
+    Carry, INVOICE_TTL_SECONDS, Invoice, JsonText, State, Subscription, SubscriptionId,
 };
-use hosting::sweep::{MAX_CLOCK_DIFFERENCE_SECONDS, NEVER_PAID_SECONDS, Overdue, Sweep};
+use hosting::sweep::{
+    MAX_CLOCK_SKEW_SECONDS, NEVER_PAID_RETENTION_SECONDS, OverdueFilter, SweepAction,
+};
 use minca_record::json::Value;
 use proptest::prelude::*;
 
-use testkit::accounts::{DAY, NOW, carry_invite, did, some_id, space, space_key};
+use testkit::accounts::{DAY, NOW, carry_invite, did, dummy_id, space, space_key};
 
 fn subscription(paid_until: u64) -> Subscription {
     let id = SubscriptionId::Account(did("subscription"));
     let mut subscription = Subscription::new(id, NOW - 400 * DAY);
-    subscription.pay_until(paid_until);
+    subscription.extend_paid_until(paid_until);
     subscription
 }
 
@@ -33,77 +35,88 @@ fn carry() -> Carry {
 
 fn invoice(at: u64) -> Option<Invoice> {
     let json = JsonText::parse(r#"{"plan":"a","at":1}"#).unwrap();
-    Some(Invoice { at, json })
+    Some(Invoice {
+        issued_at: at,
+        json,
+    })
 }
 
 #[test]
-fn the_date_moves_forward_only_and_in_any_order() {
+fn paid_until_never_moves_backwards() {
     let mut subscription = subscription(NOW);
     let revision = subscription.revision;
-    assert!(subscription.pay_until(NOW + 2));
-    assert!(!subscription.pay_until(NOW + 1));
-    assert!(!subscription.pay_until(NOW + 2));
+    assert!(subscription.extend_paid_until(NOW + 2));
+    assert!(!subscription.extend_paid_until(NOW + 1));
+    assert!(!subscription.extend_paid_until(NOW + 2));
     assert_eq!(subscription.paid_until, NOW + 2);
     assert_eq!(subscription.revision, revision + 1);
 }
 
 #[test]
-fn what_was_free_counts_as_paid_until_the_host_began_to_charge() {
-    let began = NOW - 10 * DAY;
+fn free_subscription_counts_as_paid_until_charging_starts() {
+    let charges_since = NOW - 10 * DAY;
     let policy = Policy {
-        charges_since: began,
+        charges_since,
         ..Policy::paid()
     };
-    let made = |since: u64| Subscription {
-        since,
+    let created = |since: u64| Subscription {
+        created_at: since,
         paid_until: 0,
         ..subscription(NOW)
     };
-    let old = made(began - 100 * DAY);
+    let old = created(charges_since - 100 * DAY);
     assert_eq!(old.state(&Policy::paid(), NOW), State::Lapsed);
-    assert_eq!(old.state(&policy, began), State::Active);
+    assert_eq!(old.state(&policy, charges_since), State::Active);
     assert_eq!(old.state(&policy, NOW), State::Grace);
-    assert_eq!(Sweep::of(&old, &policy, NOW), Sweep::Keep);
-    assert_eq!(made(began).state(&policy, NOW), State::Lapsed);
-    // Nothing is looked for until that is over, and then all of it.
-    let last = began + 30 * DAY;
-    assert_eq!(Overdue::at(&policy, last), None);
-    assert!(Overdue::at(&policy, last + 1).is_some());
-    assert_eq!(Sweep::of(&old, &policy, last + 1), Sweep::Forget);
+    assert_eq!(SweepAction::decide(&old, &policy, NOW), SweepAction::Keep);
+    assert_eq!(created(charges_since).state(&policy, NOW), State::Lapsed);
+    // The filter is empty until the grace period ends.
+    let grace_end = charges_since + 30 * DAY;
+    assert_eq!(OverdueFilter::at(&policy, grace_end), None);
+    assert!(OverdueFilter::at(&policy, grace_end + 1).is_some());
+    assert_eq!(
+        SweepAction::decide(&old, &policy, grace_end + 1),
+        SweepAction::Delete
+    );
 }
 
 #[test]
-fn a_sweep_ends_what_nobody_pays_for() {
+fn sweep_removes_unpaid_subscriptions() {
     let policy = Policy::paid();
     let lapsed = NOW - 30 * DAY - 1;
-    let with = |subscription: Subscription, has_carry: bool, asked: Option<u64>| Subscription {
-        carry: has_carry.then(carry),
-        invoice: asked.and_then(invoice),
-        ..subscription
-    };
-    let made = |ago: u64| Subscription {
-        since: NOW - ago,
+    let with =
+        |subscription: Subscription, has_carry: bool, invoiced_at: Option<u64>| Subscription {
+            carry: has_carry.then(carry),
+            invoice: invoiced_at.and_then(invoice),
+            ..subscription
+        };
+    let created = |ago: u64| Subscription {
+        created_at: NOW - ago,
         ..subscription(0)
     };
-    let open = Some(NOW - INVOICE_SECONDS);
-    let over = Some(NOW - INVOICE_SECONDS - 1);
-    let swept = Sweep::Detach(End::Swept);
+    let open = Some(NOW - INVOICE_TTL_SECONDS);
+    let expired = Some(NOW - INVOICE_TTL_SECONDS - 1);
+    let swept = SweepAction::Detach(EndReason::Swept);
     let cases = [
-        ("paid", with(subscription(NOW), true, None), Sweep::Keep),
+        (
+            "paid",
+            with(subscription(NOW), true, None),
+            SweepAction::Keep,
+        ),
         (
             "in grace",
             with(subscription(NOW - 30 * DAY), true, None),
-            Sweep::Keep,
+            SweepAction::Keep,
         ),
         (
             "lapsed",
             with(subscription(lapsed), true, None),
-            Sweep::Forget,
+            SweepAction::Delete,
         ),
         (
-            "lapsed, carrying nothing",
+            "lapsed, nothing attached",
             with(subscription(lapsed), false, None),
-            Sweep::Forget,
+            SweepAction::Delete,
         ),
         (
             "lapsed, about to pay",
@@ -113,61 +126,79 @@ fn a_sweep_ends_what_nobody_pays_for() {
         (
             "lapsed, swept, about to pay",
             with(subscription(lapsed), false, open),
-            Sweep::Keep,
+            SweepAction::Keep,
         ),
         (
-            "lapsed, never did pay",
-            with(subscription(lapsed), true, over),
-            Sweep::Forget,
+            "lapsed, invoice expired",
+            with(subscription(lapsed), true, expired),
+            SweepAction::Delete,
         ),
-        ("just made", made(NEVER_PAID_SECONDS), Sweep::Keep),
-        ("made long ago", made(NEVER_PAID_SECONDS + 1), Sweep::Forget),
         (
-            "made long ago, about to pay",
-            with(made(NOW), false, open),
-            Sweep::Keep,
+            "recently created",
+            created(NEVER_PAID_RETENTION_SECONDS),
+            SweepAction::Keep,
+        ),
+        (
+            "created long ago",
+            created(NEVER_PAID_RETENTION_SECONDS + 1),
+            SweepAction::Delete,
+        ),
+        (
+            "created long ago, about to pay",
+            with(created(NOW), false, open),
+            SweepAction::Keep,
         ),
     ];
     for (name, subscription, expected) in cases {
-        assert_eq!(Sweep::of(&subscription, &policy, NOW), expected, "{name}");
-        // Nothing lapses at a free host.
-        let free = Sweep::of(&subscription, &Policy::free(None), NOW);
-        assert_eq!(free, Sweep::Keep, "{name}");
+        assert_eq!(
+            SweepAction::decide(&subscription, &policy, NOW),
+            expected,
+            "{name}"
+        );
+        // Nothing lapses on a free host.
+        let free = SweepAction::decide(&subscription, &Policy::free(None), NOW);
+        assert_eq!(free, SweepAction::Keep, "{name}");
     }
 }
 
 #[test]
-fn a_sweep_ends_what_is_carried_for_accounts_no_longer_named() {
+fn sweep_detaches_accounts_removed_from_the_allowlist() {
     let attached = Subscription {
         carry: Some(carry()),
         ..subscription(NOW)
     };
-    let naming = |account: &str| Policy::free(Some(BTreeSet::from([did(account)])));
-    assert_eq!(Sweep::of(&attached, &naming("account"), NOW), Sweep::Keep);
-    let not_named = Sweep::Detach(End::NotNamed);
-    assert_eq!(Sweep::of(&attached, &naming("other"), NOW), not_named);
+    let allowing = |account: &str| Policy::free(Some(BTreeSet::from([did(account)])));
+    assert_eq!(
+        SweepAction::decide(&attached, &allowing("account"), NOW),
+        SweepAction::Keep
+    );
+    let not_allowed = SweepAction::Detach(EndReason::NotAllowed);
+    assert_eq!(
+        SweepAction::decide(&attached, &allowing("other"), NOW),
+        not_allowed
+    );
 }
 
 #[test]
-fn no_sweep_runs_on_half_a_restore_or_a_wrong_clock() {
-    let apart = NOW + MAX_CLOCK_DIFFERENCE_SECONDS;
-    assert!(Sweep::may_run(true, NOW, apart));
-    assert!(Sweep::may_run(true, apart, NOW));
-    assert!(!Sweep::may_run(true, NOW, apart + 1));
-    assert!(!Sweep::may_run(true, apart + 1, NOW));
-    assert!(!Sweep::may_run(false, NOW, NOW));
+fn sweep_does_not_run_during_a_restore_or_with_clock_skew() {
+    let skewed = NOW + MAX_CLOCK_SKEW_SECONDS;
+    assert!(SweepAction::may_run(true, NOW, skewed));
+    assert!(SweepAction::may_run(true, skewed, NOW));
+    assert!(!SweepAction::may_run(true, NOW, skewed + 1));
+    assert!(!SweepAction::may_run(true, skewed + 1, NOW));
+    assert!(!SweepAction::may_run(false, NOW, NOW));
 }
 
 #[test]
-fn a_free_host_that_others_reach_names_its_accounts() {
-    assert_eq!(Policy::free(None).check(true), Err(OpenToAll));
+fn reachable_free_host_requires_an_allowlist() {
+    assert_eq!(Policy::free(None).check(true), Err(MissingAllowlistError));
     assert_eq!(Policy::free(None).check(false), Ok(()));
     assert_eq!(Policy::free(Some(BTreeSet::new())).check(true), Ok(()));
     assert_eq!(Policy::paid().check(true), Ok(()));
 }
 
 #[test]
-fn detaching_keeps_what_was_paid() {
+fn detach_preserves_the_paid_period() {
     let mut subscription = Subscription {
         carry: Some(carry()),
         ..subscription(NOW)
@@ -181,7 +212,7 @@ fn detaching_keeps_what_was_paid() {
 }
 
 #[test]
-fn a_space_that_pays_for_itself_is_carried_while_it_does() {
+fn self_funded_space_is_hosted_while_paid() {
     let (private, later) = (space("private"), space_key("private", "later_key"));
     let id = SubscriptionId::Space(private.id());
     let pass = Value::from(pass_body(&private, Some(&later)));
@@ -189,18 +220,18 @@ fn a_space_that_pays_for_itself_is_carried_while_it_does() {
         pass: Some(JsonText::from(&pass)),
         ..Subscription::new(id, NOW)
     };
-    let room = Room {
+    let usage = QuotaReport {
         bytes: 5,
         quota: Some(1),
         is_full: true,
         frozen: vec![private.id()],
-        ..Room::default()
+        ..QuotaReport::default()
     };
     let status = |subscription: &Subscription| {
-        Status::of(
+        Status::new(
             id,
             Some(subscription),
-            Some(&room),
+            Some(&usage),
             &Policy::paid(),
             did("host"),
             NOW,
@@ -211,24 +242,31 @@ fn a_space_that_pays_for_itself_is_carried_while_it_does() {
         (lapsed.is_carrying, lapsed.spaces, lapsed.read_key),
         (false, 0, None)
     );
-    subscription.pay_until(NOW);
+    subscription.extend_paid_until(NOW);
     let paid = status(&subscription);
     assert_eq!((paid.is_carrying, paid.spaces), (true, 1));
-    // Anybody may ask, and isn't told how large it is, nor how full.
+    // This status is public, so it omits usage and quota.
     assert_eq!((paid.bytes, paid.quota, paid.full), (None, None, None));
 }
 
 #[test]
-fn an_unknown_subscription_has_a_status() {
+fn unknown_subscription_has_a_status() {
     let id = SubscriptionId::Account(did("subscription"));
-    let room = Room::of(Some(1), 5, &[]);
-    let status = Status::of(id, None, Some(&room), &Policy::free(None), did("host"), NOW);
+    let usage = QuotaReport::evaluate(Some(1), 5, &[]);
+    let status = Status::new(
+        id,
+        None,
+        Some(&usage),
+        &Policy::free(None),
+        did("host"),
+        NOW,
+    );
     assert_eq!(status.state, State::None);
     let unknown = &testkit::accounts::vectors()["signed_statuses"]["unknown subscription"];
     assert_eq!(status.payload(), unknown["payload"]);
 }
 
-/// What a status may have: the table of 08 §7.
+/// The members that a status may contain (08 §7).
 const MEMBERS: [&str; 14] = [
     "subscription",
     "host",
@@ -248,10 +286,10 @@ const MEMBERS: [&str; 14] = [
 
 proptest! {
     #[test]
-    fn a_status_names_nobody_but_its_host_and_subscription(
+    fn status_identifies_only_the_host_and_subscription(
         paid_until in 0..2 * NOW,
         has_carry: bool,
-        carried in proptest::collection::vec(any::<u8>(), 0..5),
+        hosted in proptest::collection::vec(any::<u8>(), 0..5),
         is_free: bool,
     ) {
         let subscription = Subscription {
@@ -259,24 +297,24 @@ proptest! {
             invoice: invoice(NOW),
             ..subscription(paid_until)
         };
-        let room = Room {
-            carried: carried.iter().map(|n| some_id(*n)).collect(),
-            frozen: carried.iter().map(|n| some_id(*n)).collect(),
+        let usage = QuotaReport {
+            hosted: hosted.iter().map(|n| dummy_id(*n)).collect(),
+            frozen: hosted.iter().map(|n| dummy_id(*n)).collect(),
             bytes: 5,
-            ..Room::default()
+            ..QuotaReport::default()
         };
         let policy = if is_free { Policy::free(None) } else { Policy::paid() };
         let (id, host) = (subscription.id, did("host"));
-        let status = Status::of(id, Some(&subscription), Some(&room), &policy, host, NOW);
+        let status = Status::new(id, Some(&subscription), Some(&usage), &policy, host, NOW);
         let payload: serde_json::Value = serde_json::from_str(&status.payload()).unwrap();
         for (name, value) in payload.as_object().unwrap() {
             prop_assert!(MEMBERS.contains(&&**name), "{}", name);
             if let Some(text) = value.as_str() {
-                let told = [id.to_string(), host.to_string(), status.state.word().to_owned()];
-                prop_assert!(told.contains(&text.to_owned()), "{}: {}", name, text);
+                let allowed = [id.to_string(), host.to_string(), status.state.as_str().to_owned()];
+                prop_assert!(allowed.contains(&text.to_owned()), "{}: {}", name, text);
             }
         }
         prop_assert_eq!(status.is_carrying, has_carry);
-        prop_assert_eq!(status.spaces, if has_carry { carried.len() as u64 } else { 0 });
+        prop_assert_eq!(status.spaces, if has_carry { hosted.len() as u64 } else { 0 });
     }
 }

@@ -1,14 +1,14 @@
-//! Every vector of part 08, but for those of money, which isn't here yet.
+//! Runs the part 08 test vectors, except those for payments, which this crate does not implement.
 
 use std::collections::BTreeSet;
 
+use hosting::constants;
 use hosting::description::Description;
-use hosting::device::{DescribedHost, carrier_key, hosting_key, peer_address};
+use hosting::device::{ParsedDescription, carrier_key, hosting_key, peer_address};
 use hosting::document::{self, BucketSecret, document_name};
-use hosting::names;
 use hosting::pass::{Pass, pass_body, pass_key};
 use hosting::policy::Policy;
-use hosting::request::{NotSigned, Request};
+use hosting::request::{Request, RequestAuthError};
 use hosting::status::{SignedStatus, Status};
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::base64url;
@@ -23,25 +23,25 @@ use minca_record::json::Object;
 use serde_json::Value;
 
 use testkit::accounts::{
-    Record, key, list, number, read, sealed_text, space, space_key, text, vectors,
+    Record, key, list, number, sealed_text, space, space_key, text, to_protocol_json, vectors,
 };
 
-/// A section of the vectors, or one member of it, and what runs it. Each gets the section, and all
-/// of the vectors.
+/// The path of a vector section and its runner. The runner receives the section and the whole
+/// vector file.
 type Section = (&'static str, fn(&Value, &Value));
 
-const RUN: [Section; 19] = [
+const RUNNERS: [Section; 19] = [
     ("labels/request", |label, _| {
-        assert_eq!(text(label), names::REQUEST_LABEL);
+        assert_eq!(text(label), constants::REQUEST_LABEL);
     }),
     ("labels/status", |label, _| {
-        assert_eq!(text(label), names::STATUS_LABEL);
+        assert_eq!(text(label), constants::STATUS_LABEL);
     }),
     ("labels/bucket_key", |label, _| {
-        assert_eq!(text(label), names::BUCKET_SECRET);
+        assert_eq!(text(label), constants::BUCKET_SECRET_LABEL);
     }),
     ("labels/sealed_subscription", |label, _| {
-        assert_eq!(text(label), names::SEALED_SUBSCRIPTION);
+        assert_eq!(text(label), constants::SEALED_SUBSCRIPTION_LABEL);
     }),
     ("keys", keys),
     ("spaces", spaces),
@@ -62,15 +62,15 @@ const RUN: [Section; 19] = [
     ("peer_addresses", peer_addresses),
 ];
 
-/// Payments and reminders.
-const MONEY: [&str; 3] = [
+/// Skipped: payments and reminders.
+const PAYMENT_SECTIONS: [&str; 3] = [
     "bucket_keys/payment_marker",
     "bucket_keys/reminder",
     "bucket_keys/reminder_token",
 ];
 
-/// Keys that the bucket's own crate makes, and tests.
-const OF_THE_BUCKET: [&str; 6] = [
+/// Skipped: object keys that the `bucket` crate generates and tests.
+const BUCKET_SECTIONS: [&str; 6] = [
     "bucket_keys/writer",
     "bucket_keys/empty_segment",
     "bucket_keys/second_segment",
@@ -80,29 +80,29 @@ const OF_THE_BUCKET: [&str; 6] = [
 ];
 
 #[test]
-fn every_vector_is_run_but_those_of_money() {
+fn all_vectors_except_payments_pass() {
     let vectors = vectors();
-    let mut there = BTreeSet::new();
+    let mut present = BTreeSet::new();
     for (section, value) in vectors.as_object().unwrap() {
         match &**section {
             "about" => {}
             "labels" | "bucket_keys" => {
                 let members = value.as_object().unwrap().keys();
-                there.extend(members.map(|member| format!("{section}/{member}")));
+                present.extend(members.map(|member| format!("{section}/{member}")));
             }
             _ => {
-                there.insert(section.clone());
+                present.insert(section.clone());
             }
         }
     }
-    let run = RUN.iter().map(|(section, _)| *section);
-    let known: BTreeSet<String> = run
-        .chain(MONEY)
-        .chain(OF_THE_BUCKET)
+    let covered = RUNNERS.iter().map(|(section, _)| *section);
+    let known: BTreeSet<String> = covered
+        .chain(PAYMENT_SECTIONS)
+        .chain(BUCKET_SECTIONS)
         .map(str::to_owned)
         .collect();
-    assert_eq!(there, known);
-    for (section, run) in RUN {
+    assert_eq!(present, known);
+    for (section, run) in RUNNERS {
         let value = vectors.pointer(&format!("/{section}")).unwrap();
         run(value, vectors);
     }
@@ -120,11 +120,11 @@ fn keys(keys: &Value, _: &Value) {
 
 fn spaces(spaces: &Value, _: &Value) {
     for (name, space) in spaces.as_object().unwrap() {
-        let constitution = Constitution::check(read(&space["space"])).unwrap();
+        let constitution = Constitution::check(to_protocol_json(&space["space"])).unwrap();
         assert_eq!(constitution.id().to_string(), text(&space["id"]), "{name}");
     }
     let member = |space: &str, member: &str| text(&spaces[space][member]).to_owned();
-    let is_key = |key: SpaceKey, seed: Option<String>, read_key: String| {
+    let assert_key = |key: SpaceKey, seed: Option<String>, read_key: String| {
         assert_eq!(key.read_key().did().to_string(), read_key);
         if let Some(seed) = seed {
             assert_eq!(base64url::encode(&key.read_seed()), seed);
@@ -136,10 +136,10 @@ fn spaces(spaces: &Value, _: &Value) {
     assert_eq!(later.key_id(), member("private", "later_key_id"));
     assert_eq!(carry.key_id(), member("carry", "key_id"));
     let seed = member("private", "read_seed");
-    is_key(first, Some(seed), member("private", "read_key"));
+    assert_key(first, Some(seed), member("private", "read_key"));
     let seed = member("private", "later_read_seed");
-    is_key(later, Some(seed), member("private", "later_read_key"));
-    is_key(carry, None, member("carry", "read_key"));
+    assert_key(later, Some(seed), member("private", "later_read_key"));
+    assert_key(carry, None, member("carry", "read_key"));
 }
 
 fn request(case: &Value) -> Request<'_> {
@@ -159,7 +159,7 @@ fn signed_requests(cases: &Value, _: &Value) {
         assert_eq!(request.signed_text(at), text(&case["signed_text"]));
         let authorization = request.authorize(&subscription, at);
         assert_eq!(authorization, text(&case["authorization"]));
-        let signed = request.check(Some(&authorization), &subscription.did(), at);
+        let signed = request.verify(Some(&authorization), &subscription.did(), at);
         let replay_key = signed.unwrap().replay_key.to_string();
         assert_eq!(replay_key, text(&case["replay_key"]));
     }
@@ -169,14 +169,15 @@ fn verify_requests(cases: &Value, _: &Value) {
     for case in list(cases) {
         let subscription = Did::parse(text(&case["subscription"])).unwrap();
         let authorization = text(&case["authorization"]);
-        let checked = request(case).check(Some(authorization), &subscription, number(&case["now"]));
+        let checked =
+            request(case).verify(Some(authorization), &subscription, number(&case["now"]));
         let expected = match text(&case["expect"]) {
             "ok" => Ok(subscription),
-            "stale" => Err(NotSigned::Stale),
-            "malformed" => Err(NotSigned::Malformed),
-            "another key" => Err(NotSigned::AnotherKey),
-            "bad signature" => Err(NotSigned::BadSignature),
-            other => panic!("no such answer: {other}"),
+            "stale" => Err(RequestAuthError::Stale),
+            "malformed" => Err(RequestAuthError::Malformed),
+            "another key" => Err(RequestAuthError::WrongKey),
+            "bad signature" => Err(RequestAuthError::BadSignature),
+            other => panic!("unknown expectation: {other}"),
         };
         let checked = checked.map(|signed| signed.subscription);
         assert_eq!(checked, expected, "{}", case["name"]);
@@ -186,14 +187,14 @@ fn verify_requests(cases: &Value, _: &Value) {
 fn signed_statuses(statuses: &Value, _: &Value) {
     let host = key("host");
     for (name, signed) in statuses.as_object().unwrap() {
-        let read = SignedStatus::parse(signed.to_string().as_bytes()).unwrap();
-        let payload: Value = serde_json::from_str(&read.payload).unwrap();
+        let parsed = SignedStatus::parse(signed.to_string().as_bytes()).unwrap();
+        let payload: Value = serde_json::from_str(&parsed.payload).unwrap();
         let subscription = SubscriptionId::parse(text(&payload["subscription"])).unwrap();
-        let status: Status = read.check(&host.did(), &subscription).unwrap();
-        // Written and signed anew it is the same, byte for byte.
-        assert_eq!(status.sign(&host), read, "{name}");
-        let again: Value = serde_json::from_str(&read.to_json()).unwrap();
-        assert_eq!(&again, signed, "{name}");
+        let status: Status = parsed.verify(&host.did(), &subscription).unwrap();
+        // Re-serializing and re-signing reproduces the same bytes.
+        assert_eq!(status.sign(&host), parsed, "{name}");
+        let reserialized: Value = serde_json::from_str(&parsed.to_json()).unwrap();
+        assert_eq!(&reserialized, signed, "{name}");
     }
 }
 
@@ -202,14 +203,14 @@ fn verify_statuses(cases: &Value, _: &Value) {
         let host = Did::parse(text(&case["host"])).unwrap();
         let subscription = SubscriptionId::parse(text(&case["subscription"])).unwrap();
         let signed = SignedStatus::parse(case["signed"].to_string().as_bytes()).unwrap();
-        let is_good = signed.check(&host, &subscription).is_ok();
-        assert_eq!(is_good, case["expect"], "{}", case["name"]);
+        let is_valid = signed.verify(&host, &subscription).is_ok();
+        assert_eq!(is_valid, case["expect"], "{}", case["name"]);
     }
 }
 
 fn host_secret(vectors: &Value) -> BucketSecret {
     let seed = text(&vectors["keys"]["host"]["seed_base64url"]);
-    BucketSecret::of_host(&base64url::decode_exact(seed).unwrap())
+    BucketSecret::from_host_seed(&base64url::decode_exact(seed).unwrap())
 }
 
 fn subscription_documents(documents: &Value, vectors: &Value) {
@@ -218,13 +219,13 @@ fn subscription_documents(documents: &Value, vectors: &Value) {
         let (bytes, key) = (text(&case["bytes"]), text(&case["bucket_key"]));
         let document: Value = serde_json::from_str(bytes).unwrap();
         assert_eq!(document, case["document"], "{name}");
-        let subscription = document::read(key, bytes.as_bytes(), &secret).unwrap();
+        let subscription = document::decode(key, bytes.as_bytes(), &secret).unwrap();
         assert_eq!(subscription.id.to_string(), text(&document["id"]));
         assert_eq!(subscription.paid_until, document["paidUntil"]);
         assert_eq!(document_name(&subscription.id), key);
         let path = format!("/bucket/{}", key.replace('%', "%25"));
         assert_eq!(path, text(&case["s3_path"]));
-        let written = document::write(&subscription, None).unwrap();
+        let written = document::encode(&subscription, None).unwrap();
         assert_eq!(String::from_utf8(written).unwrap(), bytes, "{name}");
     }
 }
@@ -232,21 +233,21 @@ fn subscription_documents(documents: &Value, vectors: &Value) {
 fn sealed_subscription_document(case: &Value, vectors: &Value) {
     let secret = host_secret(vectors);
     let (bytes, key) = (text(&case["bytes"]), text(&case["bucket_key"]));
-    let subscription = document::read(key, bytes.as_bytes(), &secret).unwrap();
-    let open = &vectors["subscription_documents"]["paid and carrying"]["bytes"];
-    let mut open = document::read(key, text(open).as_bytes(), &secret).unwrap();
+    let subscription = document::decode(key, bytes.as_bytes(), &secret).unwrap();
+    let cleartext = &vectors["subscription_documents"]["paid and carrying"]["bytes"];
+    let mut cleartext = document::decode(key, text(cleartext).as_bytes(), &secret).unwrap();
     // An unknown member is written back where it was found.
-    open.unknown.get_mut("customer").unwrap().is_sealed = true;
-    assert_eq!(subscription, open);
+    cleartext.unknown.get_mut("customer").unwrap().is_sealed = true;
+    assert_eq!(subscription, cleartext);
     let nonce = hex::decode_exact(text(&case["nonce"])).unwrap();
-    let written = document::write(&subscription, Some((&secret, nonce))).unwrap();
+    let written = document::encode(&subscription, Some((&secret, nonce))).unwrap();
     assert_eq!(String::from_utf8(written).unwrap(), bytes);
 }
 
 fn file(case: &Value, _: &Value) {
     let size = number(&case["size"]);
-    let stored: Vec<u8> = (0..size).map(|place| (place % 251) as u8).collect();
-    let chunks = ChunkList::of_file(&stored).unwrap();
+    let stored: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
+    let chunks = ChunkList::from_file(&stored).unwrap();
     assert_eq!(chunks.id().to_string(), text(&case["id"]));
     assert_eq!(hex::encode(chunks.as_bytes()), text(&case["list"]));
     let joined: String = list(&case["chunks"]).iter().map(text).collect();
@@ -255,7 +256,7 @@ fn file(case: &Value, _: &Value) {
 
 fn record_keys(keys: &Value, _: &Value) {
     let member = |name: &str, member: &str| text(&keys[name][member]).to_owned();
-    let id = |name: &str, of: &str| member(name, of).parse::<ContentId>().unwrap();
+    let id = |name: &str, field: &str| member(name, field).parse::<ContentId>().unwrap();
     assert_eq!(
         hosting_key(&member("hosting", "url")),
         member("hosting", "key")
@@ -265,15 +266,15 @@ fn record_keys(keys: &Value, _: &Value) {
     for pass in ["pass_private", "pass_public"] {
         assert_eq!(pass_key(&id(pass, "space")), member(pass, "key"));
     }
-    assert_eq!(text(&keys["closed"]), names::CARRY_CLOSED);
+    assert_eq!(text(&keys["closed"]), constants::CARRY_CLOSED);
 }
 
 fn passes(cases: &Value, _: &Value) {
     for case in list(cases) {
-        let pass = Pass::read(&read(&case["body"]));
+        let pass = Pass::from_json(&to_protocol_json(&case["body"]));
         assert_eq!(pass.is_ok(), case["opens"], "{}: {pass:?}", case["name"]);
     }
-    // A device writes those that open.
+    // The valid cases match the passes that a device builds.
     let first = space_key("private", "key");
     let later = space_key("private", "later_key");
     let private = space("private");
@@ -283,31 +284,36 @@ fn passes(cases: &Value, _: &Value) {
         pass_body(&private, Some(&later)),
     ];
     for (case, written) in list(cases).iter().zip(written) {
-        assert_eq!(read(&case["body"]), written.into(), "{}", case["name"]);
+        assert_eq!(
+            to_protocol_json(&case["body"]),
+            written.into(),
+            "{}",
+            case["name"]
+        );
     }
 }
 
 fn sealed_pass(case: &Value, _: &Value) {
     let carry = space("carry");
     assert_eq!(carry.id().to_string(), text(&case["space"]));
-    let (collection, at) = (text(&case["collection"]), text(&case["key"]));
+    let (collection, record_key) = (text(&case["collection"]), text(&case["key"]));
     let body = sealed_text(
         &space_key("carry", "key"),
         carry.id(),
         collection,
-        at,
+        record_key,
         text(&case["plaintext"]).as_bytes(),
         hex::decode_exact(text(&case["nonce"])).unwrap(),
     );
-    assert_eq!(body, read(&case["body"]));
+    assert_eq!(body, to_protocol_json(&case["body"]));
     let record = Record {
         space: carry.id(),
         collection,
-        key: at,
+        key: record_key,
         body: Some(body),
         note: None,
     };
-    let pass = crate::carry_spaces::pass_in(&record.sign(&key("account")));
+    let pass = crate::carry_spaces::decode_pass(&record.sign(&key("account")));
     assert_eq!(pass.space().id(), space("private").id());
 }
 
@@ -321,7 +327,7 @@ fn lifecycle(cases: &Value, _: &Value) {
             ..Policy::paid()
         };
         let state = subscription.state(&policy, number(&case["now"]));
-        assert_eq!(state.word(), text(&case["state"]), "{}", case["name"]);
+        assert_eq!(state.as_str(), text(&case["state"]), "{}", case["name"]);
     }
 }
 
@@ -334,21 +340,21 @@ fn peer_addresses(cases: &Value, _: &Value) {
             price: None,
             terms: None,
         };
-        // What our hosts say, with the vector's address in place of ours.
-        let mut told: Object = json_of(&description.to_json());
+        // This host's description, with the vector's peer address substituted.
+        let mut json: Object = parse_object(&description.to_json());
         match case["peer"].as_str() {
-            Some(peer) => told.insert("peer", peer),
-            None => told.remove("peer"),
+            Some(peer) => json.insert("peer", peer),
+            None => json.remove("peer"),
         };
-        let told = DescribedHost::read(&told.canonical()).unwrap();
-        let peer = told.peer.as_deref();
+        let parsed = ParsedDescription::parse(&json.canonical()).unwrap();
+        let peer = parsed.peer.as_deref();
         let address = peer.and_then(|peer| peer_address(text(&case["url"]), peer));
         let address = address.as_ref().map(|address| address.address());
         assert_eq!(address, case["address"].as_str(), "{case}");
     }
 }
 
-fn json_of(text: &str) -> Object {
+fn parse_object(text: &str) -> Object {
     let value = serde_json::from_str(text).unwrap();
-    read(&value).into_object().unwrap()
+    to_protocol_json(&value).into_object().unwrap()
 }

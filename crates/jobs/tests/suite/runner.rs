@@ -34,7 +34,7 @@ impl Fixture {
         fixture
             .runner
             .spawn(job, &fixture.queue, starts, move |starts, key| {
-                let earlier = starts.lock().iter().filter(|it| it.0 == key).count();
+                let earlier = starts.lock().iter().filter(|entry| entry.0 == key).count();
                 starts.lock().push((key, start.elapsed()));
                 run(key, earlier)
             });
@@ -45,8 +45,8 @@ impl Fixture {
         let starts = self.starts.lock();
         starts
             .iter()
-            .filter(|it| it.0 == key)
-            .map(|it| it.1)
+            .filter(|entry| entry.0 == key)
+            .map(|entry| entry.1)
             .collect()
     }
 }

@@ -188,10 +188,10 @@ async fn front_ends_may_use_the_same_ids_and_fail_independently() {
         sessions.push((worker.admit(&front, A).await, front, request, policy));
     }
     for (a, mut front, request, policy) in sessions {
-        let answer = |request| ToFront::ReadPolicy { request, policy };
-        send(&worker.end, [answer(request)]);
+        let response = |request| ToFront::ReadPolicy { request, policy };
+        send(&worker.end, [response(request)]);
         send(&worker.end, (0..200).map(|n| download(a, n * 71)));
-        expect(&mut front, [answer(A.0)]).await;
+        expect(&mut front, [response(A.0)]).await;
         expect(&mut front, (0..200).map(|n| download(A, n * 71))).await;
         send(&front, (0..50).map(|n| upload(A, n << 10)));
         drop(front);
@@ -289,7 +289,11 @@ async fn a_stalled_front_end_blocks_no_other_and_its_queue_is_bounded() {
         expect(&mut worker.end, [closed(heavy)]).await;
         let mut received = Vec::new();
         while !received.contains(&close(A, 1013))
-            || received.iter().filter(|it| **it == download(B, 1)).count() < 8
+            || received
+                .iter()
+                .filter(|message| **message == download(B, 1))
+                .count()
+                < 8
         {
             received.push(stalled.recv().await.unwrap());
         }

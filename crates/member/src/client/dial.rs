@@ -1,8 +1,9 @@
-//! Dialling a node (04 §5.2): the connection, the upgrade, and the handshake.
+//! Opens a connection to a node: TCP and TLS, the WebSocket upgrade, and the handshake (04 §5.2).
 
 use std::io;
 use std::time::Duration;
 
+use clock::UnixTime;
 use futures::SinkExt;
 use futures::StreamExt;
 use minca_record::did::Did;
@@ -13,7 +14,7 @@ use minca_sync::close::Close;
 use minca_sync::envelope::MAX_MESSAGE_BYTES;
 use minca_sync::frame::Frame;
 use minca_sync::handshake::{
-    ClientView, HELLO_WAIT_MS, Nonce, WelcomeError, check_welcome, read_challenge, write_hello,
+    ClientView, HELLO_TIMEOUT_MS, Nonce, WelcomeError, check_welcome, parse_challenge, write_hello,
 };
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
@@ -23,81 +24,83 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use super::redial::Ended;
-use super::stream::{self, AHEAD, Stream};
-use crate::clock::UnixTime;
+use super::reconnect::DisconnectReason;
+use super::stream::{self, SEND_BUFFER_BYTES, Stream};
 
-/// For connecting and upgrading, and for closing.
-const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_WAIT_MS);
+/// Timeout for connecting and upgrading, and for closing.
+const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 
-/// Per step. Outlasts the time for which a host holds a handshake while a shard has no owner.
+/// Timeout for each handshake step. Longer than a host delays a handshake while a shard has no
+/// owner.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
 
-/// Why a node couldn't be reached, or was not the one that was meant.
+/// An error connecting to a node or verifying its identity.
 #[derive(Debug, Error)]
 pub enum DialError {
-    /// The connection couldn't be made, or broke.
+    /// The connection could not be established, or failed.
     #[error("cannot connect: {}", outbound::describe(.0))]
     Io(io::Error),
-    /// The upgrade was refused.
+    /// The host rejected the WebSocket upgrade.
     #[error("the host rejected the WebSocket upgrade with HTTP {status}")]
-    Refused {
+    UpgradeRejected {
         /// The HTTP status.
         status: u16,
-        /// What `Retry-After` says, in seconds.
+        /// The `Retry-After` header, in seconds.
         retry_after: Option<u64>,
     },
-    /// The host closed before its welcome.
-    #[error("the host closed the connection during the handshake{}", how_closed(*code, reason))]
+    /// The host closed the connection before sending its welcome.
+    #[error("the host closed the connection during the handshake{}", format_close(*code, reason))]
     Closed {
-        /// The close code, if there was one.
+        /// The close code, if any.
         code: Option<u16>,
-        /// The reason.
+        /// The close reason.
         reason: String,
     },
-    /// Another node answers there than the pinned one.
+    /// The node's DID does not match the URL's pin.
     #[error("the host's identity does not match the pin: expected {pin}, found {found}")]
-    Pin {
+    PinMismatch {
         /// The DID the URL is pinned to.
         pin: Box<Did>,
-        /// The DID that answers.
+        /// The DID that the node presented.
         found: Box<Did>,
     },
-    /// The node's challenge is none.
+    /// The node's challenge is malformed.
     #[error("the host sent an invalid challenge")]
-    Challenge,
-    /// The node's welcome doesn't prove that it is who its challenge says.
+    InvalidChallenge,
+    /// The welcome does not prove the identity claimed in the challenge.
     #[error("the host's welcome is not signed by the node that sent the challenge")]
-    Welcome,
-    /// Nothing came in time.
-    #[error("timed out waiting for {for_what}")]
+    InvalidWelcome,
+    /// A step timed out.
+    #[error("timed out waiting for {step}")]
     TimedOut {
-        /// What was waited for.
-        for_what: &'static str,
+        /// The step that was being awaited.
+        step: &'static str,
     },
-    /// The WebSocket protocol was broken.
+    /// A WebSocket protocol error.
     #[error("WebSocket error: {0}")]
     WebSocket(#[source] Box<tungstenite::Error>),
 }
 
 impl DialError {
-    /// How the try ended, for [`Redial`](super::redial::Redial).
-    pub fn ended(&self) -> Ended {
+    /// Classifies the failure for [`ReconnectBackoff`](super::reconnect::ReconnectBackoff).
+    pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
-            DialError::Refused {
+            DialError::UpgradeRejected {
                 status,
                 retry_after,
-            } => Ended::Refused {
+            } => DisconnectReason::UpgradeRejected {
                 status: *status,
                 retry_after: retry_after.map(Duration::from_secs),
             },
             DialError::Closed {
                 code: Some(code), ..
-            } => Ended::Closed(*code),
-            DialError::Pin { .. } | DialError::Challenge | DialError::Welcome => Ended::NodeRefused,
-            _ => Ended::Lost,
+            } => DisconnectReason::Closed(*code),
+            DialError::PinMismatch { .. }
+            | DialError::InvalidChallenge
+            | DialError::InvalidWelcome => DisconnectReason::UntrustedNode,
+            _ => DisconnectReason::Lost,
         }
     }
 }
@@ -108,7 +111,7 @@ impl From<tungstenite::Error> for DialError {
             tungstenite::Error::Io(error) => DialError::Io(error),
             tungstenite::Error::Http(response) => {
                 let retry_after = response.headers().get("retry-after");
-                DialError::Refused {
+                DialError::UpgradeRejected {
                     status: response.status().as_u16(),
                     retry_after: retry_after.and_then(|value| value.to_str().ok()?.parse().ok()),
                 }
@@ -118,8 +121,9 @@ impl From<tungstenite::Error> for DialError {
     }
 }
 
-/// A close code and a reason, for people: both may be missing, and the reason is a stranger's.
-pub(super) fn how_closed(code: Option<u16>, reason: &str) -> String {
+/// Formats an optional close code and reason for an error message. The reason is untrusted, so it
+/// is quoted.
+pub(super) fn format_close(code: Option<u16>, reason: &str) -> String {
     match (code, reason) {
         (None, _) => String::new(),
         (Some(code), "") => format!(" (code {code})"),
@@ -127,14 +131,14 @@ pub(super) fn how_closed(code: Option<u16>, reason: &str) -> String {
     }
 }
 
-/// Who dials, and how.
+/// The client's credentials and TLS settings for one connection attempt.
 #[derive(Clone, Debug)]
-pub struct Caller<'a> {
-    /// The space's id, as it goes into the request.
+pub struct DialParams<'a> {
+    /// The space id to put in the request.
     pub space: &'a str,
     /// The session key.
     pub session: &'a SigningKey,
-    /// The read keys it holds of a private space, newest first.
+    /// The read keys to prove for a private space, newest first.
     pub read_keys: Vec<&'a SigningKey>,
     /// A fresh nonce.
     pub nonce: Nonce,
@@ -142,57 +146,61 @@ pub struct Caller<'a> {
     pub extra_roots: Vec<CertificateDer<'static>>,
 }
 
-/// Dials and does the client's part of the handshake. What comes back is open; nothing was said on
-/// it yet.
-pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, Did), DialError> {
-    let mut socket = within(IO_TIMEOUT, "the WebSocket upgrade", upgrade(url, caller)).await?;
-    let did = caller.session.did();
+/// Connects and performs the client side of the handshake. Returns the socket, on which no further
+/// message has been sent, and the node's DID.
+pub(super) async fn dial(
+    url: &NodeUrl,
+    params: &DialParams<'_>,
+) -> Result<(Socket, Did), DialError> {
+    let mut socket =
+        with_timeout(IO_TIMEOUT, "the WebSocket upgrade", upgrade(url, params)).await?;
+    let did = params.session.did();
     let pin = url.pin();
     let view = ClientView {
         did: &did,
-        space: caller.space,
-        nonce: &caller.nonce,
+        space: params.space,
+        nonce: &params.nonce,
         pin: pin.as_ref(),
     };
 
-    let message = within(
+    let message = with_timeout(
         HANDSHAKE_TIMEOUT,
         "the challenge",
         next_message(&mut socket),
     )
     .await?;
-    let challenge = match read_challenge(as_frame(&message), &view) {
+    let challenge = match parse_challenge(as_frame(&message), &view) {
         Ok(challenge) => challenge,
         Err(close) => {
             close_with(&mut socket, close).await;
-            return Err(DialError::Challenge);
+            return Err(DialError::InvalidChallenge);
         }
     };
-    let hello = write_hello(&view, &challenge, caller.session, &caller.read_keys, None);
+    let hello = write_hello(&view, &challenge, params.session, &params.read_keys, None);
     socket.send(Message::text(hello)).await?;
 
-    let message = within(HANDSHAKE_TIMEOUT, "the welcome", next_message(&mut socket)).await?;
+    let message = with_timeout(HANDSHAKE_TIMEOUT, "the welcome", next_message(&mut socket)).await?;
     let now = UnixTime::now().seconds();
     if let Err(error) = check_welcome(as_frame(&message), &view, &challenge, now) {
         close_with(&mut socket, Close::ProtocolError).await;
         return Err(match (error, pin) {
-            (WelcomeError::PinMismatch, Some(pin)) => DialError::Pin {
+            (WelcomeError::PinMismatch, Some(pin)) => DialError::PinMismatch {
                 pin: Box::new(pin),
                 found: Box::new(challenge.node),
             },
-            _ => DialError::Welcome,
+            _ => DialError::InvalidWelcome,
         });
     }
     Ok((socket, challenge.node))
 }
 
-async fn upgrade(url: &NodeUrl, caller: &Caller<'_>) -> Result<Socket, DialError> {
-    let request = url.dial(caller.space).into_client_request()?;
-    let stream = stream::connect(request.uri(), &caller.extra_roots)
+async fn upgrade(url: &NodeUrl, params: &DialParams<'_>) -> Result<Socket, DialError> {
+    let request = url.url_for_space(params.space).into_client_request()?;
+    let stream = stream::connect(request.uri(), &params.extra_roots)
         .await
         .map_err(DialError::Io)?;
     let config = WebSocketConfig::default()
-        .write_buffer_size(AHEAD as usize)
+        .write_buffer_size(SEND_BUFFER_BYTES as usize)
         .max_message_size(Some(MAX_MESSAGE_BYTES))
         .max_frame_size(Some(MAX_MESSAGE_BYTES));
     let (socket, _) =
@@ -200,17 +208,17 @@ async fn upgrade(url: &NodeUrl, caller: &Caller<'_>) -> Result<Socket, DialError
     Ok(socket)
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     timeout: Duration,
-    for_what: &'static str,
-    what: impl Future<Output = Result<T, DialError>>,
+    step: &'static str,
+    future: impl Future<Output = Result<T, DialError>>,
 ) -> Result<T, DialError> {
-    tokio::time::timeout(timeout, what)
+    tokio::time::timeout(timeout, future)
         .await
-        .unwrap_or(Err(DialError::TimedOut { for_what }))
+        .unwrap_or(Err(DialError::TimedOut { step }))
 }
 
-/// The next text or binary message.
+/// Returns the next text or binary message.
 async fn next_message(socket: &mut Socket) -> Result<Message, DialError> {
     loop {
         match socket.next().await {
@@ -246,11 +254,11 @@ async fn close_with(socket: &mut Socket, close: Close) {
         code: CloseCode::from(close.code()),
         reason: close.reason().into(),
     };
-    // The socket is given up whether or not this arrives.
+    // The socket is dropped whether or not the close frame arrives.
     let _ = tokio::time::timeout(IO_TIMEOUT, socket.close(Some(frame))).await;
 }
 
-/// The payload of a `who` this client sends is its note, if it has one.
-pub(super) fn who(from: &Did, note: Option<&Value>) -> Vec<u8> {
+/// Encodes a `who` message whose payload is the device's note, if it has one.
+pub(super) fn encode_who(from: &Did, note: Option<&Value>) -> Vec<u8> {
     minca_sync::envelope::write_who(from, note)
 }

@@ -1,92 +1,96 @@
-//! Files over a connection: fetched from the host, and served to it until it has them.
+//! File transfers over a [`Connection`]: downloading from the host and uploading to it.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use thiserror::Error;
 
 use super::{Connection, ConnectionError};
 use crate::replica::Replica;
-use crate::sync::NotFetched;
+use crate::sync::TransferError;
 
-/// How often a host is asked whether it has a file by now.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Interval at which the host is asked whether it has stored a file.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Why a file wasn't fetched.
+/// An error fetching a file from the host.
 #[derive(Debug, Error)]
 pub enum FetchError {
-    /// The connection is of no more use, or it took too long.
+    /// The connection failed or timed out.
     #[error(transparent)]
     Connection(#[from] ConnectionError),
-    /// The host didn't give it. The connection goes on.
+    /// The transfer failed. The connection remains usable.
     #[error("cannot fetch the file from the host: {0}")]
-    NotFetched(#[from] NotFetched),
+    Transfer(#[from] TransferError),
 }
 
 impl Connection {
-    /// Fetches the chunks of a file from the host, all or some of them, where they aren't here.
-    /// `watch` is called after every message.
+    /// Fetches the missing chunks of a file from the host, limited to `chunks` if given.
+    /// `on_progress` is called after every message.
     ///
     /// # Errors
-    /// [`FetchError`]. After [`ConnectionError::TimedOut`] it goes on while the connection is driven.
+    /// [`FetchError`]. After [`ConnectionError::TimedOut`], the fetch continues whenever the
+    /// connection is driven.
     pub async fn fetch_file(
         &mut self,
         replica: &mut Replica,
-        named: NamedFile,
+        reference: FileRef,
         chunks: Option<Range<u32>>,
         timeout: Duration,
-        mut watch: impl FnMut(&Replica),
+        mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), FetchError> {
-        self.not_fetched = None;
+        self.failed_fetch = None;
         let node = self.node;
-        let effects = replica.fetch_file(node, named, chunks);
-        self.carry_out(effects);
-        let is_over = |replica: &Replica| {
-            watch(replica);
-            !replica.sync().is_fetching(&node, &named.id)
+        let effects = replica.fetch_file(node, reference, chunks);
+        self.apply_effects(effects);
+        let is_finished = |replica: &Replica| {
+            on_progress(replica);
+            !replica.sync().is_fetching(&node, &reference.id)
         };
-        self.drive(replica, timeout, is_over).await?;
-        match self.not_fetched.take() {
-            Some((file, why)) if file == named.id => Err(why.into()),
+        self.drive(replica, timeout, is_finished).await?;
+        match self.failed_fetch.take() {
+            Some((file, error)) if file == reference.id => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    /// Serves the host until it has a file, which it is asked now and then. `watch` is called after
-    /// every message.
+    /// Serves a file until the host has stored it, polling the host periodically. `on_progress` is
+    /// called after every message.
     ///
     /// # Errors
-    /// As [`drive`](Connection::drive); [`ConnectionError::TimedOut`] once the host asked for
-    /// nothing of the file for so long.
-    pub async fn serve_until_kept(
+    /// The errors of [`drive`](Connection::drive). Returns [`ConnectionError::TimedOut`] if the
+    /// host requests no new chunk for `timeout`.
+    pub async fn serve_until_stored(
         &mut self,
         replica: &mut Replica,
-        named: NamedFile,
+        reference: FileRef,
         timeout: Duration,
-        mut watch: impl FnMut(&Replica),
+        mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), ConnectionError> {
         let node = self.node;
-        let mut waited = Duration::ZERO;
+        let mut idle = Duration::ZERO;
         loop {
-            let effects = replica.look_for_file(node, named);
-            self.carry_out(effects);
-            let served = replica.sync().chunks_served(&node, &named.id);
-            let has_it = |replica: &Replica| {
-                watch(replica);
-                replica.sync().has_file(&node, &named.id)
+            let effects = replica.probe_file(node, reference);
+            self.apply_effects(effects);
+            let served = replica.sync().chunks_served(&node, &reference.id);
+            let host_has_file = |replica: &Replica| {
+                on_progress(replica);
+                replica.sync().peer_has_file(&node, &reference.id)
             };
-            match self.drive(replica, LOOK_AGAIN, has_it).await {
-                Err(ConnectionError::TimedOut { standing, .. }) => {
-                    waited += LOOK_AGAIN;
-                    if replica.sync().chunks_served(&node, &named.id) > served {
-                        waited = Duration::ZERO;
+            match self.drive(replica, POLL_INTERVAL, host_has_file).await {
+                Err(ConnectionError::TimedOut { status, .. }) => {
+                    idle += POLL_INTERVAL;
+                    if replica.sync().chunks_served(&node, &reference.id) > served {
+                        idle = Duration::ZERO;
                     }
-                    if waited >= timeout {
-                        return Err(ConnectionError::TimedOut { waited, standing });
+                    if idle >= timeout {
+                        return Err(ConnectionError::TimedOut {
+                            elapsed: idle,
+                            status,
+                        });
                     }
                 }
-                ended => return ended,
+                result => return result,
             }
         }
     }

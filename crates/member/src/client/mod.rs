@@ -1,17 +1,18 @@
-//! A connection of a device to a host: dialled, proven, and driven (04 §5.2, §8).
+//! The WebSocket client: connects a [`Replica`] to a host and drives its sync (04 §5.2, §8).
 
 mod dial;
 mod files;
-mod passing;
-pub mod pushing;
-pub mod redial;
+pub mod push_only;
+pub mod reconnect;
 mod stream;
+mod sync_clock;
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use clock::UnixTime;
 use futures::future::poll_fn;
 use futures::{SinkExt, StreamExt};
 use minca_record::did::Did;
@@ -30,145 +31,146 @@ use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-pub use dial::{Caller, DialError};
+pub use dial::{DialError, DialParams};
 pub use files::FetchError;
 
-use crate::clock::UnixTime;
-use crate::holdings::JournalError;
+use crate::local_store::JournalError;
 use crate::randomness::{RandomnessError, random_bytes};
 use crate::replica::Replica;
-use crate::sync::{Effect, Event, NotFetched, Standing};
+use crate::sync::{Effect, Event, SyncStatus, TransferError};
 use dial::Socket;
-use passing::{Passing, TICK};
-use redial::Ended;
+use reconnect::DisconnectReason;
+use sync_clock::{SyncClock, TICK_INTERVAL};
 
-/// A hello is said again when so long nothing came that could bring the two level.
-const HELLO_AGAIN: Duration = Duration::from_secs(2);
+/// While syncing, the hello is resent after this long without a message from the host.
+const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Bytes that may wait to be sent. A host that has so much asked for and reads none of it is none.
-const MAX_QUEUED: usize = 256 * 1024 * 1024;
+/// Limit on the send queue. A host that requests this much without reading it is treated as faulty.
+const MAX_QUEUED_BYTES: usize = 256 * 1024 * 1024;
 
-/// A side that sent a close waits so long for the other's (04 §4).
-const CLOSE_WAIT: Duration = Duration::from_secs(5);
+/// How long to wait for the host's close frame after sending ours (04 §4).
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How to connect.
+/// Options for [`Connection::open`].
 #[derive(Default)]
 pub struct Options {
     /// Certificates to trust in addition to the system's CAs.
     pub extra_roots: Vec<CertificateDer<'static>>,
-    /// What the handshake is done with instead of a random nonce. For tests.
+    /// A fixed handshake nonce instead of a random one. For tests.
     pub nonce: Option<Nonce>,
     /// The read keys to prove instead of the space's own, newest first. For tests.
     pub read_keys: Option<Vec<SigningKey>>,
-    /// Is told everything that happens, with the time since the connection was open.
-    pub watch: Option<Watch>,
-    /// Sends no `who`, and so shows no account. For tests.
+    /// A callback for every event on the connection.
+    pub observer: Option<Observer>,
+    /// Omits the `who` message, so the host sees no account. For tests.
     pub without_who: bool,
 }
 
-/// Is told what happens on a connection.
-pub type Watch = Box<dyn FnMut(Duration, &Seen) + Send>;
+/// A callback that receives each [`ConnectionEvent`] and the time since the connection opened.
+pub type Observer = Box<dyn FnMut(Duration, &ConnectionEvent) + Send>;
 
-/// What happens on a connection.
+/// An event reported to an [`Observer`].
 #[derive(Clone, Debug, PartialEq)]
-pub enum Seen {
-    /// A binary message was lined up to be sent.
+pub enum ConnectionEvent {
+    /// A binary message was queued for sending.
     Sent(Vec<u8>),
-    /// A binary message came.
+    /// A binary message was received.
     Received(Vec<u8>),
-    /// A text message came, which means nothing.
+    /// A text message was received and ignored.
     ReceivedText(String),
-    /// Sync tells something.
-    Event(Event),
-    /// The socket is gone.
+    /// The sync state machine emitted an event.
+    Sync(Event),
+    /// The socket was closed.
     Closed {
-        /// The close code, if there was one.
+        /// The close code, if any.
         code: Option<u16>,
-        /// The reason.
+        /// The close reason.
         reason: String,
     },
 }
 
-/// Why a connection couldn't be opened.
+/// An error opening a connection.
 #[derive(Debug, Error)]
 pub enum ConnectError {
-    /// The node couldn't be reached, or was not the one that was meant.
+    /// Connecting or the handshake failed.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// There were no random bytes for a nonce.
+    /// Generating a nonce failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
 impl ConnectError {
-    /// Whether the host doesn't hold the space, or not for this device.
-    pub fn is_not_let_in(&self) -> bool {
+    /// Returns whether the host denied admission: it does not host the space, or does not accept
+    /// this device as a reader.
+    pub fn is_admission_denied(&self) -> bool {
         let not_a_reader = Some(Close::NotAReader.code());
         matches!(self, ConnectError::Dial(DialError::Closed { code, .. }) if *code == not_a_reader)
     }
 }
 
-/// Why a connection is of no more use, or didn't bring what was waited for.
+/// An error on an open connection. All variants except `TimedOut` are fatal.
 #[derive(Debug, Error)]
 pub enum ConnectionError {
-    /// The host closed it.
-    #[error("the host closed the connection{}", dial::how_closed(*code, reason))]
+    /// The host closed the connection.
+    #[error("the host closed the connection{}", dial::format_close(*code, reason))]
     Closed {
-        /// The close code; `None` where the stream just ended.
+        /// The close code, or `None` if the stream ended without a close frame.
         code: Option<u16>,
-        /// The reason.
+        /// The close reason.
         reason: String,
     },
-    /// The socket broke.
+    /// The socket failed.
     #[error("WebSocket error: {0}")]
-    Broken(#[source] Box<tungstenite::Error>),
-    /// What came couldn't be put on disk.
+    WebSocket(#[source] Box<tungstenite::Error>),
+    /// Received data could not be written to disk.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The host asks and asks, and reads nothing.
-    #[error("the host is not reading: more than {MAX_QUEUED} bytes are queued")]
-    Stuck,
-    /// It didn't come in time. The connection goes on.
-    #[error("timed out after {} s ({standing})", .waited.as_secs_f32())]
+    /// The host keeps requesting data without reading it.
+    #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
+    SendQueueFull,
+    /// The awaited condition was not met in time. The connection remains usable.
+    #[error("timed out after {} s ({status})", .elapsed.as_secs_f32())]
     TimedOut {
-        /// How long was waited.
-        waited: Duration,
-        /// Where sync with the host stands.
-        standing: Standing,
+        /// The time spent waiting.
+        elapsed: Duration,
+        /// The sync status with the host at that point.
+        status: SyncStatus,
     },
 }
 
 impl ConnectionError {
-    /// How the connection ended, for [`redial::Redial`].
-    pub fn ended(&self) -> Ended {
+    /// Classifies the failure for [`reconnect::ReconnectBackoff`].
+    pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {
             ConnectionError::Closed {
                 code: Some(code), ..
-            } => Ended::Closed(*code),
-            _ => Ended::Lost,
+            } => DisconnectReason::Closed(*code),
+            _ => DisconnectReason::Lost,
         }
     }
 }
 
-/// An open connection. Nothing happens on it but while one of its methods runs, answers to pings
-/// included: a host ends one that is silent for some 40 s.
+/// An open connection to a host.
+///
+/// The connection makes progress, including answering pings, only while one of its methods runs. A
+/// host closes a connection that is silent for about 40 s.
 pub struct Connection {
     socket: Socket,
     node: Did,
     session: Did,
     queue: VecDeque<Message>,
-    queued: usize,
-    opened: Instant,
-    passing: Passing,
-    /// When the last message came.
-    heard: Instant,
-    watch: Option<Watch>,
-    /// The last file that wasn't fetched.
-    not_fetched: Option<(FileId, NotFetched)>,
+    queued_bytes: usize,
+    opened_at: Instant,
+    clock: SyncClock,
+    last_received_at: Instant,
+    observer: Option<Observer>,
+    /// The most recent failed file fetch.
+    failed_fetch: Option<(FileId, TransferError)>,
 }
 
 impl Connection {
-    /// Dials, does the handshake, says `who` and the first hello.
+    /// Connects, performs the handshake, and queues `who` and the first hello.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -183,7 +185,7 @@ impl Connection {
         };
         let note = replica.note(UnixTime::now())?;
         let space = replica.space().id().to_string();
-        let caller = Caller {
+        let params = DialParams {
             space: &space,
             session: replica.device().key(),
             read_keys: match &options.read_keys {
@@ -193,38 +195,39 @@ impl Connection {
             nonce,
             extra_roots: options.extra_roots,
         };
-        let (socket, node) = dial::dial(url, &caller).await?;
+        let (socket, node) = dial::dial(url, &params).await?;
         let mut connection = Connection {
             socket,
             node,
             session: replica.device().did(),
             queue: VecDeque::new(),
-            queued: 0,
-            opened: Instant::now(),
-            passing: Passing::begin(Instant::now()),
-            heard: Instant::now(),
-            watch: options.watch,
-            not_fetched: None,
+            queued_bytes: 0,
+            opened_at: Instant::now(),
+            clock: SyncClock::new(Instant::now()),
+            last_received_at: Instant::now(),
+            observer: options.observer,
+            failed_fetch: None,
         };
         if !options.without_who {
-            let who = dial::who(&connection.session, note.as_ref());
-            connection.queue_up(who);
+            let who = dial::encode_who(&connection.session, note.as_ref());
+            connection.enqueue(who);
         }
-        let effects = replica.connected(node);
-        connection.carry_out(effects);
+        let effects = replica.on_connected(node);
+        connection.apply_effects(effects);
         Ok(connection)
     }
 
-    /// The DID the node proved.
+    /// Returns the node's authenticated DID.
     pub fn node(&self) -> Did {
         self.node
     }
 
-    /// Sends, receives and answers until `done`, which is looked at after every message.
+    /// Sends, receives and handles messages until `done` returns true. `done` is evaluated after
+    /// every message.
     ///
     /// # Errors
-    /// [`ConnectionError::TimedOut`] after `timeout`; the connection goes on then. All others end
-    /// it.
+    /// Returns [`ConnectionError::TimedOut`] after `timeout`, leaving the connection usable. Any
+    /// other error ends the connection.
     pub async fn drive(
         &mut self,
         replica: &mut Replica,
@@ -234,38 +237,39 @@ impl Connection {
         let deadline = Instant::now() + timeout;
         let mut next_tick = Instant::now();
         while !done(replica) {
-            if self.queued > MAX_QUEUED {
-                return Err(ConnectionError::Stuck);
+            if self.queued_bytes > MAX_QUEUED_BYTES {
+                return Err(ConnectionError::SendQueueFull);
             }
             let now = Instant::now();
             if now >= deadline {
-                let standing = replica.sync().standing(&self.node);
+                let status = replica.sync().status(&self.node);
                 return Err(ConnectionError::TimedOut {
-                    waited: timeout,
-                    standing,
+                    elapsed: timeout,
+                    status,
                 });
             }
             if now >= next_tick {
-                next_tick = now + TICK;
-                let effects = replica.tick(self.passing.tick(now));
-                self.carry_out(effects);
+                next_tick = now + TICK_INTERVAL;
+                let effects = replica.tick(self.clock.tick(now));
+                self.apply_effects(effects);
                 continue;
             }
-            let wake = deadline.min(next_tick);
-            match tokio::time::timeout_at(wake, self.next_message(replica)).await {
+            let wake_at = deadline.min(next_tick);
+            match tokio::time::timeout_at(wake_at, self.next_message(replica)).await {
                 Err(_) => {}
-                Ok(Ok(message)) => self.take(message, replica)?,
-                Ok(Err(error)) => return Err(self.lost(replica, error)),
+                Ok(Ok(message)) => self.handle_message(message, replica)?,
+                Ok(Err(error)) => return Err(self.on_disconnect(replica, error)),
             }
         }
         Ok(())
     }
 
-    /// Drives until this device and the host hold the same, and everything sent is stored there.
+    /// Drives the connection until the replica is level with the host and everything sent is
+    /// acknowledged.
     ///
     /// # Errors
-    /// As [`drive`](Connection::drive). One that timed out with
-    /// [`Standing::Unacknowledged`] has something the host doesn't take.
+    /// The errors of [`drive`](Connection::drive). A timeout with [`SyncStatus::Unacknowledged`]
+    /// means that the host is not accepting some versions.
     pub async fn sync_until_level(
         &mut self,
         replica: &mut Replica,
@@ -274,109 +278,113 @@ impl Connection {
         let node = self.node;
         let deadline = Instant::now() + timeout;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let is_level = |replica: &Replica| replica.sync().standing(&node) == Standing::Level;
-            match self.drive(replica, left.min(HELLO_AGAIN), is_level).await {
-                Err(ConnectionError::TimedOut { standing, .. }) => {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let is_level = |replica: &Replica| replica.sync().status(&node) == SyncStatus::Level;
+            match self
+                .drive(replica, remaining.min(HELLO_RETRY_INTERVAL), is_level)
+                .await
+            {
+                Err(ConnectionError::TimedOut { status, .. }) => {
                     if Instant::now() >= deadline {
                         return Err(ConnectionError::TimedOut {
-                            waited: timeout,
-                            standing,
+                            elapsed: timeout,
+                            status,
                         });
                     }
-                    if self.heard.elapsed() >= HELLO_AGAIN {
-                        self.say_hello(replica);
+                    if self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL {
+                        self.send_hello(replica);
                     }
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
 
-    /// Says hello once more, as is done now and then (05 §6.2). It goes out when the connection is
-    /// driven.
-    pub fn say_hello(&mut self, replica: &mut Replica) {
-        let effects = replica.say_hello(self.node);
-        self.carry_out(effects);
+    /// Queues a periodic hello (05 §6.2). It is sent when the connection is next driven.
+    pub fn send_hello(&mut self, replica: &mut Replica) {
+        let effects = replica.send_hello(self.node);
+        self.apply_effects(effects);
     }
 
-    /// Sends a version this device wrote (05 §7).
+    /// Pushes a version that this device wrote (05 §7).
     ///
     /// # Errors
-    /// As [`drive`](Connection::drive).
+    /// The errors of [`drive`](Connection::drive).
     pub async fn push(
         &mut self,
         replica: &mut Replica,
         version: &Version,
     ) -> Result<(), ConnectionError> {
         let effects = replica.push(version);
-        self.carry_out(effects);
+        self.apply_effects(effects);
         self.flush(replica).await
     }
 
-    /// Sends any bytes as a binary message. For tests.
+    /// Sends arbitrary bytes as a binary message. For tests.
     ///
     /// # Errors
-    /// As [`drive`](Connection::drive).
+    /// The errors of [`drive`](Connection::drive).
     pub async fn send(
         &mut self,
         replica: &mut Replica,
         bytes: Vec<u8>,
     ) -> Result<(), ConnectionError> {
-        self.queue_up(bytes);
+        self.enqueue(bytes);
         self.flush(replica).await
     }
 
-    /// Closes with `1000`, and waits a while for the host's close.
+    /// Closes the connection with code `1000` and waits briefly for the host's close frame.
     pub async fn close(mut self, replica: &mut Replica) {
-        replica.disconnected(self.node);
+        replica.on_disconnected(self.node);
         let frame = CloseFrame {
             code: CloseCode::Normal,
             reason: "".into(),
         };
-        let closing = async {
-            // Whether the host hears of it is its affair.
+        let close_handshake = async {
+            // Best effort: the connection ends either way.
             let _ = self.socket.close(Some(frame)).await;
             while let Some(Ok(_)) = self.socket.next().await {}
         };
-        let _ = tokio::time::timeout(CLOSE_WAIT, closing).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, close_handshake).await;
     }
 
-    /// Drops the socket without a close, as a device that loses its network does.
-    pub fn drop_silently(self, replica: &mut Replica) {
-        replica.disconnected(self.node);
+    /// Drops the socket without a close frame, simulating a network failure.
+    pub fn abort(self, replica: &mut Replica) {
+        replica.on_disconnected(self.node);
     }
 
-    /// Sends everything lined up, handling what comes meanwhile.
+    /// Writes all queued messages to the socket.
     async fn flush(&mut self, replica: &mut Replica) -> Result<(), ConnectionError> {
-        let flushed = poll_fn(|context| match self.send_queued(context) {
+        let flushed = poll_fn(|context| match self.poll_send_queued(context) {
             Poll::Ready(Ok(())) => self.socket.poll_flush_unpin(context),
             other => other,
         });
         match flushed.await {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.lost(replica, broken(error))),
+            Err(error) => Err(self.on_disconnect(replica, map_socket_error(error))),
         }
     }
 
-    /// The next message, sending meanwhile whatever the host takes: two sides that only sent
-    /// would wait for each other. Files go out a message at a time, when nothing else waits, so that
-    /// no more of them is ahead of anything than what the socket took (05 §16.6).
+    /// Waits for the next message while also sending, because two sides that only send would
+    /// deadlock.
+    ///
+    /// File data is queued one message at a time, and only when the queue is empty. Other messages
+    /// therefore wait only behind file data that the socket has already accepted (05 §16.6).
     async fn next_message(&mut self, replica: &mut Replica) -> Result<Message, ConnectionError> {
         let next = poll_fn(|context| {
             loop {
-                let is_free = match self.send_queued(context) {
+                let is_writable = match self.poll_send_queued(context) {
                     Poll::Ready(Ok(())) => true,
                     Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
                     Poll::Pending => false,
                 };
-                let file = match is_free {
+                let file_message = match is_writable {
                     true => replica.next_file_message(self.node),
                     false => None,
                 };
-                let is_serving = file.is_some();
-                if let Some(payload) = file {
-                    self.queue_sync(&payload);
+                let is_serving = file_message.is_some();
+                if let Some(payload) = file_message {
+                    self.enqueue_sync(&payload);
                 } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
                     return Poll::Ready(Some(Err(error)));
                 }
@@ -398,12 +406,16 @@ impl Connection {
                 Err(ConnectionError::Closed { code, reason })
             }
             Some(Ok(message)) => Ok(message),
-            Some(Err(error)) => Err(broken(error)),
+            Some(Err(error)) => Err(map_socket_error(error)),
         }
     }
 
-    /// Hands the socket what is lined up; ready once it took everything and would take more.
-    fn send_queued(&mut self, context: &mut Context<'_>) -> Poll<Result<(), tungstenite::Error>> {
+    /// Moves queued messages into the socket. Ready once the queue is empty and the socket can
+    /// accept more.
+    fn poll_send_queued(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), tungstenite::Error>> {
         loop {
             match self.socket.poll_ready_unpin(context) {
                 Poll::Ready(Ok(())) => {}
@@ -412,86 +424,90 @@ impl Connection {
             let Some(message) = self.queue.pop_front() else {
                 return Poll::Ready(Ok(()));
             };
-            self.queued = self.queued.saturating_sub(message.len());
+            self.queued_bytes = self.queued_bytes.saturating_sub(message.len());
             self.socket.start_send_unpin(message)?;
         }
     }
 
-    fn take(&mut self, message: Message, replica: &mut Replica) -> Result<(), ConnectionError> {
+    fn handle_message(
+        &mut self,
+        message: Message,
+        replica: &mut Replica,
+    ) -> Result<(), ConnectionError> {
         let bytes = match message {
             Message::Binary(bytes) => {
-                self.heard = Instant::now();
+                self.last_received_at = Instant::now();
                 bytes
             }
             Message::Text(text) => {
-                self.see(Seen::ReceivedText(text.to_string()));
+                self.notify(ConnectionEvent::ReceivedText(text.to_string()));
                 return Ok(());
             }
             _ => return Ok(()),
         };
-        if self.watch.is_some() {
-            self.see(Seen::Received(bytes.to_vec()));
+        if self.observer.is_some() {
+            self.notify(ConnectionEvent::Received(bytes.to_vec()));
         }
-        // What is malformed, or of a kind not known here, is dropped (04 §9).
+        // Malformed messages and unknown kinds are ignored (04 §9).
         if let Ok(Some(Envelope {
             kind: Kind::Sync,
             payload,
-        })) = Envelope::read(Frame::Binary(&bytes))
+        })) = Envelope::parse(Frame::Binary(&bytes))
         {
-            let effects = replica.received(self.node, payload)?;
-            self.carry_out(effects);
+            let effects = replica.on_message(self.node, payload)?;
+            self.apply_effects(effects);
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
+    fn apply_effects(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                // A replica has one connection at a time; what is for another went with it.
+                // A replica has one connection at a time, so this was meant for an earlier one.
                 Effect::Send { to, .. } if to != self.node => {}
-                Effect::Send { payload, .. } => self.queue_sync(&payload),
+                Effect::Send { payload, .. } => self.enqueue_sync(&payload),
                 Effect::Event(event) => {
-                    if let Event::FileNotFetched { file, why, .. } = event {
-                        self.not_fetched = Some((file, why));
+                    if let Event::FileFetchFailed { file, error, .. } = event {
+                        self.failed_fetch = Some((file, error));
                     }
-                    self.see(Seen::Event(event));
+                    self.notify(ConnectionEvent::Sync(event));
                 }
             }
         }
     }
 
-    fn queue_sync(&mut self, payload: &[u8]) {
+    fn enqueue_sync(&mut self, payload: &[u8]) {
         let bytes = write_sync(&self.session, |out| out.extend_from_slice(payload));
-        self.queue_up(bytes);
+        self.enqueue(bytes);
     }
 
-    fn queue_up(&mut self, bytes: Vec<u8>) {
-        if self.watch.is_some() {
-            self.see(Seen::Sent(bytes.clone()));
+    fn enqueue(&mut self, bytes: Vec<u8>) {
+        if self.observer.is_some() {
+            self.notify(ConnectionEvent::Sent(bytes.clone()));
         }
-        self.queued += bytes.len();
+        self.queued_bytes += bytes.len();
         self.queue.push_back(Message::binary(bytes));
     }
 
-    fn lost(&mut self, replica: &mut Replica, error: ConnectionError) -> ConnectionError {
-        replica.disconnected(self.node);
+    fn on_disconnect(&mut self, replica: &mut Replica, error: ConnectionError) -> ConnectionError {
+        replica.on_disconnected(self.node);
         let (code, reason) = match &error {
             ConnectionError::Closed { code, reason } => (*code, reason.clone()),
             _ => (None, String::new()),
         };
-        self.see(Seen::Closed { code, reason });
+        self.notify(ConnectionEvent::Closed { code, reason });
         error
     }
 
-    fn see(&mut self, seen: Seen) {
-        if let Some(watch) = &mut self.watch {
-            watch(self.opened.elapsed(), &seen);
+    fn notify(&mut self, event: ConnectionEvent) {
+        if let Some(observer) = &mut self.observer {
+            observer(self.opened_at.elapsed(), &event);
         }
     }
 }
 
-/// What an error of the socket means for the connection.
-fn broken(error: tungstenite::Error) -> ConnectionError {
+/// Converts a socket error into a [`ConnectionError`].
+fn map_socket_error(error: tungstenite::Error) -> ConnectionError {
     match error {
         tungstenite::Error::ConnectionClosed | tungstenite::Error::AlreadyClosed => {
             ConnectionError::Closed {
@@ -499,14 +515,14 @@ fn broken(error: tungstenite::Error) -> ConnectionError {
                 reason: String::new(),
             }
         }
-        error => ConnectionError::Broken(Box::new(error)),
+        error => ConnectionError::WebSocket(Box::new(error)),
     }
 }
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection")
-            .field("queued", &self.queued)
+            .field("queued", &self.queued_bytes)
             .finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! A byte stream to a host: TCP, and TLS where the address asks for it.
+//! Opens the byte stream to a host: TCP, with TLS if the URL's scheme requires it.
 
 use std::io;
 use std::sync::Arc;
@@ -8,24 +8,24 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::http::Uri;
 
-/// Bytes that wait in the socket, and as many before it: what of a file goes ahead of a message that
-/// is sent later (05 §16.6). What is on its way doesn't count.
-pub(super) const AHEAD: u32 = 16 * 1024;
+/// Size of the WebSocket write buffer, and the limit on unsent bytes in the kernel. Together they
+/// bound the file data queued ahead of a later message (05 §16.6). Bytes in flight do not count.
+pub(super) const SEND_BUFFER_BYTES: u32 = 16 * 1024;
 
-/// A byte stream, plain or in TLS.
+/// A plain or TLS byte stream.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// Connects to the host of `uri`, in TLS where its scheme ends in an `s`. `extra_roots` are trusted
-/// in addition to the system's CAs.
+/// Connects to the host of `uri`, using TLS for `wss` and `https`. `extra_roots` are trusted in
+/// addition to the system's CAs.
 pub(crate) async fn connect(
     uri: &Uri,
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<Box<dyn Stream>> {
     let no_host = || {
-        let expected = "the URL has no host name or IP address";
-        io::Error::new(io::ErrorKind::InvalidInput, expected)
+        let message = "the URL has no host name or IP address";
+        io::Error::new(io::ErrorKind::InvalidInput, message)
     };
     let host = uri.host().ok_or_else(no_host)?;
     let is_tls = matches!(uri.scheme_str(), Some("wss" | "https"));
@@ -34,7 +34,7 @@ pub(crate) async fn connect(
     let tcp = TcpStream::connect((bare_host, port)).await?;
     tcp.set_nodelay(true)?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(AHEAD)?;
+    socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(SEND_BUFFER_BYTES)?;
     if !is_tls {
         return Ok(Box::new(tcp));
     }

@@ -1,4 +1,5 @@
-//! Showing who may do what in a space, as the changes held come to.
+//! `holdfast member access`: prints a space's members, roles, invites and keys from the local
+//! access history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -9,10 +10,10 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
-use super::changing::{Changing, tell_key_due};
-use super::{WhichSpace, name, plain, print_json, visibility};
+use super::access_change::{SpaceEditor, warn_if_key_due};
+use super::{SpaceSelector, display_name, escape_control, print_json, visibility_label};
 use crate::folder::MemberFolder;
-use crate::gatekeeper::root_of;
+use crate::gatekeeper::author_account;
 use crate::replica::Replica;
 
 /// `holdfast member access`
@@ -20,7 +21,7 @@ use crate::replica::Replica;
 pub struct AccessArgs {
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -31,21 +32,26 @@ pub(super) fn show(
     args: &AccessArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let Changing { entry, replica, .. } = Changing::open(folder, &args.which)?;
+    let SpaceEditor { entry, replica, .. } = SpaceEditor::open(folder, &args.selector)?;
     let state = replica.gatekeeper().history().current();
     if args.json {
-        return print_json(out, &as_json(&replica, &state));
+        return print_json(out, &to_json(&replica, &state));
     }
-    writeln!(out, "{:?}, a {} space", name(&entry), visibility(&entry))?;
+    writeln!(
+        out,
+        "{:?}, a {} space",
+        display_name(&entry),
+        visibility_label(&entry)
+    )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    members(&state, &folder.account().did(), out)?;
-    roles(&state, out)?;
-    invites(&state, out)?;
-    keys(&state, &replica, out)?;
-    own_keys(&replica, out)?;
-    network(&state, out)?;
-    taken_back(&replica, out)?;
-    heading(
+    print_members(&state, &folder.account().did(), out)?;
+    print_roles(&state, out)?;
+    print_invites(&state, out)?;
+    print_space_keys(&state, &replica, out)?;
+    print_signing_keys(&replica, out)?;
+    print_network(&state, out)?;
+    print_revocations_and_forks(&replica, out)?;
+    print_heading(
         out,
         "Heads",
         replica.gatekeeper().history().heads().is_empty(),
@@ -53,15 +59,15 @@ pub(super) fn show(
     for head in replica.gatekeeper().history().heads() {
         writeln!(out, "  {head}")?;
     }
-    tell_key_due(&replica, out)
+    warn_if_key_due(&replica, out)
 }
 
-/// The state as its JSON has it, and what goes with it: `members`, `heads`, `heldKeys`, `revoked`,
-/// `forks`, `malformedKeys`, and of this member `account`, `device`, its key, and `devices`, the
-/// keys its account is seen to sign with.
-fn as_json(replica: &Replica, state: &State) -> Object {
+/// Returns the state's JSON plus `members`, `heads`, `heldKeys`, `revoked`, `forks` and
+/// `malformedKeys`. `account`, `device` and `devices` are this member's account, its device key,
+/// and every key known to sign for the account.
+fn to_json(replica: &Replica, state: &State) -> Object {
     let mut json = state.to_json();
-    let members = members_of(state).into_iter().map(|(account, roles)| {
+    let members = member_roles(state).into_iter().map(|(account, roles)| {
         let roles = roles.into_iter().cloned().map(Value::from);
         (account.clone(), Value::from(roles.collect::<Vec<Value>>()))
     });
@@ -69,11 +75,11 @@ fn as_json(replica: &Replica, state: &State) -> Object {
     json.insert("members", members);
     json.insert("account", replica.device().account().did().to_string());
     json.insert("device", replica.device().did().to_string());
-    let devices = own_keys_of(replica).into_iter().map(Value::from);
+    let devices = signing_keys(replica).into_iter().map(Value::from);
     json.insert("devices", devices.collect::<Vec<Value>>());
     json.insert("space", replica.space().id().to_string());
     let mut history = replica.gatekeeper().history();
-    json.insert("heads", ids(&history.heads()));
+    json.insert("heads", ids_to_json(&history.heads()));
     let revoked = history.revokes().into_iter().map(|(key, account, event)| {
         Value::from(Object::from([
             ("key", Value::from(key)),
@@ -95,18 +101,21 @@ fn as_json(replica: &Replica, state: &State) -> Object {
         });
     json.insert("forks", forks.collect::<Vec<Value>>());
     drop(history);
-    let held = replica.space().space_keys().map(|key| key.key_id().into());
-    json.insert("heldKeys", held.collect::<Vec<Value>>());
-    json.insert("malformedKeys", ids(&replica.malformed_key_changes()));
+    let key_ids = replica.space().space_keys().map(|key| key.key_id().into());
+    json.insert("heldKeys", key_ids.collect::<Vec<Value>>());
+    json.insert(
+        "malformedKeys",
+        ids_to_json(&replica.malformed_key_changes()),
+    );
     json
 }
 
-fn ids(ids: &[ContentId]) -> Vec<Value> {
-    ids.iter().map(|id| id.to_string().into()).collect()
+fn ids_to_json(ids_to_json: &[ContentId]) -> Vec<Value> {
+    ids_to_json.iter().map(|id| id.to_string().into()).collect()
 }
 
-/// Founders and everyone with a role, each with its roles.
-fn members_of(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
+/// Maps every founder and role holder to its roles.
+fn member_roles(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     let founders = state.founders.iter().map(|founder| (founder, Vec::new()));
     let mut members: BTreeMap<&Text, Vec<&Text>> = founders.collect();
     for (account, roles) in &state.assigned {
@@ -115,52 +124,65 @@ fn members_of(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     members
 }
 
-fn members(state: &State, own: &Did, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    let members = members_of(state);
-    heading(out, "Members", members.is_empty())?;
+fn print_members(
+    state: &State,
+    own_account: &Did,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
+    let members = member_roles(state);
+    print_heading(out, "Members", members.is_empty())?;
     for (account, roles) in members {
         let is_founder = state.founders.contains(account);
         let founder = is_founder.then(|| "founder".to_owned());
-        let roles = founder.into_iter().chain(roles.into_iter().map(role_shown));
+        let roles = founder
+            .into_iter()
+            .chain(roles.into_iter().map(display_role));
         let roles = roles.collect::<Vec<_>>().join(", ");
-        let is_own = *account == own.to_string().as_str();
-        let own = if is_own { " (this member)" } else { "" };
-        writeln!(out, "  {}  {roles}{own}", shown(account))?;
+        let is_own = *account == own_account.to_string().as_str();
+        let marker = if is_own { " (this member)" } else { "" };
+        writeln!(out, "  {}  {roles}{marker}", display_text(account))?;
     }
     Ok(())
 }
 
-fn roles(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    heading(out, "Roles", state.roles.is_empty())?;
+fn print_roles(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+    print_heading(out, "Roles", state.roles.is_empty())?;
     for (role, definitions) in &state.roles {
-        let rivals = match definitions.len() {
+        let conflict_note = match definitions.len() {
             1 => String::new(),
-            some => {
-                format!(" ({some} conflicting definitions; only permissions common to all apply)")
+            count => {
+                format!(" ({count} conflicting definitions; only permissions common to all apply)")
             }
         };
-        writeln!(out, "  {}{rivals}", shown(role))?;
+        writeln!(out, "  {}{conflict_note}", display_text(role))?;
         for definition in definitions {
-            define(definition, out)?;
+            print_role_definition(definition, out)?;
         }
     }
     Ok(())
 }
 
-fn define(definition: &RoleState, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_role_definition(
+    definition: &RoleState,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
     if let Some(title) = &definition.title {
-        writeln!(out, "    {:?}", shown(title))?;
+        writeln!(out, "    {:?}", display_text(title))?;
     }
     for grant in &definition.grants {
         // The canonical form of a grant is always UTF-8.
         writeln!(
             out,
             "    {}",
-            plain(&String::from_utf8_lossy(&grant.canonical))
+            escape_control(&String::from_utf8_lossy(&grant.canonical))
         )?;
     }
     for nested in &definition.nests {
-        writeln!(out, "    includes the permissions of {}", plain(nested))?;
+        writeln!(
+            out,
+            "    includes the permissions of {}",
+            escape_control(nested)
+        )?;
     }
     if let Some(by) = &definition.by {
         writeln!(out, "    defined by {by}")?;
@@ -168,65 +190,78 @@ fn define(definition: &RoleState, out: &mut (dyn Write + Send)) -> anyhow::Resul
     Ok(())
 }
 
-fn invites(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    heading(out, "Invites", state.invites.is_empty())?;
+fn print_invites(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+    print_heading(out, "Invites", state.invites.is_empty())?;
     for (key, invite) in &state.invites {
-        let how = if invite.open { "open" } else { "closed" };
-        writeln!(out, "  {}  {}, {how}", shown(key), shown(&invite.role))?;
+        let status = if invite.open { "open" } else { "closed" };
+        writeln!(
+            out,
+            "  {}  {}, {status}",
+            display_text(key),
+            display_text(&invite.role)
+        )?;
     }
     Ok(())
 }
 
-fn keys(state: &State, replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_space_keys(
+    state: &State,
+    replica: &Replica,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
     if state.keys.is_empty() {
         return Ok(());
     }
-    heading(out, "Keys", false)?;
+    print_heading(out, "Keys", false)?;
     let malformed = replica.malformed_key_changes();
-    for (place, key) in state.keys.iter().enumerate() {
-        let held = key.key_id.as_str();
-        let held = held.and_then(|key_id| replica.space().held_key(key_id));
-        let held = if held.is_some() {
+    for (index, key) in state.keys.iter().enumerate() {
+        let key_id = key.key_id.as_str();
+        let local_key = key_id.and_then(|key_id| replica.space().key_by_id(key_id));
+        let location = if local_key.is_some() {
             "on this device"
         } else {
             "not on this device"
         };
-        let is_last = place + 1 == state.keys.len();
+        let is_last = index + 1 == state.keys.len();
         let current = if is_last { ", current" } else { "" };
         let malformed = match malformed.contains(&key.event) {
             true => ", malformed: earlier keys cannot be decrypted, so change the key again",
             false => "",
         };
-        writeln!(out, "  {}  {held}{current}{malformed}", shown(&key.key_id))?;
+        writeln!(
+            out,
+            "  {}  {location}{current}{malformed}",
+            display_text(&key.key_id)
+        )?;
     }
     Ok(())
 }
 
-/// The keys this account signed with, as far as is held here, and this device's: what
-/// `key revoke` takes.
-fn own_keys_of(replica: &Replica) -> BTreeSet<String> {
+/// Returns this device's key and every key that signed a stored version for this account. These are
+/// the keys that `key revoke` accepts.
+fn signing_keys(replica: &Replica) -> BTreeSet<String> {
     let account = replica.device().account().did();
-    let held = replica.holdings().versions();
-    let own = held.filter(|version| root_of(version) == Some(account));
+    let versions = replica.store().versions();
+    let own = versions.filter(|version| author_account(version) == Some(account));
     let own = own.filter_map(|version| Some(version.author().as_str()?.to_owned()));
     own.chain([replica.device().did().to_string()]).collect()
 }
 
-fn own_keys(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    heading(out, "Signing keys of this account", false)?;
+fn print_signing_keys(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+    print_heading(out, "Signing keys of this account", false)?;
     let device = replica.device().did().to_string();
-    for key in own_keys_of(replica) {
-        let this = if key == device { "  (this device)" } else { "" };
-        writeln!(out, "  {key}{this}")?;
+    for key in signing_keys(replica) {
+        let marker = if key == device { "  (this device)" } else { "" };
+        writeln!(out, "  {key}{marker}")?;
     }
     Ok(())
 }
 
-fn network(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_network(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
     if !state.relays.is_empty() {
-        heading(out, "Relays", false)?;
+        print_heading(out, "Relays", false)?;
         for relay in &state.relays {
-            writeln!(out, "  {}", shown(relay))?;
+            writeln!(out, "  {}", display_text(relay))?;
         }
     }
     if !state.keepers.is_empty() {
@@ -234,61 +269,79 @@ fn network(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
             None => String::new(),
             Some(copies) => format!(" (copies: {copies})"),
         };
-        heading(out, &format!("Keepers{copies}"), false)?;
+        print_heading(out, &format!("Keepers{copies}"), false)?;
         for keeper in &state.keepers {
-            writeln!(out, "  {}  {}", shown(&keeper.did), shown(&keeper.name))?;
+            writeln!(
+                out,
+                "  {}  {}",
+                display_text(&keeper.did),
+                display_text(&keeper.name)
+            )?;
         }
     }
     if !state.successors.is_empty() {
-        heading(out, "Successors", false)?;
+        print_heading(out, "Successors", false)?;
         for (space, by) in &state.successors {
-            let by: Vec<String> = by.iter().map(shown).collect();
-            writeln!(out, "  {}  named by {}", shown(space), by.join(", "))?;
+            let by: Vec<String> = by.iter().map(display_text).collect();
+            writeln!(out, "  {}  named by {}", display_text(space), by.join(", "))?;
         }
     }
     Ok(())
 }
 
-/// Keys that were revoked, and lines proven forked.
-fn taken_back(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+/// Prints revoked keys and proven forks.
+fn print_revocations_and_forks(
+    replica: &Replica,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
     let (revoked, forks) = {
         let mut history = replica.gatekeeper().history();
         (history.revokes(), history.forks())
     };
     if !revoked.is_empty() {
-        heading(out, "Revoked keys", false)?;
+        print_heading(out, "Revoked keys", false)?;
         for (key, account, _) in revoked {
-            writeln!(out, "  {}  of {}", shown(&key), shown(&account))?;
+            writeln!(
+                out,
+                "  {}  of {}",
+                display_text(&key),
+                display_text(&account)
+            )?;
         }
     }
     if !forks.is_empty() {
-        heading(out, "Forked lines", false)?;
+        print_heading(out, "Forked lines", false)?;
         for (key, collection, from, _) in forks {
             writeln!(
                 out,
                 "  {}  {} from position {from}",
-                shown(&key),
-                shown(&collection)
+                display_text(&key),
+                display_text(&collection)
             )?;
         }
     }
     Ok(())
 }
 
-fn heading(out: &mut (dyn Write + Send), heading: &str, is_none: bool) -> anyhow::Result<()> {
-    let none = if is_none { ": none" } else { "" };
-    Ok(writeln!(out, "{heading}{none}")?)
+fn print_heading(
+    out: &mut (dyn Write + Send),
+    print_heading: &str,
+    is_empty: bool,
+) -> anyhow::Result<()> {
+    let suffix = if is_empty { ": none" } else { "" };
+    Ok(writeln!(out, "{print_heading}{suffix}")?)
 }
 
-/// A role an account has. One may be called `founder`, and makes nobody one.
-fn role_shown(role: &Text) -> String {
+/// Formats a role name. A role called `founder` is marked, because it does not make its holder a
+/// founder.
+fn display_role(role: &Text) -> String {
     match *role == "founder" {
         true => "founder (role name only)".to_owned(),
-        false => shown(role),
+        false => display_text(role),
     }
 }
 
-/// What a stranger wrote, with control characters escaped.
-fn shown(text: &Text) -> String {
-    plain(text.as_str().unwrap_or("(unreadable)"))
+/// Formats untrusted text with control characters escaped.
+fn display_text(text: &Text) -> String {
+    escape_control(text.as_str().unwrap_or("(unreadable)"))
 }

@@ -1,4 +1,4 @@
-//! Moving in: a new account, or another device's space card.
+//! `holdfast member init` and `join`: creates an account, or adds a space from a card or an invite.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
 use super::hosts::uses_hosts;
-use super::{invites, name, print_json, visibility};
+use super::{display_name, invites, print_json, visibility_label};
 use crate::entry::SpaceEntry;
 use crate::folder::{FolderError, MemberFolder, read_object};
 use crate::identity::Account;
@@ -44,7 +44,7 @@ pub(super) fn init(
     let mut randomness = SystemRandomness;
     let account = Account::new(&mut randomness)?;
     let folder = MemberFolder::init(path, account, &mut randomness)?;
-    tell(&folder, path, args.json, out)
+    print_account(&folder, path, args.json, out)
 }
 
 pub(super) fn join(
@@ -52,7 +52,7 @@ pub(super) fn join(
     args: &JoinArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    if let Some(invite) = invites::invite_given(&args.card)? {
+    if let Some(invite) = invites::read_invite_arg(&args.card)? {
         return join_by_invite(path, &invite, args, out);
     }
     let card = read_object(&args.card, "a space card as JSON")?;
@@ -63,26 +63,26 @@ pub(super) fn join(
             let seed = seed
                 .as_str()
                 .and_then(|seed| base64url::decode_exact(seed).ok());
-            Some(Account::from_seed(seed.ok_or(SpaceError::Card)?))
+            Some(Account::from_seed(seed.ok_or(SpaceError::InvalidCard)?))
         }
     };
-    let folder = folder_of(path, account)?;
-    take_nodes(&mut entry, args)?;
-    if take_in(&folder, &mut entry)? {
-        return tell_known(&entry, args.json, out);
+    let folder = open_or_init_folder(path, account)?;
+    add_nodes(&mut entry, args)?;
+    if add_or_merge_space(&folder, &mut entry)? {
+        return print_merged(&entry, args.json, out);
     }
     if args.json {
-        let joined = Object::from([
+        let summary = Object::from([
             ("space", Value::from(entry.space.id().to_string())),
             ("account", Value::from(folder.account().did().to_string())),
         ]);
-        return print_json(out, &joined);
+        return print_json(out, &summary);
     }
     writeln!(
         out,
         "Joined {:?}, a {} space",
-        name(&entry),
-        visibility(&entry)
+        display_name(&entry),
+        visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
     writeln!(out, "  as       {}", folder.account().did())?;
@@ -93,8 +93,9 @@ pub(super) fn join(
     Ok(())
 }
 
-/// A text this short, in bytes, was meant as a file's name: an invite holds a constitution.
-const SHORTER_THAN_AN_INVITE: usize = 200;
+/// Input shorter than this many bytes was probably meant as a file name, because an invite contains
+/// a whole constitution.
+const MIN_INVITE_LEN: usize = 200;
 
 fn join_by_invite(
     path: &Path,
@@ -102,84 +103,91 @@ fn join_by_invite(
     args: &JoinArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut entry = match invites::entry_of(invite) {
+    let mut entry = match invites::entry_from_invite(invite) {
         Ok(entry) => entry,
         Err(error) if args.card.exists() => {
             return Err(error.context(args.card.display().to_string()));
         }
-        Err(error) if invite.len() < SHORTER_THAN_AN_INVITE => {
+        Err(error) if invite.len() < MIN_INVITE_LEN => {
             return Err(error.context(format!("file {invite:?} not found")));
         }
         Err(error) => return Err(error),
     };
-    take_nodes(&mut entry, args)?;
-    let folder = folder_of(path, None)?;
-    if take_in(&folder, &mut entry)? {
-        return tell_known(&entry, args.json, out);
+    add_nodes(&mut entry, args)?;
+    let folder = open_or_init_folder(path, None)?;
+    if add_or_merge_space(&folder, &mut entry)? {
+        return print_merged(&entry, args.json, out);
     }
-    invites::tell_invited(&folder, &entry, args.json, out)
+    invites::print_invited(&folder, &entry, args.json, out)
 }
 
-/// Takes a space in, or what is new of one that is in the folder: keys, hosts and the secret of an
-/// invite. True in the second case: a member that was away while the key changed gets back in by
-/// another's invite or card.
-fn take_in(folder: &MemberFolder, entry: &mut SpaceEntry) -> anyhow::Result<bool> {
-    let known = match folder.space(entry.space.id()) {
+/// Adds a space to the folder, or merges its keys, hosts and invite secret into the existing entry.
+/// Returns `true` if the space already existed.
+///
+/// Merging lets a member that was offline during a key change regain access with another member's
+/// invite or card.
+fn add_or_merge_space(folder: &MemberFolder, entry: &mut SpaceEntry) -> anyhow::Result<bool> {
+    let existing = match folder.space(entry.space.id()) {
         Err(FolderError::NoSpace(_)) => {
             folder.add_entry(entry)?;
             return Ok(false);
         }
-        known => known?,
+        existing => existing?,
     };
-    let given = std::mem::replace(entry, known);
-    for key in given.space.space_keys() {
-        entry.space.hold_key(key.clone());
+    let incoming = std::mem::replace(entry, existing);
+    for key in incoming.space.space_keys() {
+        entry.space.add_key(key.clone());
     }
-    let new = given.nodes.into_iter();
+    let new = incoming.nodes.into_iter();
     entry.nodes.extend(
         new.filter(|node| !entry.nodes.contains(node))
             .collect::<Vec<_>>(),
     );
-    let new = given.invited_nodes.into_iter();
+    let new = incoming.invited_nodes.into_iter();
     let new = new.filter(|node| !entry.invited_nodes.contains(node));
     entry.invited_nodes.extend(new.collect::<Vec<_>>());
-    entry.invite_secret = given.invite_secret.or(entry.invite_secret);
+    entry.invite_secret = incoming.invite_secret.or(entry.invite_secret);
     folder.save_space(entry)?;
     Ok(true)
 }
 
-fn tell_known(entry: &SpaceEntry, json: bool, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_merged(
+    entry: &SpaceEntry,
+    json: bool,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
     let keys = entry.space.space_keys().count();
     if json {
-        let known = Object::from([
+        let summary = Object::from([
             ("space", Value::from(entry.space.id().to_string())),
             ("keys", Value::from(keys as u64)),
         ]);
-        return print_json(out, &known);
+        return print_json(out, &summary);
     }
     writeln!(
         out,
         "Already a member of {:?}; merged any new keys and hosts (keys: {keys}).",
-        name(entry)
+        display_name(entry)
     )?;
     Ok(writeln!(out, "Next: `holdfast member sync`")?)
 }
 
-/// Adds the hosts that were given, once all are node URLs.
-fn take_nodes(entry: &mut SpaceEntry, args: &JoinArgs) -> anyhow::Result<()> {
+/// Adds the `--node` arguments to the entry and validates all of its node URLs.
+fn add_nodes(entry: &mut SpaceEntry, args: &JoinArgs) -> anyhow::Result<()> {
     for node in &args.node {
         if !entry.nodes.contains(node) {
             entry.nodes.push(node.clone());
         }
     }
     for node in &entry.nodes {
-        super::syncing::node_url(node)?;
+        super::sync::parse_node_url(node)?;
     }
     Ok(())
 }
 
-/// The folder at `path`; one for `account`, or a new account, where nobody lives there.
-fn folder_of(path: &Path, account: Option<Account>) -> anyhow::Result<MemberFolder> {
+/// Opens the folder at `path`. If it has no account yet, initializes it with `account` or a new
+/// one.
+fn open_or_init_folder(path: &Path, account: Option<Account>) -> anyhow::Result<MemberFolder> {
     match MemberFolder::open(path) {
         Err(FolderError::NoAccount(_)) => {
             let mut randomness = SystemRandomness;
@@ -191,8 +199,9 @@ fn folder_of(path: &Path, account: Option<Account>) -> anyhow::Result<MemberFold
         }
         folder => {
             let folder = folder?;
-            let is_other = account.is_some_and(|other| other.did() != folder.account().did());
-            if is_other {
+            let is_other_account =
+                account.is_some_and(|other| other.did() != folder.account().did());
+            if is_other_account {
                 anyhow::bail!(
                     "the card belongs to a different account than {}: join with another --folder",
                     path.display()
@@ -203,7 +212,7 @@ fn folder_of(path: &Path, account: Option<Account>) -> anyhow::Result<MemberFold
     }
 }
 
-fn tell(
+fn print_account(
     folder: &MemberFolder,
     path: &Path,
     json: bool,
@@ -211,11 +220,11 @@ fn tell(
 ) -> anyhow::Result<()> {
     let (account, device) = (folder.account().did(), folder.device().did());
     if json {
-        let made = Object::from([
+        let summary = Object::from([
             ("account", Value::from(account.to_string())),
             ("device", Value::from(device.to_string())),
         ]);
-        return print_json(out, &made);
+        return print_json(out, &summary);
     }
     writeln!(out, "Created an account and a device in {}", path.display())?;
     writeln!(out, "  account  {account}")?;

@@ -1,14 +1,14 @@
-//! Defining collections (02 §6).
+//! `holdfast member define`: defines a collection (02 §6).
 
 use std::io::Write;
 
 use anyhow::Context;
 use clap::Args;
-use minca_record::definition::{DEFINITION_KEY, read_definition};
+use minca_record::definition::{DEFINITION_KEY_PREFIX, parse_definition};
 
-use super::WhichSpace;
-use super::changing::{Changing, Deed};
-use super::records::body;
+use super::SpaceSelector;
+use super::access_change::{Action, SpaceEditor};
+use super::records::parse_body;
 use crate::access;
 use crate::folder::MemberFolder;
 
@@ -20,7 +20,7 @@ pub struct DefineCollectionArgs {
     pub definition: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -31,13 +31,20 @@ pub(super) fn define(
     args: &DefineCollectionArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let given = body(&args.definition)?;
-    let name = given.as_object().and_then(|it| it.get("name")?.as_str());
+    let body = parse_body(&args.definition)?;
+    let name = body
+        .as_object()
+        .and_then(|object| object.get("name")?.as_str());
     let name = name.unwrap_or_default().to_owned();
-    read_definition(&format!("{DEFINITION_KEY}{name}"), &given)
+    parse_definition(&format!("{DEFINITION_KEY_PREFIX}{name}"), &body)
         .context("invalid collection definition")?;
-    let definition = given.into_object().unwrap_or_default();
-    let mut changing = Changing::open(folder, &args.which)?;
-    let deed = Deed("Defined", "defining", name);
-    changing.make(&deed, access::define_collection(definition), args.json, out)
+    let definition = body.into_object().unwrap_or_default();
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let action = Action("Defined", "defining", name);
+    editor.apply(
+        &action,
+        access::define_collection(definition),
+        args.json,
+        out,
+    )
 }

@@ -1,36 +1,37 @@
-//! How far a file is: a bar on standard error, or lines where that is no terminal.
+//! Progress output for file transfers: a bar on a terminal, plain lines otherwise.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use minca_record::files::CHUNK;
+use minca_record::files::CHUNK_SIZE;
 
-/// Of a whole, how much must come before another line tells of it.
-const LINES: u64 = 10;
+/// Number of progress lines printed over a whole transfer.
+const PROGRESS_LINES: u64 = 10;
 
-/// Tells how far a file is.
+/// Reports the progress of one file transfer.
 pub(super) struct FileProgress<'a> {
     out: &'a mut (dyn Write + Send),
     json: bool,
     bar: ProgressBar,
-    /// The bytes the file has, as stored.
+    /// The file's encrypted size in bytes.
     size: u64,
-    /// Lines told so far; `None` where none are wanted.
-    lines: Option<u64>,
-    /// Chunks that came and went over earlier connections.
-    before: usize,
+    /// Progress lines printed so far, or `None` if they are disabled.
+    lines_printed: Option<u64>,
+    /// Chunks transferred on earlier connections.
+    earlier_chunks: usize,
     chunks: usize,
-    moved: Instant,
+    last_progress_at: Instant,
 }
 
 impl<'a> FileProgress<'a> {
-    /// Of a file of `size` bytes. Lines go to `out`, unless that has JSON for a program.
+    /// Creates a reporter for a file of `size` bytes. Lines are written to `out` unless `json` is
+    /// set.
     pub(super) fn new(size: u64, json: bool, out: &'a mut (dyn Write + Send)) -> FileProgress<'a> {
-        FileProgress::with_bar_on(size, json, out, ProgressDrawTarget::stderr())
+        FileProgress::with_draw_target(size, json, out, ProgressDrawTarget::stderr())
     }
 
-    fn with_bar_on(
+    fn with_draw_target(
         size: u64,
         json: bool,
         out: &'a mut (dyn Write + Send),
@@ -39,50 +40,50 @@ impl<'a> FileProgress<'a> {
         let bar = ProgressBar::with_draw_target(Some(size), target);
         let style = ProgressStyle::with_template("  {bar:40} {bytes} of {total_bytes}, {eta} left");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        let lines = (bar.is_hidden() && !json).then_some(0);
+        let lines_printed = (bar.is_hidden() && !json).then_some(0);
         FileProgress {
             out,
             json,
             bar,
             size,
-            lines,
-            before: 0,
+            lines_printed,
+            earlier_chunks: 0,
             chunks: 0,
-            moved: Instant::now(),
+            last_progress_at: Instant::now(),
         }
     }
 
-    /// Another connection begins, and counts from nothing.
-    pub(super) fn go_on(&mut self) {
-        self.before = self.chunks;
+    /// Call this for each new connection, whose chunk count starts at zero.
+    pub(super) fn start_connection(&mut self) {
+        self.earlier_chunks = self.chunks;
     }
 
-    /// So many chunks came or went over this connection.
-    pub(super) fn show(&mut self, chunks: usize) {
-        let chunks = self.before + chunks;
+    /// Records that `chunks` chunks have been transferred on the current connection.
+    pub(super) fn update(&mut self, chunks: usize) {
+        let chunks = self.earlier_chunks + chunks;
         if chunks <= self.chunks {
             return;
         }
         self.chunks = chunks;
-        self.moved = Instant::now();
-        let at = (chunks as u64 * CHUNK).min(self.size);
-        self.bar.set_position(at);
-        let lines = at * LINES / self.size.max(1);
-        if self.lines.is_some_and(|told| told < lines) {
-            self.lines = Some(lines);
-            let (at, size) = (HumanBytes(at), HumanBytes(self.size));
-            // Who reads this no more is told by the next line that matters.
-            let _ = writeln!(self.out, "  {at} of {size}");
+        self.last_progress_at = Instant::now();
+        let position = (chunks as u64 * CHUNK_SIZE).min(self.size);
+        self.bar.set_position(position);
+        let lines = position * PROGRESS_LINES / self.size.max(1);
+        if self.lines_printed.is_some_and(|printed| printed < lines) {
+            self.lines_printed = Some(lines);
+            let (position, size) = (HumanBytes(position), HumanBytes(self.size));
+            // A closed output is reported by the next write that matters.
+            let _ = writeln!(self.out, "  {position} of {size}");
         }
     }
 
-    /// How long nothing moved.
-    pub(super) fn still_for(&self) -> Duration {
-        self.moved.elapsed()
+    /// Returns the time since the last progress.
+    pub(super) fn idle_time(&self) -> Duration {
+        self.last_progress_at.elapsed()
     }
 
-    /// Tells a line of something else, to people.
-    pub(super) fn say(&mut self, line: &str) -> std::io::Result<()> {
+    /// Prints a line above the bar, unless the output is JSON.
+    pub(super) fn println(&mut self, line: &str) -> std::io::Result<()> {
         match self.json {
             true => Ok(()),
             false => self.bar.suspend(|| writeln!(self.out, "{line}")),
@@ -101,23 +102,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_terminal_lines_tell_how_far_a_file_is() {
-        let told = |json| {
+    fn prints_progress_lines_without_a_terminal() {
+        let render = |json| {
             let mut out = Vec::new();
             let hidden = ProgressDrawTarget::hidden();
-            let mut progress = FileProgress::with_bar_on(99 * CHUNK + 1, json, &mut out, hidden);
-            (0..=50).for_each(|chunks| progress.show(chunks));
-            progress.say("Lost").unwrap();
-            progress.go_on();
-            (0..=50).for_each(|chunks| progress.show(chunks));
+            let mut progress =
+                FileProgress::with_draw_target(99 * CHUNK_SIZE + 1, json, &mut out, hidden);
+            (0..=50).for_each(|chunks| progress.update(chunks));
+            progress.println("Lost").unwrap();
+            progress.start_connection();
+            (0..=50).for_each(|chunks| progress.update(chunks));
             drop(progress);
             String::from_utf8(out).unwrap()
         };
-        let lines = told(false);
+        let lines = render(false);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines.len(), 11);
         assert_eq!((lines[4], lines[5]), ("  12.50 MiB of 24.75 MiB", "Lost"));
         assert_eq!(lines[10], "  24.75 MiB of 24.75 MiB");
-        assert_eq!(told(true), "");
+        assert_eq!(render(true), "");
     }
 }

@@ -1,4 +1,4 @@
-//! Files on the command line: written with a record, and read of one.
+//! `holdfast member file`: uploads and downloads files attached to records.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Write};
@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
+use clock::UnixTime;
 use indicatif::HumanBytes;
 use minca_record::files::{MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
 
-use super::file_errand::{Errand, Host};
 use super::file_progress::FileProgress;
+use super::file_transfer::{Transfer, TransferTarget};
 use super::records::find_key;
-use super::syncing::invited_nodes;
-use super::{WhichSpace, plain, print_json, told};
-use crate::clock::UnixTime;
+use super::sync::invited_nodes;
+use super::{SpaceSelector, escape_control, format_error, print_json};
 use crate::entry::SpaceEntry;
-use crate::files::{SealedFile, chunks_of, content_length};
+use crate::files::{SealedFile, chunks_for_range, content_length};
 use crate::folder::MemberFolder;
 use crate::replica::Replica;
 
@@ -47,7 +47,7 @@ pub struct PutArgs {
     pub timeout: u64,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -61,7 +61,7 @@ pub struct GetArgs {
     /// Output path. Repeat the command to resume an interrupted download.
     pub out: PathBuf,
     /// Download only this inclusive, zero-based byte range, such as 0-999 or 1000-.
-    #[arg(long, value_parser = read_range)]
+    #[arg(long, value_parser = parse_range)]
     pub range: Option<ByteRange>,
     /// File id or id prefix, if the record has several files.
     #[arg(long)]
@@ -71,13 +71,13 @@ pub struct GetArgs {
     pub timeout: u64,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// Bytes of a file, from the first to the last, or to its end.
+/// An inclusive byte range. Without `last` it extends to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ByteRange {
     first: u64,
@@ -100,9 +100,9 @@ async fn put(
     args: &PutArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut entry = args.which.find(folder)?;
+    let mut entry = args.selector.find(folder)?;
     let mut replica = folder.replica(&entry)?;
-    let nodes = nodes(&entry, &replica)?;
+    let nodes = host_urls(&entry, &replica)?;
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
         bail!(
@@ -117,38 +117,38 @@ async fn put(
     if !args.json {
         writeln!(out, "Wrote {}", version.key())?;
         writeln!(out, "  version  {}", version.id())?;
-        writeln!(out, "  file     {}", file.named.id)?;
+        writeln!(out, "  file     {}", file.reference.id)?;
     }
     let timeout = Duration::from_secs(args.timeout);
-    let (mut kept_by, mut failed) = (Vec::new(), Vec::new());
+    let (mut stored_on, mut failed) = (Vec::new(), Vec::new());
     for node in &nodes {
-        let mut progress = FileProgress::new(file.named.size, args.json, &mut *out);
-        let errand = Errand::Serve;
-        let host = Host {
+        let mut progress = FileProgress::new(file.reference.size, args.json, &mut *out);
+        let transfer = Transfer::Upload;
+        let target = TransferTarget {
             folder,
             entry: &mut entry,
             node,
         };
-        let served = errand.run(host, &mut replica, &file, timeout, &mut progress);
-        match served.await {
-            Ok(()) => kept_by.push(node),
-            Err(error) => failed.push(not_done(node, &error)),
+        let upload = transfer.run(target, &mut replica, &file, timeout, &mut progress);
+        match upload.await {
+            Ok(()) => stored_on.push(node),
+            Err(error) => failed.push(format_failure(node, &error)),
         }
         drop(progress);
-        if !args.json && kept_by.last() == Some(&node) {
-            writeln!(out, "Stored on {}", plain(node))?;
+        if !args.json && stored_on.last() == Some(&node) {
+            writeln!(out, "Stored on {}", escape_control(node))?;
         }
     }
     if args.json {
-        let kept_by: Vec<Value> = kept_by.iter().map(|node| node.as_str().into()).collect();
-        let written = Object::from([
+        let stored_on: Vec<Value> = stored_on.iter().map(|node| node.as_str().into()).collect();
+        let summary = Object::from([
             ("key", Value::from(version.key())),
             ("id", Value::from(version.id().to_string())),
-            ("file", Value::from(file.named.id.to_string())),
-            ("size", Value::from(file.named.size)),
-            ("keptBy", kept_by.clone().into()),
+            ("file", Value::from(file.reference.id.to_string())),
+            ("size", Value::from(file.reference.size)),
+            ("keptBy", stored_on.clone().into()),
         ]);
-        print_json(out, &written)?;
+        print_json(out, &summary)?;
     }
     if failed.is_empty() {
         return Ok(());
@@ -169,63 +169,68 @@ async fn get(
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let mut entry = args.which.find(folder)?;
+    let mut entry = args.selector.find(folder)?;
     let mut replica = folder.replica(&entry)?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
-        None => 0..content_length(file.named.size),
-        Some(range) => range.within(content_length(file.named.size))?,
+        None => 0..content_length(file.reference.size),
+        Some(range) => range.resolve(content_length(file.reference.size))?,
     };
-    let chunks = chunks_of(file.named.size, &content);
+    let chunks = chunks_for_range(file.reference.size, &content);
     let mut missing = 0;
     for index in chunks.clone() {
-        missing += u64::from(!replica.sync_mut().files_mut().has(&file.named.id, index)?);
+        missing += u64::from(
+            !replica
+                .sync_mut()
+                .files_mut()
+                .has_chunk(&file.reference.id, index)?,
+        );
     }
     if missing > 0 {
-        let size = missing * minca_record::files::CHUNK;
-        let mut progress = FileProgress::new(size.min(file.named.size), args.json, &mut *out);
+        let size = missing * minca_record::files::CHUNK_SIZE;
+        let mut progress = FileProgress::new(size.min(file.reference.size), args.json, &mut *out);
         let timeout = Duration::from_secs(args.timeout);
-        let (mut is_here, mut failed) = (false, Vec::new());
-        for node in &nodes(&entry, &replica)? {
-            let errand = Errand::Fetch(chunks.clone());
-            let host = Host {
+        let (mut is_complete, mut failed) = (false, Vec::new());
+        for node in &host_urls(&entry, &replica)? {
+            let transfer = Transfer::Download(chunks.clone());
+            let target = TransferTarget {
                 folder,
                 entry: &mut entry,
                 node,
             };
-            let fetched = errand.run(host, &mut replica, &file, timeout, &mut progress);
-            match fetched.await {
+            let download = transfer.run(target, &mut replica, &file, timeout, &mut progress);
+            match download.await {
                 Ok(()) => {
-                    is_here = true;
+                    is_complete = true;
                     break;
                 }
-                Err(error) => failed.push(not_done(node, &error)),
+                Err(error) => failed.push(format_failure(node, &error)),
             }
         }
-        if !is_here {
+        if !is_complete {
             bail!(
                 "no host provided the complete file; run the same command again to resume. {}",
                 failed.join(". ")
             );
         }
     }
-    write_out(&mut replica, &file, &content, &args.out)
+    save_to_path(&mut replica, &file, &content, &args.out)
         .with_context(|| args.out.display().to_string())?;
     let length = content.end - content.start;
     if args.json {
-        let got = Object::from([
-            ("file", Value::from(file.named.id.to_string())),
+        let summary = Object::from([
+            ("file", Value::from(file.reference.id.to_string())),
             ("bytes", Value::from(length)),
             ("fetchedChunks", Value::from(missing)),
         ]);
-        return print_json(out, &got);
+        return print_json(out, &summary);
     }
     writeln!(out, "Wrote {}, {}", args.out.display(), HumanBytes(length))?;
     Ok(())
 }
 
-/// The hosts of a space, those it was invited with too.
-fn nodes(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String>> {
+/// Returns the space's hosts, including those from an invite.
+fn host_urls(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String>> {
     let mut nodes = entry.nodes.clone();
     nodes.extend(invited_nodes(entry, replica));
     match nodes.is_empty() {
@@ -234,19 +239,23 @@ fn nodes(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String>> {
     }
 }
 
-fn not_done(node: &str, error: &anyhow::Error) -> String {
-    format!("{}: {}", plain(node), plain(&told(error)))
+fn format_failure(node: &str, error: &anyhow::Error) -> String {
+    format!(
+        "{}: {}",
+        escape_control(node),
+        escape_control(&format_error(error))
+    )
 }
 
-/// The file of a record, by the record's key or how it ends.
+/// Finds a record's file by the record's key or key suffix, and an optional file id prefix.
 fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> anyhow::Result<SealedFile> {
     let key = find_key(replica, key)?;
     let mut records = replica.records(None).into_iter();
     let record = records.find(|record| record.key == key);
     let record = record.ok_or_else(|| anyhow!("the record was deleted"))?;
-    let mut files = replica.files_of(&record.id);
-    if let Some(begins) = id {
-        files.retain(|file| file.named.id.to_string().starts_with(begins));
+    let mut files = replica.attached_files(&record.id);
+    if let Some(prefix) = id {
+        files.retain(|file| file.reference.id.to_string().starts_with(prefix));
     }
     match (files.pop(), files.is_empty()) {
         (Some(file), true) => Ok(file),
@@ -255,31 +264,33 @@ fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> anyhow::Result<S
     }
 }
 
-/// Writes content to a new file, which has its name once it is whole.
-fn write_out(
+/// Decrypts a range into a `.part` file and renames it to `path` when complete.
+fn save_to_path(
     replica: &mut Replica,
     file: &SealedFile,
     content: &Range<u64>,
     path: &Path,
 ) -> anyhow::Result<()> {
-    let mut part = path.as_os_str().to_owned();
-    part.push(".part");
-    let mut writing = || {
-        let mut into = BufWriter::new(File::create(&part)?);
-        replica.read_file(file, content, &mut into)?;
-        into.into_inner().map_err(io::IntoInnerError::into_error)?;
-        Ok(fs::rename(&part, path)?)
+    let mut part_path = path.as_os_str().to_owned();
+    part_path.push(".part");
+    let mut write = || {
+        let mut writer = BufWriter::new(File::create(&part_path)?);
+        replica.read_file(file, content, &mut writer)?;
+        writer
+            .into_inner()
+            .map_err(io::IntoInnerError::into_error)?;
+        Ok(fs::rename(&part_path, path)?)
     };
-    let written = writing();
-    if written.is_err() {
-        // What went wrong first is what is told.
-        let _ = fs::remove_file(&part);
+    let result = write();
+    if result.is_err() {
+        // Report the original error, not a cleanup failure.
+        let _ = fs::remove_file(&part_path);
     }
-    written
+    result
 }
 
-fn read_range(text: &str) -> Result<ByteRange, String> {
-    let read = || {
+fn parse_range(text: &str) -> Result<ByteRange, String> {
+    let parse = || {
         let (first, last) = text.split_once('-')?;
         let first = first.parse().ok()?;
         let last = match last {
@@ -288,12 +299,12 @@ fn read_range(text: &str) -> Result<ByteRange, String> {
         };
         Some(ByteRange { first, last })
     };
-    read().ok_or_else(|| "expected a byte range such as 0-999 or 1000-".to_owned())
+    parse().ok_or_else(|| "expected a byte range such as 0-999 or 1000-".to_owned())
 }
 
 impl ByteRange {
-    /// As offsets in a file with so many bytes; what is past its end is left out.
-    fn within(self, length: u64) -> anyhow::Result<Range<u64>> {
+    /// Converts to a half-open range, truncated to a file of `length` bytes.
+    fn resolve(self, length: u64) -> anyhow::Result<Range<u64>> {
         if self.first >= length {
             bail!(
                 "the file has {length} bytes, so offset {} is out of range",

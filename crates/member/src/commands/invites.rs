@@ -1,21 +1,21 @@
-//! Invites: making them, closing them, and joining by one (03 §7).
+//! `holdfast member invite`: creates and closes invites, and parses them for `join` (03 §7).
 
 use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use minca_access::{InvitationDraft, Invite, check_invitation, encode_invite, invite_in};
+use clock::UnixTime;
+use minca_access::{InvitationDraft, Invite, check_invitation, encode_invite, extract_invite};
 use minca_record::derive::invite_key;
 use minca_record::json::{Object, Text, Value};
 use minca_record::url::NodeUrl;
 
-use super::changing::{Changing, Deed, explained, tell_written};
-use super::{WhichSpace, name, plain, print_json, visibility};
+use super::access_change::{Action, SpaceEditor, print_written, with_hint};
+use super::{SpaceSelector, display_name, escape_control, print_json, visibility_label};
 use crate::access;
-use crate::clock::UnixTime;
 use crate::entry::SpaceEntry;
-use crate::folder::{MemberFolder, pinned};
+use crate::folder::{MemberFolder, pinned_url};
 use crate::randomness::{SystemRandomness, random_bytes};
 use crate::replica::WriteError;
 use crate::space::{Space, SpaceError};
@@ -38,7 +38,7 @@ pub struct OpenArgs {
     pub role: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -49,7 +49,7 @@ pub struct OpenArgs {
 pub struct ViewArgs {
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -62,7 +62,7 @@ pub struct CloseArgs {
     pub invite: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -85,29 +85,29 @@ fn open(
     args: &OpenArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let secret = random_bytes(&mut SystemRandomness)?;
     let key = invite_key(&secret).did().to_string();
-    let invitation = invitation(&mut changing, Some(&args.role))?;
+    let invitation = sign_invitation(&mut editor, Some(&args.role))?;
     let write = access::invite(&key, &args.role, true);
-    let deed = Deed(
+    let action = Action(
         "Opened",
         "opening",
         format!("an invite for the role {}", args.role),
     );
-    let version = deed.explained(changing.replica.write(write, UnixTime::now()))?;
+    let version = action.add_context(editor.replica.write(write, UnixTime::now()))?;
     let invite = encode_invite(&invitation, Some(&secret));
     if args.json {
-        let opened = Object::from([
+        let summary = Object::from([
             ("invite", Value::from(invite)),
             ("key", key.into()),
             ("role", args.role.as_str().into()),
             ("id", version.id().to_string().into()),
         ]);
-        return print_json(out, &opened);
+        return print_json(out, &summary);
     }
-    let done = format!("Opened an invite for the role {} with key {key}", args.role);
-    tell_written(&done, &[version], false, out)?;
+    let message = format!("Opened an invite for the role {} with key {key}", args.role);
+    print_written(&message, &[version], false, out)?;
     writeln!(out, "Keep this invite secret; anyone who has it can join:")?;
     writeln!(out, "{invite}")?;
     Ok(())
@@ -118,12 +118,12 @@ fn view(
     args: &ViewArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let invite = encode_invite(&invitation(&mut changing, None)?, None);
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let invite = encode_invite(&sign_invitation(&mut editor, None)?, None);
     if args.json {
         return print_json(out, &Object::from([("invite", invite)]));
     }
-    if changing.entry.space.is_private() {
+    if editor.entry.space.is_private() {
         writeln!(
             out,
             "Keep this invite secret; anyone who has it can read the space:"
@@ -133,20 +133,20 @@ fn view(
     Ok(())
 }
 
-/// The invitation, signed by this device.
-fn invitation(changing: &mut Changing, role: Option<&str>) -> anyhow::Result<Object> {
+/// Builds an invitation and signs it with this device's key.
+fn sign_invitation(editor: &mut SpaceEditor, role: Option<&str>) -> anyhow::Result<Object> {
     let now = UnixTime::now();
-    let note = changing.replica.note(now)?;
-    let replica = &changing.replica;
+    let note = editor.replica.note(now)?;
+    let replica = &editor.replica;
     let space = replica.space();
     let key = space.current_key();
     if space.is_private() && key.is_none() {
-        return explained(Err(WriteError::Space(SpaceError::CurrentKeyMissing)));
+        return with_hint(Err(WriteError::Space(SpaceError::CurrentKeyMissing)));
     }
     let relays = replica.gatekeeper().history().current().relays;
     let relays: Vec<&str> = relays.iter().filter_map(Text::as_str).collect();
-    // A node is named with its pin, and one without has never been met.
-    let nodes = changing.entry.nodes.iter();
+    // Invitations list only pinned nodes. An unpinned node has never been contacted.
+    let nodes = editor.entry.nodes.iter();
     let pinned = nodes.filter(|node| NodeUrl::parse(node).is_ok());
     let nodes: Vec<&str> = pinned.map(String::as_str).collect();
     let draft = InvitationDraft {
@@ -165,18 +165,18 @@ fn close(
     args: &CloseArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let given = args.invite.trim();
-    let key = match given.starts_with("did:key:") {
-        true => given.to_owned(),
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let input = args.invite.trim();
+    let key = match input.starts_with("did:key:") {
+        true => input.to_owned(),
         false => {
-            let invite = Invite::parse(invite_in(given))
+            let invite = Invite::parse(extract_invite(input))
                 .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
             let invite = invite.context(
                 "expected an invite, or its key (did:key:zDn…) as listed by `holdfast member access`",
             )?;
             ensure!(
-                invite.space.id() == changing.entry.space.id(),
+                invite.space.id() == editor.entry.space.id(),
                 "the invite is for a different space"
             );
             let Some(secret) = invite.secret else {
@@ -187,87 +187,91 @@ fn close(
             invite_key(&secret).did().to_string()
         }
     };
-    let state = changing.replica.gatekeeper().history().current();
-    let Some(opened) = state.invites.get(&Text::from(key.as_str())) else {
+    let state = editor.replica.gatekeeper().history().current();
+    let Some(existing) = state.invites.get(&Text::from(key.as_str())) else {
         bail!("unknown invite key {key}: run `holdfast member access` to list invites");
     };
-    if !opened.open {
+    if !existing.open {
         let caveat = "The invite was already closed".to_owned();
-        changing.caveats.push(caveat);
+        editor.caveats.push(caveat);
     }
-    let role = opened.role.as_str().unwrap_or_default().to_owned();
-    let deed = Deed(
+    let role = existing.role.as_str().unwrap_or_default().to_owned();
+    let action = Action(
         "Closed",
         "closing",
         format!("the invite {key} for the role {role}"),
     );
     let write = access::invite(&key, &role, false);
-    changing.make(&deed, write, args.json, out)
+    editor.apply(&action, write, args.json, out)
 }
 
-/// An invite in a file, or given as it is.
-pub(super) fn invite_given(given: &Path) -> anyhow::Result<Option<String>> {
-    if !std::fs::exists(given).unwrap_or(false) {
-        return Ok(given.to_str().map(|text| text.trim().to_owned()));
+/// Reads an invite from the file `input`, or treats `input` itself as the invite. Returns `None` if
+/// the file contains JSON, which indicates a space card.
+pub(super) fn read_invite_arg(input: &Path) -> anyhow::Result<Option<String>> {
+    if !std::fs::exists(input).unwrap_or(false) {
+        return Ok(input.to_str().map(|text| text.trim().to_owned()));
     }
-    let text = std::fs::read_to_string(given);
-    let text = text.with_context(|| format!("reading {}", given.display()))?;
+    let text = std::fs::read_to_string(input);
+    let text = text.with_context(|| format!("reading {}", input.display()))?;
     let text = text.trim();
     Ok((!text.starts_with('{')).then(|| text.to_owned()))
 }
 
-/// What an invite lets this device keep of a space.
-pub(super) fn entry_of(text: &str) -> anyhow::Result<SpaceEntry> {
-    let invitation = Invite::parse(invite_in(text))
+/// Validates an invite and converts it to a space entry.
+pub(super) fn entry_from_invite(text: &str) -> anyhow::Result<SpaceEntry> {
+    let invitation = Invite::parse(extract_invite(text))
         .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
     let invitation = invitation.context(
         "expected a space card file or an invite (as text, in a file, or in a link after `invite=`)",
     )?;
     let nodes = invitation.nodes.iter();
-    let nodes = nodes.filter_map(|url| Some(pinned(url, url.pin()?)));
+    let nodes = nodes.filter_map(|url| Some(pinned_url(url, url.pin()?)));
     Ok(SpaceEntry {
         invited_nodes: nodes.collect(),
         invite_secret: invitation.secret,
-        ..SpaceEntry::new(Space::holding(invitation.space, invitation.key), Vec::new())
+        ..SpaceEntry::new(
+            Space::with_keys(invitation.space, invitation.key),
+            Vec::new(),
+        )
     })
 }
 
-/// Tells of a space somebody invited to.
-pub(super) fn tell_invited(
+/// Prints a space that was added from an invite.
+pub(super) fn print_invited(
     folder: &MemberFolder,
     entry: &SpaceEntry,
     json: bool,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     if json {
-        let invited = Object::from([
+        let summary = Object::from([
             ("space", Value::from(entry.space.id().to_string())),
             ("account", folder.account().did().to_string().into()),
             ("joins", entry.invite_secret.is_some().into()),
         ]);
-        return print_json(out, &invited);
+        return print_json(out, &summary);
     }
     writeln!(
         out,
         "Invited to {:?}, a {} space",
-        name(entry),
-        visibility(entry)
+        display_name(entry),
+        visibility_label(entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
     writeln!(out, "  as       {}", folder.account().did())?;
     for node in &entry.invited_nodes {
-        writeln!(out, "  host     {}", plain(node))?;
+        writeln!(out, "  host     {}", escape_control(node))?;
     }
-    let then = match entry.invite_secret {
+    let next_step = match entry.invite_secret {
         Some(_) => "which completes the join once the invite has synced",
         None => "which downloads the space for reading",
     };
     match entry.nodes.is_empty() && entry.invited_nodes.is_empty() {
         true => writeln!(
             out,
-            "Next: `holdfast member sync --node <node URL>`, {then}"
+            "Next: `holdfast member sync --node <node URL>`, {next_step}"
         )?,
-        false => writeln!(out, "Next: `holdfast member sync`, {then}")?,
+        false => writeln!(out, "Next: `holdfast member sync`, {next_step}")?,
     }
     Ok(())
 }

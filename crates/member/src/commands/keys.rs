@@ -1,15 +1,17 @@
-//! Keys: a private space's, and those an account's devices sign with.
+//! `holdfast member key`: rotates and shares a private space's key, and revokes device keys.
 
 use std::io::Write;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use clock::UnixTime;
 
-use super::WhichSpace;
+use super::SpaceSelector;
+use super::access_change::{
+    Action, SpaceEditor, parse_did, print_written, warn_if_key_due, with_hint,
+};
 use super::caveats;
-use super::changing::{Changing, Deed, did, explained, tell_key_due, tell_written};
 use super::membership::ChangeArgs;
-use crate::clock::UnixTime;
 use crate::folder::MemberFolder;
 use crate::randomness::SystemRandomness;
 use crate::{access, cutoff};
@@ -35,7 +37,7 @@ pub struct RevokeArgs {
     pub without_cutoff: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -58,21 +60,21 @@ fn change(
     args: &ChangeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let deed = Deed("Changed", "changing", "the space's key".to_owned());
-    let written = deed.explained(changing.replica.change_key(UnixTime::now()))?;
-    tell_written("Changed the space's key", &written, args.json, out)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let action = Action("Changed", "changing", "the space's key".to_owned());
+    let written = action.add_context(editor.replica.change_key(UnixTime::now()))?;
+    print_written("Changed the space's key", &written, args.json, out)?;
     if args.json {
         return Ok(());
     }
-    let without = changing.replica.readers_without_box().len();
-    if without > 0 {
+    let missing = editor.replica.readers_without_box().len();
+    if missing > 0 {
         writeln!(
             out,
-            "Readers without the new key: {without}. They receive it at a sync after they publish a member key."
+            "Readers without the new key: {missing}. They receive it at a sync after they publish a member key."
         )?;
     }
-    tell_key_due(&changing.replica, out)
+    warn_if_key_due(&editor.replica, out)
 }
 
 fn share(
@@ -80,17 +82,17 @@ fn share(
     args: &ChangeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let written = explained(changing.replica.share_key(UnixTime::now()))?;
-    let done = match written.len() {
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let written = with_hint(editor.replica.share_key(UnixTime::now()))?;
+    let message = match written.len() {
         0 => "Every reader that has published a member key has the current key.".to_owned(),
-        some => format!("Shared the current key with {some} more readers"),
+        count => format!("Shared the current key with {count} more readers"),
     };
     if written.is_empty() && !args.json {
-        writeln!(out, "{done}")?;
+        writeln!(out, "{message}")?;
         return Ok(());
     }
-    tell_written(&done, &written, args.json, out)
+    print_written(&message, &written, args.json, out)
 }
 
 fn revoke(
@@ -98,10 +100,10 @@ fn revoke(
     args: &RevokeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let key = did(&args.key)?;
-    let mut changing = Changing::open(folder, &args.which)?;
+    let key = parse_did(&args.key)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let account = folder.account().did();
-    if let Some(owner) = caveats::owner_of(&changing.replica, &key, &account) {
+    if let Some(owner) = caveats::foreign_key_owner(&editor.replica, &key, &account) {
         bail!(
             "only this account's keys can be revoked, and {key} is {}",
             match owner == key {
@@ -110,19 +112,19 @@ fn revoke(
             }
         );
     }
-    let caveat = caveats::of_revoking(&changing.replica, &key, &account);
-    changing.caveats.extend(caveat);
+    let caveat = caveats::for_revocation(&editor.replica, &key, &account);
+    editor.caveats.extend(caveat);
     let cutoff = match args.without_cutoff {
         true => Default::default(),
-        false => cutoff::of_key(&changing.replica, &key),
+        false => cutoff::for_key(&editor.replica, &key),
     };
     let write = access::revoke(&key, &account, cutoff);
-    let deed = Deed("Revoked", "revoking", key.to_string());
+    let action = Action("Revoked", "revoking", key.to_string());
     if key == folder.device().did() {
-        // Whether the account may is asked before its key is left.
-        deed.explained(changing.replica.ask(write.clone(), UnixTime::now()))?;
-        folder.take_fresh_key(&mut SystemRandomness)?;
-        changing.replica.use_device(folder.device());
+        // Check that the revocation is allowed before discarding the current key.
+        action.add_context(editor.replica.prepare(write.clone(), UnixTime::now()))?;
+        folder.rotate_device_key(&mut SystemRandomness)?;
+        editor.replica.set_device(folder.device());
         if !args.json {
             writeln!(
                 out,
@@ -130,5 +132,5 @@ fn revoke(
             )?;
         }
     }
-    changing.make(&deed, write, args.json, out)
+    editor.apply(&action, write, args.json, out)
 }

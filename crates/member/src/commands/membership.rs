@@ -1,15 +1,17 @@
-//! Who is in a space: removing, leaving, stepping down, and where a space goes on.
+//! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `prove-forks`.
 
 use std::io::Write;
 
 use anyhow::ensure;
 use clap::Args;
+use clock::UnixTime;
 
-use super::WhichSpace;
+use super::SpaceSelector;
+use super::access_change::{
+    Action, SpaceEditor, parse_account, parse_space_id, print_written, with_hint,
+};
 use super::caveats;
-use super::changing::{Changing, Deed, account, explained, space_id, tell_written};
 use crate::access;
-use crate::clock::UnixTime;
 use crate::folder::MemberFolder;
 use crate::{cutoff, forks};
 
@@ -23,7 +25,7 @@ pub struct RemoveArgs {
     pub without_cutoff: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -34,7 +36,7 @@ pub struct RemoveArgs {
 pub struct ChangeArgs {
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -47,7 +49,7 @@ pub struct SucceedArgs {
     pub successor: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -58,19 +60,19 @@ pub(super) fn remove(
     args: &RemoveArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let account = account(folder, &args.account)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let account = parse_account(folder, &args.account)?;
     ensure!(
         account != folder.account().did(),
         "cannot remove your own account: use `holdfast member leave`"
     );
     let cutoff = match args.without_cutoff {
         true => Default::default(),
-        false => cutoff::of_account(&changing.replica, &account),
+        false => cutoff::for_account(&editor.replica, &account),
     };
     let write = access::remove(&account.to_string(), cutoff);
-    let deed = Deed("Removed", "removing", account.to_string());
-    changing.make(&deed, write, args.json, out)
+    let action = Action("Removed", "removing", account.to_string());
+    editor.apply(&action, write, args.json, out)
 }
 
 pub(super) fn leave(
@@ -78,23 +80,23 @@ pub(super) fn leave(
     args: &ChangeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let account = folder.account().did();
     ensure!(
-        changing
+        editor
             .replica
             .readers()
             .iter()
             .any(|reader| *reader != account),
         "cannot leave a space that has no other members"
     );
-    let state = changing.replica.gatekeeper().history().current();
-    let caveat = caveats::of_founder_going(&state, &account);
-    changing.caveats.extend(caveat);
-    let cutoff = cutoff::of_account(&changing.replica, &account);
+    let state = editor.replica.gatekeeper().history().current();
+    let caveat = caveats::for_departing_founder(&state, &account);
+    editor.caveats.extend(caveat);
+    let cutoff = cutoff::for_account(&editor.replica, &account);
     let write = access::remove(&account.to_string(), cutoff);
-    let deed = Deed("Left", "leaving", "the space".to_owned());
-    changing.make(&deed, write, args.json, out)
+    let action = Action("Left", "leaving", "the space".to_owned());
+    editor.apply(&action, write, args.json, out)
 }
 
 pub(super) fn step_down(
@@ -102,15 +104,15 @@ pub(super) fn step_down(
     args: &ChangeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let account = folder.account().did();
-    let state = changing.replica.gatekeeper().history().current();
-    let caveat = caveats::of_founder_going(&state, &account);
-    changing.caveats.extend(caveat);
-    let cutoff = cutoff::of_account(&changing.replica, &account);
+    let state = editor.replica.gatekeeper().history().current();
+    let caveat = caveats::for_departing_founder(&state, &account);
+    editor.caveats.extend(caveat);
+    let cutoff = cutoff::for_account(&editor.replica, &account);
     let write = access::step_down(&account.to_string(), cutoff);
-    let deed = Deed("Stepped down", "stepping down", "as a founder".to_owned());
-    changing.make(&deed, write, args.json, out)
+    let action = Action("Stepped down", "stepping down", "as a founder".to_owned());
+    editor.apply(&action, write, args.json, out)
 }
 
 pub(super) fn succeed(
@@ -118,14 +120,14 @@ pub(super) fn succeed(
     args: &SucceedArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let successor = space_id(&args.successor)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let successor = parse_space_id(&args.successor)?;
     ensure!(
-        successor != changing.entry.space.id(),
+        successor != editor.entry.space.id(),
         "a space cannot be its own successor"
     );
-    let deed = Deed("Named", "naming", format!("{successor} as successor"));
-    changing.make(&deed, access::succeed(successor), args.json, out)
+    let action = Action("Named", "naming", format!("{successor} as successor"));
+    editor.apply(&action, access::succeed(successor), args.json, out)
 }
 
 pub(super) fn prove_forks(
@@ -133,21 +135,25 @@ pub(super) fn prove_forks(
     args: &ChangeArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let found = forks::unproven(&changing.replica);
-    if found.is_empty() {
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let unproven = forks::find_unproven(&editor.replica);
+    if unproven.is_empty() {
         if !args.json {
             writeln!(out, "No unproven forks found.")?;
         }
         return Ok(());
     }
-    let proofs = explained(forks::prove(&mut changing.replica, &found, UnixTime::now()))?;
-    let told: Vec<String> = found
+    let proofs = with_hint(forks::prove(
+        &mut editor.replica,
+        &unproven,
+        UnixTime::now(),
+    ))?;
+    let messages: Vec<String> = unproven
         .iter()
         .map(|fork| {
             let (writer, collection, from) = (fork.writer, &fork.collection, fork.from);
             format!("Proved that {writer} forked its line in {collection} at position {from}")
         })
         .collect();
-    tell_written(&told.join("; "), &proofs, args.json, out)
+    print_written(&messages.join("; "), &proofs, args.json, out)
 }

@@ -1,24 +1,25 @@
-//! `holdfast member …`: a device on the command line.
+//! The `holdfast member` command-line client: argument definitions, dispatch and shared output
+//! helpers.
 
 mod access;
+mod access_change;
 mod account;
 mod caveats;
-mod changing;
 mod definitions;
-mod file_errand;
 mod file_progress;
+mod file_transfer;
 mod files;
 mod hosts;
 mod invites;
 mod keys;
-mod level;
+mod maintenance;
 mod membership;
 mod network;
 mod records;
 mod roles;
 mod spaces;
-mod syncing;
-mod upkeep;
+mod sync;
+mod sync_space;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ use minca_record::json::Object;
 use crate::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::replica::{Record, Replica};
-use changing::space_id;
+use access_change::parse_space_id;
 
 pub use access::AccessArgs;
 pub use account::{InitArgs, JoinArgs};
@@ -44,7 +45,7 @@ pub use network::{KeepersArgs, RelaysArgs};
 pub use records::{DeleteArgs, EditArgs, ListArgs, WriteArgs};
 pub use roles::{AssignArgs, DefineArgs, LeaveRoleArgs, RoleCommand, UnassignArgs};
 pub use spaces::{CardArgs, FoundArgs, SpaceArgs, SpacesArgs};
-pub use syncing::{SyncArgs, node_url};
+pub use sync::{SyncArgs, parse_node_url};
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
@@ -122,43 +123,51 @@ pub enum MemberCommand {
     ProveForks(ChangeArgs),
 }
 
-/// Runs a command; what it tells goes to `out`.
+/// Runs a command and writes its output to `out`.
 ///
 /// # Errors
-/// Whatever went wrong, for people to read.
+/// Returns a user-facing error if the command fails.
 pub async fn run(args: MemberArgs, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
     let folder = args.folder.as_path();
     match args.command {
         MemberCommand::Init(init) => account::init(folder, &init, out),
         MemberCommand::Join(join) => account::join(folder, &join, out),
-        MemberCommand::Found(found) => spaces::found(&open(folder)?, &found, out),
-        MemberCommand::Spaces(list) => spaces::list(&open(folder)?, &list, out),
-        MemberCommand::Space(space) => spaces::show(&open(folder)?, &space, out),
-        MemberCommand::Card(card) => spaces::card(&open(folder)?, &card, out),
-        MemberCommand::Write(write) => records::write(&open(folder)?, write, out),
-        MemberCommand::Edit(edit) => records::edit(&open(folder)?, edit, out),
-        MemberCommand::Delete(delete) => records::delete(&open(folder)?, &delete, out),
-        MemberCommand::List(list) => records::list(&open(folder)?, &list, out),
-        MemberCommand::Define(define) => definitions::define(&open(folder)?, &define, out),
-        MemberCommand::File(file) => files::run(&open(folder)?, &file, out).await,
-        // On the heap, since all others would be as large.
-        MemberCommand::Sync(sync) => Box::pin(syncing::sync(&mut open(folder)?, &sync, out)).await,
-        MemberCommand::Host(host) => Box::pin(hosts::run(&mut open(folder)?, &host, out)).await,
-        MemberCommand::Access(access) => access::show(&open(folder)?, &access, out),
-        MemberCommand::Role(role) => roles::run(&open(folder)?, &role, out),
-        MemberCommand::Invite(invite) => invites::run(&open(folder)?, &invite, out),
-        MemberCommand::Remove(remove) => membership::remove(&open(folder)?, &remove, out),
-        MemberCommand::Leave(leave) => membership::leave(&open(folder)?, &leave, out),
-        MemberCommand::StepDown(args) => membership::step_down(&open(folder)?, &args, out),
-        MemberCommand::Key(key) => keys::run(&mut open(folder)?, &key, out),
-        MemberCommand::Relays(relays) => network::relays(&open(folder)?, &relays, out),
-        MemberCommand::Keepers(keepers) => network::keepers(&open(folder)?, &keepers, out),
-        MemberCommand::Succeed(succeed) => membership::succeed(&open(folder)?, &succeed, out),
-        MemberCommand::ProveForks(args) => membership::prove_forks(&open(folder)?, &args, out),
+        MemberCommand::Found(found) => spaces::found(&open_folder(folder)?, &found, out),
+        MemberCommand::Spaces(list) => spaces::list(&open_folder(folder)?, &list, out),
+        MemberCommand::Space(space) => spaces::show(&open_folder(folder)?, &space, out),
+        MemberCommand::Card(card) => spaces::card(&open_folder(folder)?, &card, out),
+        MemberCommand::Write(write) => records::write(&open_folder(folder)?, write, out),
+        MemberCommand::Edit(edit) => records::edit(&open_folder(folder)?, edit, out),
+        MemberCommand::Delete(delete) => records::delete(&open_folder(folder)?, &delete, out),
+        MemberCommand::List(list) => records::list(&open_folder(folder)?, &list, out),
+        MemberCommand::Define(define) => definitions::define(&open_folder(folder)?, &define, out),
+        MemberCommand::File(file) => files::run(&open_folder(folder)?, &file, out).await,
+        // Boxed so that these large futures do not inflate every other command's.
+        MemberCommand::Sync(sync) => {
+            Box::pin(sync::sync(&mut open_folder(folder)?, &sync, out)).await
+        }
+        MemberCommand::Host(host) => {
+            Box::pin(hosts::run(&mut open_folder(folder)?, &host, out)).await
+        }
+        MemberCommand::Access(access) => access::show(&open_folder(folder)?, &access, out),
+        MemberCommand::Role(role) => roles::run(&open_folder(folder)?, &role, out),
+        MemberCommand::Invite(invite) => invites::run(&open_folder(folder)?, &invite, out),
+        MemberCommand::Remove(remove) => membership::remove(&open_folder(folder)?, &remove, out),
+        MemberCommand::Leave(leave) => membership::leave(&open_folder(folder)?, &leave, out),
+        MemberCommand::StepDown(args) => membership::step_down(&open_folder(folder)?, &args, out),
+        MemberCommand::Key(key) => keys::run(&mut open_folder(folder)?, &key, out),
+        MemberCommand::Relays(relays) => network::relays(&open_folder(folder)?, &relays, out),
+        MemberCommand::Keepers(keepers) => network::keepers(&open_folder(folder)?, &keepers, out),
+        MemberCommand::Succeed(succeed) => {
+            membership::succeed(&open_folder(folder)?, &succeed, out)
+        }
+        MemberCommand::ProveForks(args) => {
+            membership::prove_forks(&open_folder(folder)?, &args, out)
+        }
     }
 }
 
-fn open(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
+fn open_folder(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
     match MemberFolder::open(folder) {
         Err(error @ FolderError::NoAccount(_)) => {
             bail!(
@@ -169,22 +178,22 @@ fn open(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
     }
 }
 
-/// Which space a command is about.
+/// Selects the space that a command applies to.
 #[derive(Clone, Debug, Default, Args)]
-pub struct WhichSpace {
+pub struct SpaceSelector {
     /// The space's id, or a unique prefix of it. Optional if the member has only one space.
     #[arg(long)]
     pub space: Option<String>,
 }
 
-impl WhichSpace {
+impl SpaceSelector {
     fn find(&self, folder: &MemberFolder) -> anyhow::Result<SpaceEntry> {
         let mut spaces = folder.spaces()?;
         match &self.space {
-            Some(begins) => {
-                spaces.retain(|entry| entry.space.id().to_string().starts_with(begins.as_str()));
+            Some(prefix) => {
+                spaces.retain(|entry| entry.space.id().to_string().starts_with(prefix.as_str()));
             }
-            // Nobody means the account's own without saying so.
+            // Account spaces must be selected explicitly.
             None => spaces.retain(|entry| entry.purpose == Purpose::Records),
         }
         match (spaces.pop(), spaces.is_empty()) {
@@ -203,30 +212,30 @@ impl WhichSpace {
     }
 }
 
-/// The records of a space but for those in the space's own collections, `sys.*`.
+/// Returns all records outside the `sys.*` collections.
 fn app_records(replica: &Replica) -> Vec<Record> {
     let mut records = replica.records(None);
     records.retain(|record| !record.collection.starts_with("sys."));
     records
 }
 
-/// One line of JSON.
+/// Prints `object` as one line of JSON.
 fn print_json(out: &mut (dyn Write + Send), object: &Object) -> anyhow::Result<()> {
     out.write_all(&object.canonical())?;
     writeln!(out)?;
     Ok(())
 }
 
-fn visibility(entry: &SpaceEntry) -> &'static str {
+fn visibility_label(entry: &SpaceEntry) -> &'static str {
     match entry.space.is_private() {
         true => "private",
         false => "public",
     }
 }
 
-/// A space's name with what would change a terminal escaped: it comes from a stranger.
-fn name(entry: &SpaceEntry) -> String {
-    plain(
+/// Returns the space's name with control characters escaped, since the name is untrusted.
+fn display_name(entry: &SpaceEntry) -> String {
+    escape_control(
         entry
             .space
             .constitution()
@@ -236,23 +245,22 @@ fn name(entry: &SpaceEntry) -> String {
     )
 }
 
-/// An error with its causes. Errors often end in their cause's words already, and those are told
-/// once.
-pub fn told(error: &anyhow::Error) -> String {
+/// Formats an error with its chain of causes. A cause is skipped if the text already ends with it.
+pub fn format_error(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
-        let words = cause.to_string();
+        let message = cause.to_string();
         if text.is_empty() {
-            text = words;
-        } else if !text.ends_with(&words) {
-            text = format!("{text}: {words}");
+            text = message;
+        } else if !text.ends_with(&message) {
+            text = format!("{text}: {message}");
         }
     }
     text
 }
 
-/// Text from a stranger, with control characters escaped.
-fn plain(text: &str) -> String {
+/// Escapes control characters in untrusted text.
+fn escape_control(text: &str) -> String {
     text.chars()
         .flat_map(|character| {
             let is_control = character.is_control();

@@ -1,4 +1,4 @@
-//! Where a space's members meet, and which nodes keep it whole (03 §10).
+//! `holdfast member relays` and `keepers`: sets a space's relays and keepers (03 §10).
 
 use std::io::Write;
 
@@ -7,8 +7,8 @@ use clap::Args;
 use minca_access::check_relays;
 use minca_record::json::Text;
 
-use super::WhichSpace;
-use super::changing::{Changing, Deed, did};
+use super::SpaceSelector;
+use super::access_change::{Action, SpaceEditor, parse_did};
 use crate::access;
 use crate::folder::MemberFolder;
 
@@ -23,7 +23,7 @@ pub struct RelaysArgs {
     pub none: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -44,7 +44,7 @@ pub struct KeepersArgs {
     pub none: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -61,10 +61,10 @@ pub(super) fn relays(
             .with_context(|| format!("cannot use the relay {url:?}"))?;
     }
     check_relays(&texts).context("invalid relay list")?;
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let urls: Vec<&str> = args.relay.iter().map(String::as_str).collect();
-    let deed = Deed("Set", "setting", format!("{} relays", urls.len()));
-    changing.make(&deed, access::relays(&urls), args.json, out)
+    let action = Action("Set", "setting", format!("{} relays", urls.len()));
+    editor.apply(&action, access::relays(&urls), args.json, out)
 }
 
 pub(super) fn keepers(
@@ -72,14 +72,14 @@ pub(super) fn keepers(
     args: &KeepersArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let mut keepers = Vec::with_capacity(args.keeper.len());
-    for given in &args.keeper {
-        let (node, name) = given.split_once('=').unwrap_or((given, ""));
-        did(node)?;
+    for arg in &args.keeper {
+        let (node, name) = arg.split_once('=').unwrap_or((arg, ""));
+        parse_did(node)?;
         keepers.push((node, name));
     }
-    let deed = Deed("Set", "setting", format!("{} keepers", keepers.len()));
+    let action = Action("Set", "setting", format!("{} keepers", keepers.len()));
     let write = access::keepers(&keepers, args.copies.map(u64::from));
-    changing.make(&deed, write, args.json, out)
+    editor.apply(&action, write, args.json, out)
 }

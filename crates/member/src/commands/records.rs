@@ -1,18 +1,18 @@
-//! Writing and listing records.
+//! Record commands: `write`, `edit`, `delete` and `list`.
 
 use std::io::{Read, Write};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use clock::UnixTime;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 
-use super::changing::explained;
-use super::{WhichSpace, app_records, plain, print_json};
-use crate::clock::UnixTime;
+use super::access_change::with_hint;
+use super::{SpaceSelector, app_records, escape_control, print_json};
 use crate::folder::MemberFolder;
 use crate::replica::{Record, Replica};
-use crate::space::Opened;
+use crate::space::OpenedBody;
 
 /// `holdfast member write`
 #[derive(Clone, Debug, Args)]
@@ -23,7 +23,7 @@ pub struct WriteArgs {
     pub body: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -38,7 +38,7 @@ pub struct EditArgs {
     pub body: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -51,7 +51,7 @@ pub struct DeleteArgs {
     pub key: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -64,7 +64,7 @@ pub struct ListArgs {
     pub collection: Option<String>,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print one line of JSON per record.
     #[arg(long)]
     pub json: bool,
@@ -75,10 +75,10 @@ pub(super) fn write(
     args: WriteArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let body = body(&args.body)?;
-    let mut replica = folder.replica(&args.which.find(folder)?)?;
+    let body = parse_body(&args.body)?;
+    let mut replica = folder.replica(&args.selector.find(folder)?)?;
     let version = replica.create(&args.collection, body, UnixTime::now());
-    tell("Wrote", &explained(version)?, args.json, out)
+    print_version("Wrote", &with_hint(version)?, args.json, out)
 }
 
 pub(super) fn edit(
@@ -86,11 +86,11 @@ pub(super) fn edit(
     args: EditArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let body = body(&args.body)?;
-    let mut replica = folder.replica(&args.which.find(folder)?)?;
+    let body = parse_body(&args.body)?;
+    let mut replica = folder.replica(&args.selector.find(folder)?)?;
     let key = find_key(&replica, &args.key)?;
     let version = replica.edit(&key, body, UnixTime::now());
-    tell("Edited", &explained(version)?, args.json, out)
+    print_version("Edited", &with_hint(version)?, args.json, out)
 }
 
 pub(super) fn delete(
@@ -98,10 +98,10 @@ pub(super) fn delete(
     args: &DeleteArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut replica = folder.replica(&args.which.find(folder)?)?;
+    let mut replica = folder.replica(&args.selector.find(folder)?)?;
     let key = find_key(&replica, &args.key)?;
     let version = replica.delete(&key, UnixTime::now());
-    tell("Deleted", &explained(version)?, args.json, out)
+    print_version("Deleted", &with_hint(version)?, args.json, out)
 }
 
 pub(super) fn list(
@@ -109,7 +109,7 @@ pub(super) fn list(
     args: &ListArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let replica = folder.replica(&args.which.find(folder)?)?;
+    let replica = folder.replica(&args.selector.find(folder)?)?;
     let records = match &args.collection {
         Some(collection) => replica.records(Some(collection)),
         None => app_records(&replica),
@@ -118,9 +118,9 @@ pub(super) fn list(
         writeln!(out, "No records.")?;
     }
     for record in records {
-        let is_stored = replica.holdings().stored_by(&record.id).next().is_some();
+        let is_stored = replica.store().stored_by(&record.id).next().is_some();
         match args.json {
-            true => print_json(out, &as_json(record, is_stored))?,
+            true => print_json(out, &to_json(record, is_stored))?,
             false => print_record(out, &record)?,
         }
     }
@@ -129,18 +129,23 @@ pub(super) fn list(
 
 fn print_record(out: &mut (dyn Write + Send), record: &Record) -> anyhow::Result<()> {
     let body = match &record.body {
-        // A canonical form is always UTF-8, with its control characters escaped but for U+007F
-        // to U+009F.
-        Opened::Body(body) => plain(&String::from_utf8_lossy(&body.canonical())),
-        Opened::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
-        Opened::Absent | Opened::Deleted => "(content not synced yet)".to_owned(),
+        // The canonical form is valid UTF-8 but leaves the control characters U+007F to U+009F
+        // unescaped.
+        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.canonical())),
+        OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
+        OpenedBody::Stub | OpenedBody::Deleted => "(content not synced yet)".to_owned(),
     };
-    writeln!(out, "{}  {}", record.key, plain(&record.collection))?;
+    writeln!(
+        out,
+        "{}  {}",
+        record.key,
+        escape_control(&record.collection)
+    )?;
     writeln!(out, "  {body}")?;
     Ok(())
 }
 
-fn as_json(record: Record, is_stored: bool) -> Object {
+fn to_json(record: Record, is_stored: bool) -> Object {
     let mut object = Object::from([
         ("key", Value::from(record.key)),
         ("collection", Value::from(record.collection)),
@@ -149,27 +154,27 @@ fn as_json(record: Record, is_stored: bool) -> Object {
         ("createdAt", Value::from(record.created_at)),
         ("confirmed", Value::from(is_stored)),
     ]);
-    if let Opened::Body(body) = record.body {
+    if let OpenedBody::Body(body) = record.body {
         object.insert("body", body);
     }
     object
 }
 
-fn tell(
-    did: &str,
+fn print_version(
+    verb: &str,
     version: &Version,
     json: bool,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     if json {
-        let written = Object::from([
+        let summary = Object::from([
             ("key", Value::from(version.key())),
             ("id", Value::from(version.id().to_string())),
             ("seq", Value::from(version.seq())),
         ]);
-        return print_json(out, &written);
+        return print_json(out, &summary);
     }
-    writeln!(out, "{did} {}", version.key())?;
+    writeln!(out, "{verb} {}", version.key())?;
     writeln!(out, "  version  {}", version.id())?;
     writeln!(
         out,
@@ -178,31 +183,32 @@ fn tell(
     Ok(())
 }
 
-/// A record's key by itself or by how it ends; deleted records too, which can be written anew.
-pub(super) fn find_key(replica: &Replica, given: &str) -> anyhow::Result<String> {
-    if replica.holdings().current(given).is_some() {
-        return Ok(given.to_owned());
+/// Finds a record by its full key or a unique suffix. Deleted records match too, since they can be
+/// rewritten.
+pub(super) fn find_key(replica: &Replica, input: &str) -> anyhow::Result<String> {
+    if replica.store().current(input).is_some() {
+        return Ok(input.to_owned());
     }
     let mut keys = replica
-        .holdings()
+        .store()
         .current_versions()
         .map(|version| version.key())
-        .filter(|key| key.ends_with(given));
+        .filter(|key| key.ends_with(input));
     match (keys.next(), keys.next()) {
         (Some(key), None) => Ok(key.to_owned()),
-        (None, _) => bail!("no record has a key that equals or ends with {given:?}"),
-        _ => bail!("several record keys end with {given:?}: use a longer suffix"),
+        (None, _) => bail!("no record has a key that equals or ends with {input:?}"),
+        _ => bail!("several record keys end with {input:?}: use a longer suffix"),
     }
 }
 
-pub(super) fn body(given: &str) -> anyhow::Result<Value> {
-    let mut text = given.to_owned();
-    if given == "-" {
+pub(super) fn parse_body(input: &str) -> anyhow::Result<Value> {
+    let mut text = input.to_owned();
+    if input == "-" {
         text.clear();
         std::io::stdin()
             .read_to_string(&mut text)
             .context("reading standard input")?;
     }
-    read(text.as_bytes(), MESSAGE_DEPTH)
+    from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH)
         .with_context(|| "the content must be JSON, such as '{\"text\":\"hello\"}' or '\"hello\"'")
 }

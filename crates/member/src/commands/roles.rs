@@ -1,4 +1,4 @@
-//! Roles: what they may do, and who has them.
+//! `holdfast member role`: defines, assigns and unassigns roles.
 
 use std::io::Write;
 
@@ -6,12 +6,12 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use minca_record::command::is_command;
 use minca_record::constitution::is_role_name;
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::policy::Policy;
 
-use super::WhichSpace;
+use super::SpaceSelector;
+use super::access_change::{Action, SpaceEditor, parse_account};
 use super::caveats;
-use super::changing::{Changing, Deed, account};
 use crate::access::{self, Grant, RoleDraft};
 use crate::cutoff;
 use crate::folder::MemberFolder;
@@ -47,7 +47,7 @@ pub struct DefineArgs {
     pub nest: Vec<String>,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -62,7 +62,7 @@ pub struct AssignArgs {
     pub role: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -80,7 +80,7 @@ pub struct UnassignArgs {
     pub without_cutoff: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -93,7 +93,7 @@ pub struct LeaveRoleArgs {
     pub role: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
     /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
@@ -128,8 +128,8 @@ fn define(
         "the role {} cannot be nested in itself",
         args.name
     );
-    let mut changing = Changing::open(folder, &args.which)?;
-    let grants = args.grant.iter().map(|given| grant(given));
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let grants = args.grant.iter().map(|input| parse_grant(input));
     let grants: Vec<Grant<'_>> = grants.collect::<anyhow::Result<_>>()?;
     let nests: Vec<&str> = args.nest.iter().map(String::as_str).collect();
     let role = RoleDraft {
@@ -138,28 +138,28 @@ fn define(
         grants: &grants,
         nests: &nests,
     };
-    let state = changing.replica.gatekeeper().history().current();
-    changing.caveats = caveats::of_role(&state, &grants, &nests);
-    let (space, issuer) = (changing.entry.space.id(), folder.account().did());
+    let state = editor.replica.gatekeeper().history().current();
+    editor.caveats = caveats::for_role_definition(&state, &grants, &nests);
+    let (space, issuer) = (editor.entry.space.id(), folder.account().did());
     let write = access::define_role(space, &issuer, &role, &mut SystemRandomness)?;
-    let deed = Deed("Defined", "defining", format!("the role {}", args.name));
-    changing.make(&deed, write, args.json, out)
+    let action = Action("Defined", "defining", format!("the role {}", args.name));
+    editor.apply(&action, write, args.json, out)
 }
 
-/// `/command` or `/command=policy`.
-fn grant(given: &str) -> anyhow::Result<Grant<'_>> {
-    let (command, policy) = match given.split_once('=') {
-        None => (given, Value::Array(Vec::new())),
+/// Parses `/command` or `/command=policy`.
+fn parse_grant(input: &str) -> anyhow::Result<Grant<'_>> {
+    let (command, policy) = match input.split_once('=') {
+        None => (input, Value::Array(Vec::new())),
         Some((command, policy)) => {
-            let policy = read(policy.as_bytes(), MESSAGE_DEPTH);
-            let policy = policy.with_context(|| format!("invalid policy in {given:?}"))?;
-            Policy::read(&policy).with_context(|| format!("invalid policy in {given:?}"))?;
+            let policy = from_slice(policy.as_bytes(), MAX_MESSAGE_DEPTH);
+            let policy = policy.with_context(|| format!("invalid policy in {input:?}"))?;
+            Policy::from_json(&policy).with_context(|| format!("invalid policy in {input:?}"))?;
             (command, policy)
         }
     };
     ensure!(
         is_command(&command.into()),
-        "expected a command such as /record/write in {given:?}"
+        "expected a command such as /record/write in {input:?}"
     );
     Ok((command, policy))
 }
@@ -169,18 +169,18 @@ fn assign(
     args: &AssignArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let account = account(folder, &args.account)?;
-    let state = changing.replica.gatekeeper().history().current();
-    let caveat = caveats::of_assigning(&state, &account, &args.role);
-    changing.caveats.extend(caveat);
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let account = parse_account(folder, &args.account)?;
+    let state = editor.replica.gatekeeper().history().current();
+    let caveat = caveats::for_assignment(&state, &account, &args.role);
+    editor.caveats.extend(caveat);
     let write = access::assign(&account.to_string(), &args.role);
-    let deed = Deed(
+    let action = Action(
         "Assigned",
         "assigning",
         format!("{} to {account}", args.role),
     );
-    changing.make(&deed, write, args.json, out)
+    editor.apply(&action, write, args.json, out)
 }
 
 fn unassign(
@@ -188,19 +188,19 @@ fn unassign(
     args: &UnassignArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
-    let account = account(folder, &args.account)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let account = parse_account(folder, &args.account)?;
     let cutoff = match args.without_cutoff {
         true => Default::default(),
-        false => cutoff::of_account(&changing.replica, &account),
+        false => cutoff::for_account(&editor.replica, &account),
     };
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
-    let deed = Deed(
+    let action = Action(
         "Unassigned",
         "unassigning",
         format!("{} from {account}", args.role),
     );
-    changing.make(&deed, write, args.json, out)
+    editor.apply(&action, write, args.json, out)
 }
 
 fn leave(
@@ -208,10 +208,10 @@ fn leave(
     args: &LeaveRoleArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut changing = Changing::open(folder, &args.which)?;
+    let mut editor = SpaceEditor::open(folder, &args.selector)?;
     let account = folder.account().did();
-    let cutoff = cutoff::of_account(&changing.replica, &account);
+    let cutoff = cutoff::for_account(&editor.replica, &account);
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
-    let deed = Deed("Left", "leaving", format!("the role {}", args.role));
-    changing.make(&deed, write, args.json, out)
+    let action = Action("Left", "leaving", format!("the role {}", args.role));
+    editor.apply(&action, write, args.json, out)
 }

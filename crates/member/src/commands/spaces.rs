@@ -1,16 +1,16 @@
-//! Founding spaces, and handing them on.
+//! Space commands: `found`, `spaces`, `space` and `card`.
 
 use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
+use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
 use super::hosts::uses_hosts;
-use super::{WhichSpace, app_records, name, print_json, visibility};
-use crate::clock::UnixTime;
+use super::{SpaceSelector, app_records, display_name, print_json, visibility_label};
 use crate::entry::{Purpose, SpaceEntry};
 use crate::folder::{MemberFolder, write_secret};
 use crate::randomness::SystemRandomness;
@@ -48,7 +48,7 @@ pub struct SpacesArgs {
 pub struct SpaceArgs {
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
 }
 
 /// `holdfast member card`
@@ -62,7 +62,7 @@ pub struct CardArgs {
     pub with_account: bool,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
 }
 
 pub(super) fn found(
@@ -71,7 +71,7 @@ pub(super) fn found(
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     for node in &args.node {
-        super::syncing::node_url(node)?;
+        super::sync::parse_node_url(node)?;
     }
     let visibility = if args.public {
         Visibility::Public
@@ -83,23 +83,23 @@ pub(super) fn found(
     let mut randomness = SystemRandomness;
     let space = match &args.succeeds {
         None => Space::found(&args.name, visibility, &founder, now, &mut randomness)?,
-        Some(before) => {
-            let before = super::space_id(before)?;
-            let mut members = Space::founding_members(&args.name, &founder);
-            members.insert("succeeds", before.to_string());
-            Space::found_with(members, visibility, now, &mut randomness)?
+        Some(predecessor) => {
+            let predecessor = super::parse_space_id(predecessor)?;
+            let mut constitution = Space::default_constitution(&args.name, &founder);
+            constitution.insert("succeeds", predecessor.to_string());
+            Space::found_with(constitution, visibility, now, &mut randomness)?
         }
     };
     folder.add_space(&space, args.node.clone())?;
     if args.json {
-        return print_json(out, &space.constitution().as_handed_around());
+        return print_json(out, &space.constitution().to_object_with_id());
     }
     let entry = SpaceEntry::new(space, args.node.clone());
     writeln!(
         out,
         "Founded {:?}, a {} space",
-        name(&entry),
-        self::visibility(&entry)
+        display_name(&entry),
+        self::visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
     if uses_hosts(folder)? {
@@ -109,14 +109,14 @@ pub(super) fn found(
         )?;
         return Ok(());
     }
-    let key = if self::visibility(&entry) == "private" {
+    let key_note = if self::visibility_label(&entry) == "private" {
         "; the space's key stays on this device"
     } else {
         ""
     };
     writeln!(
         out,
-        "To host it, run `holdfast member host use URL`, or pass the output of `holdfast member space` to `holdfast carry add`{key}."
+        "To host it, run `holdfast member host use URL`, or pass the output of `holdfast member space` to `holdfast carry add`{key_note}."
     )?;
     Ok(())
 }
@@ -132,7 +132,7 @@ pub(super) fn list(
     }
     for entry in spaces {
         let replica = folder.replica(&entry)?;
-        let (held, records) = (replica.holdings().len(), app_records(&replica).len());
+        let (versions, records) = (replica.store().len(), app_records(&replica).len());
         if args.json {
             let nodes: Vec<Value> = entry
                 .nodes
@@ -145,26 +145,31 @@ pub(super) fn list(
                     "name",
                     Value::from(entry.space.constitution().name().clone()),
                 ),
-                ("visibility", visibility(&entry).into()),
+                ("visibility", visibility_label(&entry).into()),
                 ("records", Value::from(records as u64)),
-                ("versions", Value::from(held as u64)),
+                ("versions", Value::from(versions as u64)),
                 ("nodes", nodes.into()),
             ]);
-            if let Some(purpose) = entry.purpose.word() {
+            if let Some(purpose) = entry.purpose.as_str() {
                 space.insert("purpose", purpose);
             }
             print_json(out, &space)?;
             continue;
         }
-        let own = match entry.purpose {
+        let marker = match entry.purpose {
             Purpose::Records => "",
             Purpose::Registry | Purpose::Carry => " (internal to the account)",
         };
-        writeln!(out, "{:?}, {}{own}", name(&entry), visibility(&entry))?;
+        writeln!(
+            out,
+            "{:?}, {}{marker}",
+            display_name(&entry),
+            visibility_label(&entry)
+        )?;
         writeln!(out, "  id       {}", entry.space.id())?;
-        writeln!(out, "  records  {records} (versions: {held})")?;
+        writeln!(out, "  records  {records} (versions: {versions})")?;
         for node in &entry.nodes {
-            writeln!(out, "  host     {}", super::plain(node))?;
+            writeln!(out, "  host     {}", super::escape_control(node))?;
         }
     }
     Ok(())
@@ -175,8 +180,8 @@ pub(super) fn show(
     args: &SpaceArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let entry = args.which.find(folder)?;
-    print_json(out, &entry.space.constitution().as_handed_around())
+    let entry = args.selector.find(folder)?;
+    print_json(out, &entry.space.constitution().to_object_with_id())
 }
 
 pub(super) fn card(
@@ -184,27 +189,27 @@ pub(super) fn card(
     args: &CardArgs,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let entry = args.which.find(folder)?;
+    let entry = args.selector.find(folder)?;
     if std::fs::exists(&args.file)? {
         bail!("{} already exists", args.file.display());
     }
-    // The keys it holds now: later ones came in boxes.
+    // Use the replica's keys, which include those received in key boxes.
     let space = folder.replica(&entry)?.space().clone();
     let mut card = SpaceEntry {
         space,
         ..entry.clone()
     }
-    .to_handed_on_card();
+    .to_exported_card();
     if args.with_account {
         card.insert("account", base64url::encode(folder.account().seed()));
     }
     write_secret(&args.file, &card)?;
-    let what = match (args.with_account, entry.space.read_key().is_some()) {
+    let warning = match (args.with_account, entry.space.read_key().is_some()) {
         (true, _) => "Keep it secret: it gives full control of this account.",
         (false, true) => "Keep it secret: it gives read access to the space.",
         (false, false) => "It contains no secrets because the space is public.",
     };
-    writeln!(out, "Wrote {}. {what}", args.file.display())?;
+    writeln!(out, "Wrote {}. {warning}", args.file.display())?;
     writeln!(
         out,
         "On the other device, run `holdfast member join {}`",

@@ -1,32 +1,32 @@
-//! Files in memory: for tests, and devices that keep nothing.
+//! An in-memory [`FileStore`], for tests and temporary devices.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 
 use minca_record::files::{ChunkList, FileId};
 
-use super::{FileError, FileStore, Listing, not_begun};
+use super::{ChunkListBuilder, FileError, FileStore, unknown_file_error};
 
-/// Files that are gone with the process.
+/// Stores files in memory.
 #[derive(Debug, Default)]
-pub struct MemoryFiles {
+pub struct MemoryFileStore {
     files: HashMap<FileId, (ChunkList, BTreeMap<u32, Vec<u8>>)>,
 }
 
-impl FileStore for MemoryFiles {
+impl FileStore for MemoryFileStore {
     fn add(
         &mut self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
     ) -> Result<ChunkList, FileError> {
-        let mut listing = Listing::default();
-        let mut held = BTreeMap::new();
+        let mut builder = ChunkListBuilder::default();
+        let mut stored = BTreeMap::new();
         for (index, chunk) in (0..).zip(chunks) {
             let chunk = chunk?;
-            listing.take(&chunk)?;
-            held.insert(index, chunk);
+            builder.push(&chunk)?;
+            stored.insert(index, chunk);
         }
-        let list = listing.end()?;
-        self.files.insert(list.id(), (list.clone(), held));
+        let list = builder.finish()?;
+        self.files.insert(list.id(), (list.clone(), stored));
         Ok(list)
     }
 
@@ -36,32 +36,32 @@ impl FileStore for MemoryFiles {
         Ok(())
     }
 
-    fn list(&self, file: &FileId) -> io::Result<Option<ChunkList>> {
+    fn chunk_list(&self, file: &FileId) -> io::Result<Option<ChunkList>> {
         Ok(self.files.get(file).map(|(list, _)| list.clone()))
     }
 
-    fn is_whole(&self, file: &FileId) -> bool {
-        let held = self.files.get(file);
-        held.is_some_and(|(list, chunks)| chunks.len() as u64 == list.chunk_count())
+    fn is_complete(&self, file: &FileId) -> bool {
+        let stored = self.files.get(file);
+        stored.is_some_and(|(list, chunks)| chunks.len() as u64 == list.chunk_count())
     }
 
-    fn has(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
-        let held = self.files.get(file);
-        Ok(held.is_some_and(|(_, chunks)| chunks.contains_key(&index)))
+    fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
+        let stored = self.files.get(file);
+        Ok(stored.is_some_and(|(_, chunks)| chunks.contains_key(&index)))
     }
 
-    fn put(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()> {
-        let (_, chunks) = self.files.get_mut(file).ok_or_else(not_begun)?;
+    fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()> {
+        let (_, chunks) = self.files.get_mut(file).ok_or_else(unknown_file_error)?;
         chunks.insert(index, chunk.to_vec());
         Ok(())
     }
 
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>> {
-        let held = self.files.get(file);
-        Ok(held.and_then(|(_, chunks)| chunks.get(&index).cloned()))
+        let stored = self.files.get(file);
+        Ok(stored.and_then(|(_, chunks)| chunks.get(&index).cloned()))
     }
 
-    fn files(&self) -> io::Result<Vec<FileId>> {
+    fn file_ids(&self) -> io::Result<Vec<FileId>> {
         Ok(self.files.keys().copied().collect())
     }
 

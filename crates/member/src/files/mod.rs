@@ -1,10 +1,10 @@
-//! Files a device holds: sealed as they are stored, with their chunk lists (05 §16.6).
+//! Local storage of encrypted files and their chunk lists (05 §16.6).
 
-mod folder;
+mod decrypt;
+mod disk;
+mod encrypt;
 mod memory;
-mod opening;
-mod sealed;
-mod sealing;
+mod sealed_file;
 
 #[cfg(test)]
 mod tests;
@@ -12,99 +12,101 @@ mod tests;
 use std::fmt::Debug;
 use std::io;
 
-use minca_record::files::{CHUNK, ChunkList, FileId, MAX_FILE_SIZE, chunk_len};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, MAX_FILE_SIZE, chunk_len};
 use minca_record::hash::sha256;
 use thiserror::Error;
 
-pub use folder::FolderFiles;
-pub use memory::MemoryFiles;
-pub use opening::{OpenError, chunks_of, content_length, open_range};
-pub use sealed::{SealedFile, entry};
-pub use sealing::seal_into;
+pub use decrypt::{OpenError, chunks_for_range, content_length, open_range};
+pub use disk::DiskFileStore;
+pub use encrypt::seal_into;
+pub use memory::MemoryFileStore;
+pub use sealed_file::{SealedFile, files_entry};
 
 use crate::randomness::RandomnessError;
 
-/// Why a file can't be added.
+/// An error adding a file.
 #[derive(Debug, Error)]
 pub enum FileError {
-    /// It is longer than a file may be.
+    /// The file exceeds the maximum size.
     #[error("the encrypted file exceeds {MAX_FILE_SIZE} bytes")]
     TooLarge,
-    /// It couldn't be read, or not be put where files are.
+    /// Reading the input or writing to the store failed.
     #[error("file I/O failed: {0}")]
     Io(#[from] io::Error),
-    /// There were no random bytes.
+    /// Generating the file key failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
-/// Where a device has the files of one space. Files may be there in part; a chunk is there whole
-/// or not at all.
+/// Storage for the files of one space. A file may be incomplete, but each chunk is either complete
+/// or absent.
 pub trait FileStore: Debug + Send {
-    /// Adds a file by its chunks as stored, in order: all but the last have [`CHUNK`] bytes.
+    /// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`] bytes
+    /// long.
     ///
     /// # Errors
-    /// [`FileError::TooLarge`], [`FileError::Io`]; the file isn't there then.
+    /// [`FileError::TooLarge`] or [`FileError::Io`]. The file is not added in either case.
     fn add(
         &mut self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
     ) -> Result<ChunkList, FileError>;
 
-    /// Gets ready for chunks of a file. Those that are there stay.
+    /// Prepares to receive a file's chunks. Chunks that are already stored are kept.
     ///
     /// # Errors
-    /// The list couldn't be kept.
+    /// Fails if the chunk list cannot be written.
     fn begin(&mut self, list: &ChunkList) -> io::Result<()>;
 
-    /// The chunk list of a file that was added or begun.
+    /// Returns the chunk list of a file that was added or begun.
     ///
     /// # Errors
-    /// It couldn't be read.
-    fn list(&self, file: &FileId) -> io::Result<Option<ChunkList>>;
+    /// Fails if the list cannot be read.
+    fn chunk_list(&self, file: &FileId) -> io::Result<Option<ChunkList>>;
 
-    /// Whether all chunks of a file are there.
-    fn is_whole(&self, file: &FileId) -> bool;
+    /// Returns whether every chunk of a file is stored.
+    fn is_complete(&self, file: &FileId) -> bool;
 
-    /// Whether a chunk is there. After a restart it is read to find out, the first time.
+    /// Returns whether a chunk is stored. The first call after a restart reads and verifies the
+    /// chunk.
     ///
     /// # Errors
-    /// It couldn't be read.
-    fn has(&mut self, file: &FileId, index: u32) -> io::Result<bool>;
+    /// Fails if the chunk cannot be read.
+    fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool>;
 
-    /// Puts a chunk of a file that was begun, checked to be the file's.
+    /// Stores a chunk, which the caller must have verified against the chunk list.
     ///
     /// # Errors
-    /// It couldn't be put there, or the file wasn't begun.
-    fn put(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()>;
+    /// Fails on an I/O error, or if [`begin`](FileStore::begin) was not called for the file.
+    fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()>;
 
-    /// A chunk, if it is there.
+    /// Returns a chunk if it is stored.
     ///
     /// # Errors
-    /// It couldn't be read.
+    /// Fails if the chunk cannot be read.
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>>;
 
-    /// The files of which anything is there.
+    /// Returns the ids of all complete and incomplete files.
     ///
     /// # Errors
-    /// They couldn't be listed.
-    fn files(&self) -> io::Result<Vec<FileId>>;
+    /// Fails if the files cannot be listed.
+    fn file_ids(&self) -> io::Result<Vec<FileId>>;
 
-    /// Removes what is there of a file.
+    /// Removes a complete or incomplete file.
     ///
     /// # Errors
-    /// It couldn't be removed.
+    /// Fails if the file cannot be removed.
     fn remove(&mut self, file: &FileId) -> io::Result<()>;
 }
 
-/// Takes the chunks of a file as they come, and gives its chunk list at the end.
+/// Builds a file's chunk list by hashing its chunks in order.
 #[derive(Debug, Default)]
-struct Listing {
+struct ChunkListBuilder {
     size: u64,
     digests: Vec<u8>,
 }
 
-impl Listing {
-    fn take(&mut self, chunk: &[u8]) -> Result<(), FileError> {
+impl ChunkListBuilder {
+    fn push(&mut self, chunk: &[u8]) -> Result<(), FileError> {
         self.size += chunk.len() as u64;
         if self.size > MAX_FILE_SIZE {
             return Err(FileError::TooLarge);
@@ -113,22 +115,21 @@ impl Listing {
         Ok(())
     }
 
-    fn end(self) -> Result<ChunkList, FileError> {
-        // None where the chunks weren't cut as a file's are.
-        let cut = "every chunk except the last must be 256 KiB";
-        ChunkList::of_digests(self.size, self.digests)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, cut).into())
+    fn finish(self) -> Result<ChunkList, FileError> {
+        let message = "every chunk except the last must be 256 KiB";
+        ChunkList::from_digests(self.size, self.digests)
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message).into())
     }
 }
 
-/// Where a chunk begins in its file, and how many bytes it has; `None` where there is none.
-fn place_of(list: &ChunkList, index: u32) -> Option<(u64, usize)> {
+/// Returns a chunk's `(offset, length)` in its file, or `None` if the index is out of range.
+fn chunk_span(list: &ChunkList, index: u32) -> Option<(u64, usize)> {
     let length = chunk_len(list.size(), u64::from(index))?;
-    Some((u64::from(index) * CHUNK, usize::try_from(length).ok()?))
+    Some((u64::from(index) * CHUNK_SIZE, usize::try_from(length).ok()?))
 }
 
-/// The error where a chunk comes for a file that wasn't begun.
-fn not_begun() -> io::Error {
+/// The error for a chunk whose file was never begun or has been removed.
+fn unknown_file_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         "the file is no longer stored on this device",

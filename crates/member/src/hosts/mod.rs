@@ -1,8 +1,8 @@
-//! The hosts an account uses (08 §4): what it keeps of them, what it asks them, and what it has
-//! them carry.
+//! The client side of hosting (08 §4): the host API, the account's registry of hosts, and the
+//! passes in its carry spaces.
 
-pub mod call;
-pub mod own_space;
+pub mod account_spaces;
+pub mod api;
 pub mod passes;
 pub mod registry;
-pub mod trying;
+pub mod trial;

@@ -1,95 +1,98 @@
-//! The passes in a carry space, by which a host carries the account's spaces (08 §10).
+//! Maintains the passes in a carry space, which list the spaces that a host should store (08 §10).
 
-use hosting::names::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
+use clock::UnixTime;
+use hosting::constants::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
 use hosting::pass::{Pass, pass_body, pass_key};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
-use crate::clock::UnixTime;
 use crate::replica::{Replica, WriteError};
-use crate::space::{Opened, Space};
+use crate::space::{OpenedBody, Space};
 
-/// A space that this device has, as far as passes go.
+/// A local space that may need a pass.
 #[derive(Clone, Debug)]
 pub struct KnownSpace {
     /// The space, with its keys.
     pub space: Space,
-    /// Whether the account left it, and its hosts know.
-    pub is_left: bool,
+    /// Whether the account has left the space and a host has stored that change.
+    pub has_left: bool,
 }
 
-/// What is to be done with a pass.
+/// The update that a pass needs.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
-    /// Nothing.
-    Stay,
-    /// It is to say this.
+pub enum PassUpdate {
+    /// Leave the pass unchanged.
+    Keep,
+    /// Write this body.
     Write(Object),
-    /// It is to go.
+    /// Delete the pass.
     Delete,
 }
 
-/// What is to be done with the pass of a space, of which the carry space says `written` now.
+/// Decides how to update a space's pass, given its `existing` body in the carry space.
 ///
-/// Another device of the account may know of a later key than this one: what it wrote stays.
-pub fn change(passed: &KnownSpace, written: Option<&Opened>) -> Change {
-    let space = &passed.space;
-    if passed.is_left {
-        return match written {
-            None => Change::Stay,
-            Some(_) => Change::Delete,
+/// A pass with an unknown read key is kept, since another device of the account may have a newer
+/// key.
+pub fn plan_update(known: &KnownSpace, existing: Option<&OpenedBody>) -> PassUpdate {
+    let space = &known.space;
+    if known.has_left {
+        return match existing {
+            None => PassUpdate::Keep,
+            Some(_) => PassUpdate::Delete,
         };
     }
-    // The newest, be it that the space's history hasn't named it to this device yet: who was invited
-    // holds no other.
+    // Use the newest key even if the local history does not list it yet, since an invited device
+    // has no other.
     let key = space.space_keys().last();
     if space.is_private() && key.is_none() {
-        return Change::Stay;
+        return PassUpdate::Keep;
     }
-    let due = pass_body(space.constitution(), key);
-    let Some(Opened::Body(body)) = written else {
-        return Change::Write(due);
+    let expected = pass_body(space.constitution(), key);
+    let Some(OpenedBody::Body(body)) = existing else {
+        return PassUpdate::Write(expected);
     };
-    let named = body.as_object().and_then(|it| it.get("readKey")?.as_str());
-    let is_unknown = |named| {
+    let read_key = body
+        .as_object()
+        .and_then(|object| object.get("readKey")?.as_str());
+    let is_unknown = |read_key| {
         !space
             .read_keys()
-            .any(|held| held.did().to_string() == named)
+            .any(|key| key.did().to_string() == read_key)
     };
-    if *body == Value::from(due.clone())
-        || (Pass::read(body).is_ok() && named.is_some_and(is_unknown))
+    if *body == Value::from(expected.clone())
+        || (Pass::from_json(body).is_ok() && read_key.is_some_and(is_unknown))
     {
-        return Change::Stay;
+        return PassUpdate::Keep;
     }
-    Change::Write(due)
+    PassUpdate::Write(expected)
 }
 
-/// Has a carry space hold a pass for each of these spaces, and none for those that were left; writes
-/// only what is new. Passes for other spaces are other devices', and stay. What was written.
+/// Ensures that the carry space has a pass for each of `spaces`, except those that the account has
+/// left. Passes for other spaces belong to other devices and are kept. Returns the new versions.
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn bring_passes_up_to_date(
+pub fn update_passes(
     carry_space: &mut Replica,
     spaces: &[KnownSpace],
     now: UnixTime,
 ) -> Result<Vec<Version>, WriteError> {
     let mut written = Vec::new();
-    for passed in spaces {
-        let key = pass_key(&passed.space.id());
+    for known in spaces {
+        let key = pass_key(&known.space.id());
         let record = carry_space.record(&key);
-        let body = match change(passed, record.as_ref().map(|record| &record.body)) {
-            Change::Stay => continue,
-            Change::Write(body) => Some(body.into()),
-            Change::Delete => None,
+        let body = match plan_update(known, record.as_ref().map(|record| &record.body)) {
+            PassUpdate::Keep => continue,
+            PassUpdate::Write(body) => Some(body.into()),
+            PassUpdate::Delete => None,
         };
-        written.extend(carry_space.settle(PASSES, &key, body, now)?);
+        written.extend(carry_space.write_if_changed(PASSES, &key, body, now)?);
     }
     Ok(written)
 }
 
-/// Takes every pass back, and says that the account is done with this carrier (08 §10.4). What was
-/// written; nothing where all that was said.
+/// Deletes every pass and marks the carry space as closed (08 §10.4). Returns the new versions,
+/// which is none if it was already closed.
 ///
 /// # Errors
 /// [`WriteError`].
@@ -100,14 +103,14 @@ pub fn close_carry_space(
     let mut written = Vec::new();
     for pass in carry_space.records(Some(PASSES)) {
         if pass.key != CARRY_CLOSED {
-            written.extend(carry_space.settle(PASSES, &pass.key, None, now)?);
+            written.extend(carry_space.write_if_changed(PASSES, &pass.key, None, now)?);
         }
     }
     let closed = Object::from([
         ("v", Value::from(PASS_VERSIONS[0])),
         ("closed", Value::from(true)),
     ]);
-    written.extend(carry_space.settle(PASSES, CARRY_CLOSED, Some(closed.into()), now)?);
+    written.extend(carry_space.write_if_changed(PASSES, CARRY_CLOSED, Some(closed.into()), now)?);
     Ok(written)
 }
 
@@ -115,7 +118,7 @@ pub fn close_carry_space(
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::randomness::FixedRandomness;
+    use crate::randomness::SeededRandomness;
     use crate::space::Visibility;
     use minca_record::derive::SpaceKey;
 
@@ -127,7 +130,7 @@ mod tests {
             visibility,
             &founder,
             now,
-            &mut FixedRandomness::new(1),
+            &mut SeededRandomness::new(1),
         )
         .unwrap()
     }
@@ -135,61 +138,73 @@ mod tests {
     fn known(space: &Space) -> KnownSpace {
         KnownSpace {
             space: space.clone(),
-            is_left: false,
+            has_left: false,
         }
     }
 
-    fn pass(space: &Space, key: Option<&SpaceKey>) -> Opened {
-        Opened::Body(pass_body(space.constitution(), key).into())
+    fn pass(space: &Space, key: Option<&SpaceKey>) -> OpenedBody {
+        OpenedBody::Body(pass_body(space.constitution(), key).into())
     }
 
     #[test]
-    fn a_pass_is_written_where_there_is_none_or_one_for_an_earlier_key() {
+    fn pass_is_written_if_missing_or_outdated() {
         let first = space(Visibility::Private);
         let first_key = first.current_key().unwrap();
         let new_key = SpaceKey::new([9; 32]);
         let mut later = first.clone();
-        later.hold_key(new_key.clone());
-        let of_first = pass_body(first.constitution(), Some(first_key));
-        let of_later = pass_body(first.constitution(), Some(&new_key));
-        assert!(!of_first.contains("readKey") && of_later.contains("readKey"));
+        later.add_key(new_key.clone());
+        let first_pass = pass_body(first.constitution(), Some(first_key));
+        let later_pass = pass_body(first.constitution(), Some(&new_key));
+        assert!(!first_pass.contains("readKey") && later_pass.contains("readKey"));
 
-        assert_eq!(change(&known(&first), None), Change::Write(of_first));
+        assert_eq!(
+            plan_update(&known(&first), None),
+            PassUpdate::Write(first_pass)
+        );
         let written = pass(&first, Some(first_key));
-        assert_eq!(change(&known(&first), Some(&written)), Change::Stay);
-        let expected = Change::Write(of_later.clone());
-        assert_eq!(change(&known(&later), Some(&written)), expected);
-        for broken in [Opened::Unreadable, Opened::Body("no pass".into())] {
-            assert_eq!(change(&known(&later), Some(&broken)), expected);
+        assert_eq!(
+            plan_update(&known(&first), Some(&written)),
+            PassUpdate::Keep
+        );
+        let expected = PassUpdate::Write(later_pass.clone());
+        assert_eq!(plan_update(&known(&later), Some(&written)), expected);
+        for broken in [OpenedBody::Unreadable, OpenedBody::Body("no pass".into())] {
+            assert_eq!(plan_update(&known(&later), Some(&broken)), expected);
         }
-        // Another device knows of a later key than this one.
-        let written = Opened::Body(of_later.into());
-        assert_eq!(change(&known(&first), Some(&written)), Change::Stay);
+        // Another device has a newer key than this one.
+        let written = OpenedBody::Body(later_pass.into());
+        assert_eq!(
+            plan_update(&known(&first), Some(&written)),
+            PassUpdate::Keep
+        );
     }
 
     #[test]
-    fn a_public_space_needs_no_key_and_a_private_one_without_is_passed_by_others() {
+    fn public_space_needs_no_key_and_keyless_private_space_is_skipped() {
         let public = space(Visibility::Public);
-        let due = pass_body(public.constitution(), None);
-        assert_eq!(change(&known(&public), None), Change::Write(due));
+        let expected = pass_body(public.constitution(), None);
         assert_eq!(
-            change(&known(&public), Some(&pass(&public, None))),
-            Change::Stay
+            plan_update(&known(&public), None),
+            PassUpdate::Write(expected)
+        );
+        assert_eq!(
+            plan_update(&known(&public), Some(&pass(&public, None))),
+            PassUpdate::Keep
         );
         let private = space(Visibility::Private);
-        let without = Space::holding(private.constitution().clone(), []);
-        assert_eq!(change(&known(&without), None), Change::Stay);
+        let keyless = Space::with_keys(private.constitution().clone(), []);
+        assert_eq!(plan_update(&known(&keyless), None), PassUpdate::Keep);
     }
 
     #[test]
-    fn a_space_that_was_left_loses_its_pass() {
+    fn pass_is_deleted_after_leaving_the_space() {
         let space = space(Visibility::Private);
         let left = KnownSpace {
-            is_left: true,
+            has_left: true,
             ..known(&space)
         };
-        assert_eq!(change(&left, None), Change::Stay);
+        assert_eq!(plan_update(&left, None), PassUpdate::Keep);
         let written = pass(&space, space.current_key());
-        assert_eq!(change(&left, Some(&written)), Change::Delete);
+        assert_eq!(plan_update(&left, Some(&written)), PassUpdate::Delete);
     }
 }

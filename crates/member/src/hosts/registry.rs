@@ -1,7 +1,8 @@
-//! What an account's registry says of the hosts it uses (08 §4.2).
+//! Reads and writes the host and carrier records in the account registry (08 §4.2).
 
 use std::fmt;
 
+use clock::UnixTime;
 use hosting::device::{carrier_key, hosting_key};
 use hosting::status::{SignedStatus, Status};
 use hosting::subscription::SubscriptionId;
@@ -15,85 +16,86 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use zeroize::Zeroizing;
 
-use crate::clock::UnixTime;
-use crate::folder::pinned;
+use crate::folder::pinned_url;
 use crate::replica::{Replica, WriteError};
-use crate::space::Opened;
+use crate::space::OpenedBody;
 
 const HOSTING: &str = "sys.hosting";
 const CARRIERS: &str = "sys.carrier";
 
-/// A host the account uses.
+/// A host that the account has subscribed to.
 #[derive(Clone)]
-pub struct UsedHost {
-    /// Its origin, as [`hosting::device::origin`] has it.
+pub struct RegisteredHost {
+    /// The origin, as returned by [`hosting::device::origin`].
     pub url: String,
-    /// The host key, when it was first used.
+    /// The host's key, pinned on first use.
     pub host: Did,
-    /// What the subscription's key is made from: whoever has it asks the host in the account's name.
+    /// The seed of the subscription key. Anyone who has it can manage the subscription.
     pub seed: Zeroizing<[u8; 32]>,
-    /// The generation of its carry space, as [`carry_generation`] gives it.
+    /// The generation of the carry space, from [`carry_generation`].
     pub generation: u64,
-    /// When it was first used.
+    /// When the account first used the host.
     pub since: String,
-    /// Its name, as it last described itself.
+    /// The name from the host's latest description.
     pub name: String,
-    /// Where it takes peers.
+    /// The host's sync endpoint.
     pub peer: Option<NodeUrl>,
-    /// The latest word of the host on the subscription that said something new.
+    /// The signed status from the last time that the subscription changed.
     pub receipt: Option<SignedStatus>,
 }
 
-impl UsedHost {
-    /// The subscription's key.
-    pub fn key(&self) -> SigningKey {
+impl RegisteredHost {
+    /// Derives the subscription's signing key.
+    pub fn subscription_key(&self) -> SigningKey {
         identity_key(&*self.seed)
     }
 
-    /// The node to sync with, pinned.
+    /// Returns the pinned URL of the sync endpoint.
     pub fn node(&self) -> Option<String> {
-        Some(pinned(self.peer.as_ref()?, self.host))
+        Some(pinned_url(self.peer.as_ref()?, self.host))
     }
 
-    /// What the host last said, as far as it is kept.
-    pub fn status(&self) -> Option<Status> {
-        let subscription = SubscriptionId::Account(self.key().did());
+    /// Returns the status in the stored receipt, if that is valid.
+    pub fn last_status(&self) -> Option<Status> {
+        let subscription = SubscriptionId::Account(self.subscription_key().did());
         let receipt = self.receipt.as_ref()?;
-        receipt.check(&self.host, &subscription).ok()
+        receipt.verify(&self.host, &subscription).ok()
     }
 
-    /// Keeps what the host says now, if it says something new (08 §4.3) or nothing was kept.
-    pub fn take_receipt(&mut self, receipt: &SignedStatus, status: &Status) {
-        let says = |status: &Status| {
+    /// Stores the receipt if it is the first, or if it is at least as recent and reports a change
+    /// (08 §4.3).
+    pub fn update_receipt(&mut self, receipt: &SignedStatus, status: &Status) {
+        let significant_fields = |status: &Status| {
             let paid = (status.state, status.paid_until, status.renews);
             (paid, status.is_carrying)
         };
-        let known = self.status();
-        let is_new =
-            known.is_none_or(|known| known.at <= status.at && says(&known) != says(status));
+        let known = self.last_status();
+        let is_new = known.is_none_or(|known| {
+            known.at <= status.at && significant_fields(&known) != significant_fields(status)
+        });
         if is_new {
             self.receipt = Some(receipt.clone());
         }
     }
 
-    fn read(registry: &Replica, body: &Value) -> Option<UsedHost> {
+    fn from_json(registry: &Replica, body: &Value) -> Option<RegisteredHost> {
         let body = body.as_object()?;
         let text = |name| body.get(name).and_then(Value::as_str);
         let owned = |name| text(name).map(str::to_owned);
         let host = Did::parse(text("host")?).ok()?;
-        Some(UsedHost {
+        Some(RegisteredHost {
             url: owned("url")?,
             host,
             generation: carry_generation(registry, &host),
             seed: Zeroizing::new(base64url::decode_exact(text("seed")?).ok()?),
             since: owned("since").unwrap_or_default(),
             name: owned("name").unwrap_or_default(),
-            peer: text("peer").and_then(|peer| NodeUrl::parse_typed(peer).ok()),
-            receipt: body.get("receipt").and_then(SignedStatus::read),
+            peer: text("peer").and_then(|peer| NodeUrl::parse_user_input(peer).ok()),
+            receipt: body.get("receipt").and_then(SignedStatus::from_json),
         })
     }
 
-    fn body(&self) -> Object {
+    fn to_json(&self) -> Object {
         let mut body = Object::from([
             ("url", self.url.clone()),
             ("host", self.host.to_string()),
@@ -113,68 +115,74 @@ impl UsedHost {
     }
 }
 
-/// Shows where it is: the seed belongs in no log.
-impl fmt::Debug for UsedHost {
+/// Omits the seed so that it cannot reach a log.
+impl fmt::Debug for RegisteredHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UsedHost")
+        f.debug_struct("RegisteredHost")
             .field("url", &self.url)
             .finish_non_exhaustive()
     }
 }
 
-/// The hosts the account uses, by their records' keys.
-pub fn used_hosts(registry: &Replica) -> Vec<UsedHost> {
+/// Returns the account's hosts, ordered by record key.
+pub fn list_hosts(registry: &Replica) -> Vec<RegisteredHost> {
     let records = registry.records(Some(HOSTING)).into_iter();
     let hosts = records.filter_map(|record| {
-        let host = read(&record.body, |body| UsedHost::read(registry, body))?;
+        let host = parse_body(&record.body, |body| {
+            RegisteredHost::from_json(registry, body)
+        })?;
         (record.key == hosting_key(&host.url)).then_some(host)
     });
     hosts.collect()
 }
 
-/// The host at `origin`, if the account uses it.
-pub fn used_host(registry: &Replica, origin: &str) -> Option<UsedHost> {
+/// Returns the host at `origin`, if the account uses it.
+pub fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
     let record = registry.record(&hosting_key(origin))?;
-    read(&record.body, |body| UsedHost::read(registry, body)).filter(|host| host.url == origin)
+    parse_body(&record.body, |body| {
+        RegisteredHost::from_json(registry, body)
+    })
+    .filter(|host| host.url == origin)
 }
 
-/// Keeps what there is to keep of a host; `None` where the registry says it already.
+/// Saves a host's record. Returns `None` if it is unchanged.
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn keep_host(
+pub fn save_host(
     registry: &mut Replica,
-    host: &UsedHost,
+    host: &RegisteredHost,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    let body = Some(host.body().into());
-    registry.settle(HOSTING, &hosting_key(&host.url), body, now)
+    let body = Some(host.to_json().into());
+    registry.write_if_changed(HOSTING, &hosting_key(&host.url), body, now)
 }
 
-/// Uses a host no more.
+/// Deletes a host's record.
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn drop_host(
+pub fn remove_host(
     registry: &mut Replica,
     origin: &str,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    registry.settle(HOSTING, &hosting_key(origin), None, now)
+    registry.write_if_changed(HOSTING, &hosting_key(origin), None, now)
 }
 
-/// The generation of the carry space to use with a host: the latest, or the next if that was removed.
+/// Returns the carry space generation to use with a host: the latest, or the next if the latest was
+/// removed.
 pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
     let host = host.to_string();
     let generation = |body: &Value| {
         let body = body.as_object()?;
-        let generation = body.get("gen").and_then(Value::whole_number).unwrap_or(0);
+        let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
         (body.get("did")?.as_str()? == host)
             .then(|| generation + u64::from(body.contains("removed")))
     };
     let records = registry.records(Some(CARRIERS)).into_iter();
     records
-        .filter_map(|it| read(&it.body, generation))
+        .filter_map(|record| parse_body(&record.body, generation))
         .max()
         .unwrap_or(0)
 }
@@ -183,10 +191,10 @@ pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn keep_carrier(
+pub fn save_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
-    host: &UsedHost,
+    host: &RegisteredHost,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
     let mut body = Object::from([
@@ -197,14 +205,14 @@ pub fn keep_carrier(
     if host.generation > 0 {
         body.insert("gen", host.generation);
     }
-    registry.settle(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
+    registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }
 
 /// Marks a carrier as removed. The record stays, so that its generation is not reused.
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn drop_carrier(
+pub fn remove_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
     now: UnixTime,
@@ -212,17 +220,17 @@ pub fn drop_carrier(
     let key = carrier_key(carry_space);
     let body = registry
         .record(&key)
-        .and_then(|it| read(&it.body, |body| body.as_object().cloned()));
+        .and_then(|record| parse_body(&record.body, |body| body.as_object().cloned()));
     let Some(mut body) = body.filter(|body| !body.contains("removed")) else {
         return Ok(None);
     };
     body.insert("removed", now.to_string());
-    registry.settle(CARRIERS, &key, Some(body.into()), now)
+    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
 }
 
-fn read<T>(body: &Opened, read: impl FnOnce(&Value) -> Option<T>) -> Option<T> {
+fn parse_body<T>(body: &OpenedBody, parse_body: impl FnOnce(&Value) -> Option<T>) -> Option<T> {
     match body {
-        Opened::Body(body) => read(body),
+        OpenedBody::Body(body) => parse_body(body),
         _ => None,
     }
 }

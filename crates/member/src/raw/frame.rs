@@ -1,60 +1,60 @@
-//! WebSocket frames by hand (RFC 6455 §5), well-formed or not.
+//! Encodes and parses WebSocket frames (RFC 6455 §5), including malformed ones.
 
-/// A frame to send, every part of it as told.
+/// An outgoing frame. No field is validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawFrame {
-    /// Whether it ends its message.
+    /// Whether this is the final frame of its message.
     pub fin: bool,
     /// The three reserved bits, 0 to 7.
     pub reserved: u8,
     /// The opcode, 0 to 15.
     pub opcode: u8,
-    /// The mask; `None` sends it unmasked, as a client must not.
+    /// The masking key. `None` sends the frame unmasked, which is invalid for a client.
     pub mask: Option<[u8; 4]>,
-    /// What the header says the length is, where that isn't the payload's.
+    /// Overrides the payload length in the header.
     pub claimed_length: Option<u64>,
-    /// The payload, not masked yet.
+    /// The unmasked payload.
     pub payload: Vec<u8>,
 }
 
-/// Opcodes.
+/// The continuation opcode.
 pub const CONTINUATION: u8 = 0;
-/// A text message.
+/// The text opcode.
 pub const TEXT: u8 = 1;
-/// A binary message.
+/// The binary opcode.
 pub const BINARY: u8 = 2;
-/// A close.
+/// The close opcode.
 pub const CLOSE: u8 = 8;
-/// A ping.
+/// The ping opcode.
 pub const PING: u8 = 9;
-/// A pong.
+/// The pong opcode.
 pub const PONG: u8 = 10;
 
-/// The mask used where a test doesn't care. That it is always the same harms no one here: a mask
-/// guards proxies against a browser's scripts.
-pub const USUAL_MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
+/// The default masking key. A constant is safe here, since masking only protects proxies from
+/// browser scripts.
+pub const DEFAULT_MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
 
 impl RawFrame {
-    /// A well-formed whole message.
+    /// Creates a well-formed, unfragmented message.
     pub fn new(opcode: u8, payload: impl Into<Vec<u8>>) -> RawFrame {
         RawFrame {
             fin: true,
             reserved: 0,
             opcode,
-            mask: Some(USUAL_MASK),
+            mask: Some(DEFAULT_MASK),
             claimed_length: None,
             payload: payload.into(),
         }
     }
 
-    /// A close with a code and a reason.
+    /// Creates a close frame.
     pub fn close(code: u16, reason: &str) -> RawFrame {
         let mut payload = code.to_be_bytes().to_vec();
         payload.extend_from_slice(reason.as_bytes());
         RawFrame::new(CLOSE, payload)
     }
 
-    /// A message in fragments of `size` bytes, at least 1.
+    /// Splits a message into fragments of `size` bytes (at least 1).
     pub fn fragments(opcode: u8, payload: &[u8], size: usize) -> Vec<RawFrame> {
         let mut frames: Vec<RawFrame> = payload
             .chunks(size.max(1))
@@ -75,17 +75,17 @@ impl RawFrame {
         frames
     }
 
-    /// The bytes on the wire.
-    pub fn bytes(&self) -> Vec<u8> {
+    /// Returns the frame's wire encoding.
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.payload.len() + 14);
         bytes.push(u8::from(self.fin) << 7 | (self.reserved & 7) << 4 | self.opcode & 15);
         let length = self.claimed_length.unwrap_or(self.payload.len() as u64);
         let masked = if self.mask.is_some() { 0x80 } else { 0 };
         match (u8::try_from(length), u16::try_from(length)) {
             (Ok(short @ ..126), _) => bytes.push(masked | short),
-            (_, Ok(middle)) => {
+            (_, Ok(medium)) => {
                 bytes.push(masked | 126);
-                bytes.extend_from_slice(&middle.to_be_bytes());
+                bytes.extend_from_slice(&medium.to_be_bytes());
             }
             _ => {
                 bytes.push(masked | 127);
@@ -104,23 +104,24 @@ impl RawFrame {
     }
 }
 
-/// A frame that came.
+/// An incoming frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedFrame {
-    /// Whether it ends its message.
+    /// Whether this is the final frame of its message.
     pub fin: bool,
     /// The three reserved bits.
     pub reserved: u8,
     /// The opcode.
     pub opcode: u8,
-    /// Whether it was masked, as a server must not.
+    /// Whether the frame was masked, which is invalid for a server.
     pub was_masked: bool,
     /// The payload, unmasked.
     pub payload: Vec<u8>,
 }
 
-/// The first frame in `bytes` and how many bytes it takes; `None` where it isn't whole yet.
-pub fn read_frame(bytes: &[u8]) -> Option<(ReceivedFrame, usize)> {
+/// Parses the first frame in `bytes` and returns it with its encoded length. Returns `None` if it
+/// is incomplete.
+pub fn parse_frame(bytes: &[u8]) -> Option<(ReceivedFrame, usize)> {
     let (&[first, second], rest) = bytes.split_first_chunk::<2>()?;
     let was_masked = second & 0x80 != 0;
     let (length, rest) = match second & 0x7f {
@@ -141,7 +142,7 @@ pub fn read_frame(bytes: &[u8]) -> Option<(ReceivedFrame, usize)> {
         ([0; 4], rest)
     };
     let payload = rest.get(..usize::try_from(length).ok()?)?;
-    let taken = bytes.len() - rest.len() + payload.len();
+    let consumed = bytes.len() - rest.len() + payload.len();
     let frame = ReceivedFrame {
         fin: first & 0x80 != 0,
         reserved: first >> 4 & 7,
@@ -153,7 +154,7 @@ pub fn read_frame(bytes: &[u8]) -> Option<(ReceivedFrame, usize)> {
             .map(|(byte, mask)| byte ^ mask)
             .collect(),
     };
-    Some((frame, taken))
+    Some((frame, consumed))
 }
 
 #[cfg(test)]
@@ -162,16 +163,19 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_examples_of_rfc_6455_come_out() {
+    fn encoding_matches_the_rfc_6455_examples() {
         let masked = [
             0x81, 0x85, 0x37, 0xfa, 0x21, 0x3d, 0x7f, 0x9f, 0x4d, 0x51, 0x58,
         ];
-        assert_eq!(RawFrame::new(TEXT, "Hello").bytes(), masked);
+        assert_eq!(RawFrame::new(TEXT, "Hello").encode(), masked);
         let unmasked = RawFrame {
             mask: None,
             ..RawFrame::new(TEXT, "Hello")
         };
-        assert_eq!(unmasked.bytes(), [0x81, 0x05, 0x48, 0x65, 0x6c, 0x6c, 0x6f]);
+        assert_eq!(
+            unmasked.encode(),
+            [0x81, 0x05, 0x48, 0x65, 0x6c, 0x6c, 0x6f]
+        );
         let parts: Vec<Vec<u8>> = RawFrame::fragments(TEXT, b"Hello", 3)
             .into_iter()
             .map(|frame| {
@@ -179,7 +183,7 @@ mod tests {
                     mask: None,
                     ..frame
                 }
-                .bytes()
+                .encode()
             })
             .collect();
         assert_eq!(parts, [&b"\x01\x03Hel"[..], b"\x80\x02lo"]);
@@ -187,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_frame_reads_back_as_it_was_written(
+        fn frames_round_trip(
             length in prop_oneof![0usize..130, 65_530usize..65_540, 70_000usize..70_001],
             fin: bool,
             opcode in 0u8..16,
@@ -196,10 +200,10 @@ mod tests {
         ) {
             let payload: Vec<u8> = (0..length).map(|byte| byte as u8).collect();
             let frame = RawFrame { fin, reserved, opcode, mask, claimed_length: None, payload };
-            let bytes = frame.bytes();
-            prop_assert_eq!(read_frame(&bytes[..bytes.len() - 1]), None);
-            let (read, taken) = read_frame(&bytes).unwrap();
-            prop_assert_eq!(taken, bytes.len());
+            let bytes = frame.encode();
+            prop_assert_eq!(parse_frame(&bytes[..bytes.len() - 1]), None);
+            let (read, consumed) = parse_frame(&bytes).unwrap();
+            prop_assert_eq!(consumed, bytes.len());
             prop_assert_eq!(
                 (read.fin, read.reserved, read.opcode, read.was_masked, read.payload),
                 (fin, reserved, opcode, mask.is_some(), frame.payload)

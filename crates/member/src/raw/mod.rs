@@ -1,5 +1,5 @@
-//! The test client of 04 §8: a socket that says anything, at any moment and in any form, or
-//! nothing, and reports exactly what came.
+//! The low-level test client (04 §8). It sends arbitrary WebSocket and HTTP data, valid or not, and
+//! reports exactly what the host sends back.
 
 mod frame;
 mod hello;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minca_record::base64url;
 use minca_record::did::Did;
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_sync::handshake::Nonce;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,65 +17,69 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::Instant;
 
 pub use frame::{
-    BINARY, CLOSE, CONTINUATION, PING, PONG, RawFrame, ReceivedFrame, TEXT, USUAL_MASK, read_frame,
+    BINARY, CLOSE, CONTINUATION, DEFAULT_MASK, PING, PONG, RawFrame, ReceivedFrame, TEXT,
+    parse_frame,
 };
-pub use hello::{RawHello, repeat_member};
+pub use hello::{RawHello, append_json_field};
 
-/// Bytes of an HTTP answer's head that are read.
-const MAX_HEAD: usize = 64 * 1024;
+/// Maximum size of an HTTP response head.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
 
-/// An HTTP answer that was no `101`.
+/// An HTTP response other than `101 Switching Protocols`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpAnswer {
-    /// The status.
+pub struct HttpResponse {
+    /// The status code.
     pub status: u16,
-    /// The reason beside it.
+    /// The reason phrase.
     pub reason: String,
-    /// Names, in lower case, and values, in the order they came.
+    /// The headers in the order received, with lowercase names.
     pub headers: Vec<(String, String)>,
-    /// What followed until the host closed, or the wait was over.
+    /// The body, read until it was complete, the host closed the connection or the timeout expired.
     pub body: Vec<u8>,
 }
 
-impl HttpAnswer {
-    /// The first header with this name, in lower case.
+impl HttpResponse {
+    /// Returns the first header called `name`, which must be lowercase.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let found = self.headers.iter().find(|(own, _)| own == name);
+        let found = self
+            .headers
+            .iter()
+            .find(|(header_name, _)| header_name == name);
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// Why no WebSocket is open.
+/// An error opening a raw WebSocket.
 #[derive(Debug, Error)]
 pub enum RawOpenError {
-    /// The connection couldn't be made, or broke.
+    /// The connection could not be established, or failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The upgrade was refused.
+    /// The host rejected the upgrade.
     #[error("the host returned HTTP {} {}", .0.status, .0.reason)]
-    Refused(Box<HttpAnswer>),
-    /// What came is no HTTP answer.
+    Rejected(Box<HttpResponse>),
+    /// The response is not HTTP.
     #[error("the response is not HTTP")]
     NotHttp,
-    /// Nothing came in time.
+    /// No response arrived in time.
     #[error("timed out waiting for a response")]
     TimedOut,
 }
 
-/// The head of an upgrade request; every header can be another.
+/// A WebSocket upgrade request whose method, target and headers can be modified.
 #[derive(Clone, Debug)]
-pub struct Upgrade {
+pub struct UpgradeRequest {
     /// The method.
     pub method: String,
-    /// The target, as it is sent: the path and its query.
+    /// The path and query, sent verbatim.
     pub target: String,
     /// The headers, in order.
     pub headers: Vec<(String, String)>,
 }
 
-impl Upgrade {
-    /// A well-formed upgrade request.
-    pub fn new(target: &str) -> Upgrade {
+impl UpgradeRequest {
+    /// Creates a well-formed upgrade request.
+    pub fn new(target: &str) -> UpgradeRequest {
         let headers = [
             ("Host", "localhost"),
             ("Connection", "Upgrade"),
@@ -83,7 +87,7 @@ impl Upgrade {
             ("Sec-WebSocket-Version", "13"),
             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
         ];
-        Upgrade {
+        UpgradeRequest {
             method: "GET".to_owned(),
             target: target.to_owned(),
             headers: headers
@@ -92,28 +96,28 @@ impl Upgrade {
         }
     }
 
-    /// One for a space at `/peer`.
-    pub fn for_space(space: &str) -> Upgrade {
-        Upgrade::new(&format!("/peer?space={space}"))
+    /// Creates an upgrade request for a space at `/peer`.
+    pub fn for_space(space: &str) -> UpgradeRequest {
+        UpgradeRequest::new(&format!("/peer?space={space}"))
     }
 
-    /// Sets a header, or adds it.
-    pub fn header(mut self, name: &str, value: &str) -> Upgrade {
+    /// Sets a header, replacing any with the same name.
+    pub fn header(mut self, name: &str, value: &str) -> UpgradeRequest {
         let without = self.without(name);
         self = without;
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Leaves a header out.
-    pub fn without(mut self, name: &str) -> Upgrade {
+    /// Removes a header.
+    pub fn without(mut self, name: &str) -> UpgradeRequest {
         self.headers
-            .retain(|(own, _)| !own.eq_ignore_ascii_case(name));
+            .retain(|(header_name, _)| !header_name.eq_ignore_ascii_case(name));
         self
     }
 
-    /// The bytes on the wire.
-    pub fn bytes(&self) -> Vec<u8> {
+    /// Returns the request's wire encoding.
+    pub fn encode(&self) -> Vec<u8> {
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target);
         for (name, value) in &self.headers {
             head += &format!("{name}: {value}\r\n");
@@ -126,122 +130,123 @@ impl Upgrade {
 /// A node's challenge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawChallenge {
-    /// The DID it names.
+    /// The node's claimed DID.
     pub node: Did,
-    /// Its nonce.
+    /// The node's nonce.
     pub nonce: Nonce,
 }
 
-/// What came, and when.
+/// A [`SocketEvent`] and its arrival time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
-    /// Since the `101`.
+pub struct TimedEvent {
+    /// The time since the upgrade.
     pub at: Duration,
-    /// What it is.
-    pub what: What,
+    /// The event.
+    pub event: SocketEvent,
 }
 
-/// What came.
+/// Something received on a [`RawSocket`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
-    /// A whole text message, whatever bytes it is.
+pub enum SocketEvent {
+    /// A complete text message, not validated as UTF-8.
     Text(Vec<u8>),
-    /// A whole binary message.
+    /// A complete binary message.
     Binary(Vec<u8>),
-    /// A ping; it is answered unless told otherwise.
+    /// A ping. It is answered if [`RawSocket::auto_pong`] is set.
     Ping(Vec<u8>),
     /// A pong.
     Pong(Vec<u8>),
-    /// A close: its code, if it has one, and its reason.
+    /// A close frame with its optional code and its reason.
     Close(Option<u16>, String),
-    /// A frame that a server doesn't send: masked, of another opcode, or with reserved bits.
-    Strange(ReceivedFrame),
+    /// A frame that a server must not send: masked, with an unexpected opcode, or with reserved
+    /// bits.
+    InvalidFrame(ReceivedFrame),
     /// The stream ended.
-    End,
-    /// The stream was reset, or broke otherwise.
+    Eof,
+    /// The stream was reset or failed.
     Reset,
 }
 
-/// A socket after the `101`.
+/// An upgraded WebSocket connection.
 #[derive(Debug)]
 pub struct RawSocket {
     stream: TcpStream,
     unread: Vec<u8>,
-    message: Option<(u8, Vec<u8>)>,
-    opened: Instant,
-    /// Whether pings are answered, as they are at first.
-    pub answers_pings: bool,
+    partial_message: Option<(u8, Vec<u8>)>,
+    opened_at: Instant,
+    /// Whether pings are answered automatically. Defaults to `true`.
+    pub auto_pong: bool,
 }
 
 impl RawSocket {
-    /// Connects over plain TCP, upgrades, and says nothing more.
+    /// Connects over plain TCP and upgrades, without starting the handshake.
     ///
     /// # Errors
     /// [`RawOpenError`].
     pub async fn open(
         address: impl ToSocketAddrs,
-        upgrade: &Upgrade,
-        wait: Duration,
+        upgrade: &UpgradeRequest,
+        timeout: Duration,
     ) -> Result<RawSocket, RawOpenError> {
         let stream = TcpStream::connect(address).await?;
-        RawSocket::open_on(stream, upgrade, wait).await
+        RawSocket::open_on(stream, upgrade, timeout).await
     }
 
-    /// As [`open`](RawSocket::open), on a connection there is.
+    /// Like [`open`](RawSocket::open), on an existing TCP connection.
     ///
     /// # Errors
     /// [`RawOpenError`].
     pub async fn open_on(
         mut stream: TcpStream,
-        upgrade: &Upgrade,
-        wait: Duration,
+        upgrade: &UpgradeRequest,
+        timeout: Duration,
     ) -> Result<RawSocket, RawOpenError> {
         stream.set_nodelay(true)?;
-        stream.write_all(&upgrade.bytes()).await?;
-        let opening = read_answer(&mut stream, wait);
-        let (answer, unread) = tokio::time::timeout(wait, opening)
+        stream.write_all(&upgrade.encode()).await?;
+        let read_head = read_response(&mut stream, timeout);
+        let (response, unread) = tokio::time::timeout(timeout, read_head)
             .await
             .unwrap_or(Err(RawOpenError::TimedOut))?;
-        if answer.status != 101 {
-            return Err(RawOpenError::Refused(Box::new(answer)));
+        if response.status != 101 {
+            return Err(RawOpenError::Rejected(Box::new(response)));
         }
         Ok(RawSocket {
             stream,
             unread,
-            message: None,
-            opened: Instant::now(),
-            answers_pings: true,
+            partial_message: None,
+            opened_at: Instant::now(),
+            auto_pong: true,
         })
     }
 
     /// Sends a frame.
     ///
     /// # Errors
-    /// Where the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn send(&mut self, frame: &RawFrame) -> io::Result<()> {
-        self.send_bytes(&frame.bytes()).await
+        self.send_bytes(&frame.encode()).await
     }
 
-    /// Sends a whole text message.
+    /// Sends an unfragmented text message.
     ///
     /// # Errors
-    /// Where the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn send_text(&mut self, text: &str) -> io::Result<()> {
         self.send(&RawFrame::new(TEXT, text)).await
     }
 
-    /// Sends a whole binary message.
+    /// Sends an unfragmented binary message.
     ///
     /// # Errors
-    /// Where the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn send_binary(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.send(&RawFrame::new(BINARY, bytes)).await
     }
 
-    /// Sends any bytes.
+    /// Writes raw bytes to the TCP stream.
     ///
     /// # Errors
-    /// Where the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await
     }
@@ -249,7 +254,7 @@ impl RawSocket {
     /// Sends bytes one by one, with a pause after each.
     ///
     /// # Errors
-    /// Where the connection is gone.
+    /// Fails if the connection is closed.
     pub async fn send_byte_by_byte(&mut self, bytes: &[u8], pause: Duration) -> io::Result<()> {
         for byte in bytes {
             self.stream.write_all(&[*byte]).await?;
@@ -258,222 +263,231 @@ impl RawSocket {
         Ok(())
     }
 
-    /// The next thing that comes, if it does in time. Whoever doesn't call this reads nothing.
-    pub async fn hear(&mut self, wait: Duration) -> Option<Heard> {
-        let what = tokio::time::timeout(wait, self.next()).await.ok()?;
-        Some(Heard {
-            at: self.opened.elapsed(),
-            what,
+    /// Returns the next event, or `None` after `timeout`. The socket is read only during these
+    /// calls.
+    pub async fn recv(&mut self, timeout: Duration) -> Option<TimedEvent> {
+        let event = tokio::time::timeout(timeout, self.next_event())
+            .await
+            .ok()?;
+        Some(TimedEvent {
+            at: self.opened_at.elapsed(),
+            event,
         })
     }
 
-    /// Everything that comes until a close or the end, or nothing for `quiet`.
-    pub async fn hear_all(&mut self, quiet: Duration) -> Vec<Heard> {
-        let mut all = Vec::new();
-        while let Some(heard) = self.hear(quiet).await {
-            let is_last = matches!(heard.what, What::End | What::Reset);
-            all.push(heard);
+    /// Collects events until the stream ends or stays idle for `idle_timeout`.
+    pub async fn recv_all(&mut self, idle_timeout: Duration) -> Vec<TimedEvent> {
+        let mut events = Vec::new();
+        while let Some(received) = self.recv(idle_timeout).await {
+            let is_last = matches!(received.event, SocketEvent::Eof | SocketEvent::Reset);
+            events.push(received);
             if is_last {
                 break;
             }
         }
-        all
+        events
     }
 
-    /// The next text message, within `wait`; what else comes is passed over.
-    pub async fn hear_text(&mut self, wait: Duration) -> Option<String> {
-        let deadline = Instant::now() + wait;
+    /// Returns the next text message within `timeout`, skipping other events.
+    pub async fn recv_text(&mut self, timeout: Duration) -> Option<String> {
+        let deadline = Instant::now() + timeout;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match self.hear(left).await?.what {
-                What::Text(text) => return String::from_utf8(text).ok(),
-                What::End | What::Reset | What::Close(..) => return None,
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.recv(remaining).await?.event {
+                SocketEvent::Text(text) => return String::from_utf8(text).ok(),
+                SocketEvent::Eof | SocketEvent::Reset | SocketEvent::Close(..) => return None,
                 _ => {}
             }
         }
     }
 
-    /// The node's challenge, within `wait`; what else comes is passed over. `None` where none
-    /// comes, or a text that is none.
-    pub async fn hear_challenge(&mut self, wait: Duration) -> Option<RawChallenge> {
-        let text = self.hear_text(wait).await?;
-        let object = read(text.as_bytes(), MESSAGE_DEPTH).ok()?.into_object()?;
-        let member = |name| object.get(name).and_then(Value::as_str);
+    /// Returns the node's challenge, or `None` if the next text message is invalid or does not
+    /// arrive within `timeout`.
+    pub async fn recv_challenge(&mut self, timeout: Duration) -> Option<RawChallenge> {
+        let text = self.recv_text(timeout).await?;
+        let object = from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH)
+            .ok()?
+            .into_object()?;
+        let field = |name| object.get(name).and_then(Value::as_str);
         Some(RawChallenge {
-            node: Did::parse(member("did")?).ok()?,
-            nonce: Nonce::parse(member("nonce")?)?,
+            node: Did::parse(field("did")?).ok()?,
+            nonce: Nonce::parse(field("nonce")?)?,
         })
     }
 
-    /// Takes the challenge, says the hello that `hello` makes of it, and hears the outcome: the
-    /// text of the welcome, which isn't checked.
+    /// Receives the challenge, sends the hello built by `hello`, and returns the text of the
+    /// welcome without verifying it.
     ///
     /// # Errors
-    /// How the host ended the socket instead; `None` where nothing came within `wait`.
-    pub async fn enter(
+    /// The event that ended the connection, or `None` on timeout.
+    pub async fn handshake(
         &mut self,
-        wait: Duration,
+        timeout: Duration,
         hello: impl FnOnce(&RawChallenge) -> RawHello,
-    ) -> Result<String, Option<What>> {
-        let challenge = self.hear_challenge(wait).await.ok_or(None)?;
-        let sent = self.send_text(&hello(&challenge).text()).await;
-        sent.map_err(|_| Some(What::Reset))?;
+    ) -> Result<String, Option<SocketEvent>> {
+        let challenge = self.recv_challenge(timeout).await.ok_or(None)?;
+        let sent = self.send_text(&hello(&challenge).to_json()).await;
+        sent.map_err(|_| Some(SocketEvent::Reset))?;
         loop {
-            match self.hear(wait).await.ok_or(None)?.what {
-                What::Text(text) => return Ok(String::from_utf8_lossy(&text).into_owned()),
-                end @ (What::Close(..) | What::End | What::Reset) => return Err(Some(end)),
+            match self.recv(timeout).await.ok_or(None)?.event {
+                SocketEvent::Text(text) => return Ok(String::from_utf8_lossy(&text).into_owned()),
+                end @ (SocketEvent::Close(..) | SocketEvent::Eof | SocketEvent::Reset) => {
+                    return Err(Some(end));
+                }
                 _ => {}
             }
         }
     }
 
-    /// How the host ends the socket, within `wait`: its close code and reason, or that it just
-    /// ended. What else comes is passed over.
-    pub async fn hear_end(&mut self, wait: Duration) -> Option<What> {
-        let deadline = Instant::now() + wait;
+    /// Waits up to `timeout` for a close frame or the end of the stream, skipping other events.
+    pub async fn recv_close(&mut self, timeout: Duration) -> Option<SocketEvent> {
+        let deadline = Instant::now() + timeout;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let what = self.hear(left).await?.what;
-            if matches!(what, What::Close(..) | What::End | What::Reset) {
-                return Some(what);
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let event = self.recv(remaining).await?.event;
+            if matches!(
+                event,
+                SocketEvent::Close(..) | SocketEvent::Eof | SocketEvent::Reset
+            ) {
+                return Some(event);
             }
         }
     }
 
-    /// Gives the TCP connection up, with what was read of it and not heard yet.
+    /// Returns the TCP stream and the bytes that were read but not yet parsed.
     pub fn into_stream(self) -> (TcpStream, Vec<u8>) {
         (self.stream, self.unread)
     }
 
-    async fn next(&mut self) -> What {
+    async fn next_event(&mut self) -> SocketEvent {
         loop {
-            if let Some((frame, taken)) = read_frame(&self.unread) {
-                self.unread.drain(..taken);
-                match self.take(frame) {
+            if let Some((frame, consumed)) = parse_frame(&self.unread) {
+                self.unread.drain(..consumed);
+                match self.handle_frame(frame) {
                     None => continue,
-                    Some(What::Ping(payload)) if self.answers_pings => {
-                        // Whether it arrives shows in what comes next.
+                    Some(SocketEvent::Ping(payload)) if self.auto_pong => {
+                        // A failed send shows up on the next read.
                         let _ = self.send(&RawFrame::new(PONG, payload.clone())).await;
-                        return What::Ping(payload);
+                        return SocketEvent::Ping(payload);
                     }
-                    Some(what) => return what,
+                    Some(event) => return event,
                 }
             }
             match self.stream.read_buf(&mut self.unread).await {
-                Ok(0) => return What::End,
+                Ok(0) => return SocketEvent::Eof,
                 Ok(_) => {}
-                Err(_) => return What::Reset,
+                Err(_) => return SocketEvent::Reset,
             }
         }
     }
 
-    /// What a frame comes to; `None` in the midst of a message.
-    fn take(&mut self, frame: ReceivedFrame) -> Option<What> {
-        let is_strange = frame.was_masked || frame.reserved != 0;
-        match (frame.opcode, self.message.take()) {
-            _ if is_strange => Some(What::Strange(frame)),
-            (TEXT | BINARY, None) => self.gather(frame.fin, frame.opcode, frame.payload),
+    /// Converts a frame to an event. Returns `None` for a non-final fragment.
+    fn handle_frame(&mut self, frame: ReceivedFrame) -> Option<SocketEvent> {
+        let is_invalid = frame.was_masked || frame.reserved != 0;
+        match (frame.opcode, self.partial_message.take()) {
+            _ if is_invalid => Some(SocketEvent::InvalidFrame(frame)),
+            (TEXT | BINARY, None) => self.reassemble(frame.fin, frame.opcode, frame.payload),
             (CONTINUATION, Some((opcode, mut payload))) => {
                 payload.extend_from_slice(&frame.payload);
-                self.gather(frame.fin, opcode, payload)
+                self.reassemble(frame.fin, opcode, payload)
             }
             (PING, message) => {
-                self.message = message;
-                Some(What::Ping(frame.payload))
+                self.partial_message = message;
+                Some(SocketEvent::Ping(frame.payload))
             }
             (PONG, message) => {
-                self.message = message;
-                Some(What::Pong(frame.payload))
+                self.partial_message = message;
+                Some(SocketEvent::Pong(frame.payload))
             }
             (CLOSE, _) => Some(match frame.payload.split_first_chunk() {
-                None => What::Close(None, String::new()),
-                Some((code, reason)) => What::Close(
+                None => SocketEvent::Close(None, String::new()),
+                Some((code, reason)) => SocketEvent::Close(
                     Some(u16::from_be_bytes(*code)),
                     String::from_utf8_lossy(reason).into_owned(),
                 ),
             }),
-            _ => Some(What::Strange(frame)),
+            _ => Some(SocketEvent::InvalidFrame(frame)),
         }
     }
 
-    fn gather(&mut self, fin: bool, opcode: u8, payload: Vec<u8>) -> Option<What> {
+    fn reassemble(&mut self, fin: bool, opcode: u8, payload: Vec<u8>) -> Option<SocketEvent> {
         if !fin {
-            self.message = Some((opcode, payload));
+            self.partial_message = Some((opcode, payload));
             return None;
         }
         Some(if opcode == TEXT {
-            What::Text(payload)
+            SocketEvent::Text(payload)
         } else {
-            What::Binary(payload)
+            SocketEvent::Binary(payload)
         })
     }
 }
 
-/// Sends any bytes to an HTTP port and reads the answer: for requests that are no upgrade.
+/// Sends raw bytes as an HTTP request and reads the response.
 ///
 /// # Errors
-/// [`RawOpenError`]; never [`Refused`](RawOpenError::Refused).
+/// Any [`RawOpenError`] except [`Rejected`](RawOpenError::Rejected).
 pub async fn http(
     address: impl ToSocketAddrs,
     request: &[u8],
-    wait: Duration,
-) -> Result<HttpAnswer, RawOpenError> {
+    timeout: Duration,
+) -> Result<HttpResponse, RawOpenError> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(request).await?;
-    let answering = read_answer(&mut stream, wait);
-    let answer = tokio::time::timeout(2 * wait, answering).await;
-    Ok(answer.unwrap_or(Err(RawOpenError::TimedOut))?.0)
+    let pending = read_response(&mut stream, timeout);
+    let response = tokio::time::timeout(2 * timeout, pending).await;
+    Ok(response.unwrap_or(Err(RawOpenError::TimedOut))?.0)
 }
 
-/// Reads an HTTP answer's head, and its body unless it is a `101`; then what was read past it.
-async fn read_answer(
+/// Reads an HTTP response. For a `101`, also returns the bytes read past the head.
+async fn read_response(
     stream: &mut TcpStream,
-    wait: Duration,
-) -> Result<(HttpAnswer, Vec<u8>), RawOpenError> {
+    timeout: Duration,
+) -> Result<(HttpResponse, Vec<u8>), RawOpenError> {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
         }
-        if bytes.len() > MAX_HEAD || stream.read_buf(&mut bytes).await? == 0 {
+        if bytes.len() > MAX_HEAD_BYTES || stream.read_buf(&mut bytes).await? == 0 {
             return Err(RawOpenError::NotHttp);
         }
     };
     let head = std::str::from_utf8(&bytes[..end]).map_err(|_| RawOpenError::NotHttp)?;
-    let mut answer = read_head(head).ok_or(RawOpenError::NotHttp)?;
+    let mut response = parse_head(head).ok_or(RawOpenError::NotHttp)?;
     let mut rest = bytes.split_off(end + 4);
-    if answer.status == 101 {
-        return Ok((answer, rest));
+    if response.status == 101 {
+        return Ok((response, rest));
     }
-    let length = answer
+    let length = response
         .header("content-length")
         .and_then(|length| length.parse::<usize>().ok());
-    let reading = async {
+    let read_body = async {
         while length.is_none_or(|length| rest.len() < length)
             && matches!(stream.read_buf(&mut rest).await, Ok(1..))
         {}
     };
-    // One that keeps its connection open without saying how much comes has said what it says.
-    let _ = tokio::time::timeout(wait / 2, reading).await;
-    answer.body = rest;
-    Ok((answer, Vec::new()))
+    // A response without a length may keep the connection open, so use what has arrived by then.
+    let _ = tokio::time::timeout(timeout / 2, read_body).await;
+    response.body = rest;
+    Ok((response, Vec::new()))
 }
 
-fn read_head(head: &str) -> Option<HttpAnswer> {
+fn parse_head(head: &str) -> Option<HttpResponse> {
     let mut lines = head.split("\r\n");
-    let mut first = lines.next()?.splitn(3, ' ');
-    first
+    let mut status_line = lines.next()?.splitn(3, ' ');
+    status_line
         .next()
         .filter(|version| version.starts_with("HTTP/1."))?;
-    let status = first.next()?.parse().ok()?;
-    let reason = first.next().unwrap_or_default().to_owned();
+    let status = status_line.next()?.parse().ok()?;
+    let reason = status_line.next().unwrap_or_default().to_owned();
     let headers = lines
         .map(|line| {
             let (name, value) = line.split_once(':')?;
             Some((name.to_ascii_lowercase(), value.trim().to_owned()))
         })
         .collect::<Option<_>>()?;
-    Some(HttpAnswer {
+    Some(HttpResponse {
         status,
         reason,
         headers,
@@ -481,7 +495,7 @@ fn read_head(head: &str) -> Option<HttpAnswer> {
     })
 }
 
-/// The `Sec-WebSocket-Key` a fresh 16 bytes make, where one must differ from the usual one's.
+/// Encodes 16 bytes as a `Sec-WebSocket-Key`.
 pub fn websocket_key(bytes: [u8; 16]) -> String {
     // Padded standard base64 and base64url differ in two characters and the padding.
     base64url::encode(&bytes)

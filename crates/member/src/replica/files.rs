@@ -1,34 +1,34 @@
-//! The files of a space on a device: added, named by versions, fetched and read (05 §16.6).
+//! File operations of a [`Replica`]: adding, fetching, serving and reading files (05 §16.6).
 
 use std::io::{self, Read};
 use std::ops::Range;
 
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{NamedFile, named_files};
+use minca_record::files::{FileRef, file_refs};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use thiserror::Error;
 
 use super::{Replica, Write, WriteError};
-use crate::clock::UnixTime;
 use crate::files::{FileError, OpenError, SealedFile, open_range, seal_into};
-use crate::space::Opened;
+use crate::space::OpenedBody;
 use crate::sync::Effect;
 
-/// Why a file wasn't written.
+/// An error writing a record with a file.
 #[derive(Debug, Error)]
 pub enum WriteFileError {
-    /// It couldn't be added.
+    /// The file could not be added.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The version that names it couldn't be written.
+    /// The record could not be written.
     #[error(transparent)]
     Write(#[from] WriteError),
 }
 
 impl Replica {
-    /// Seals a file and adds it, to be named in a version written next.
+    /// Encrypts and stores a file, which the caller should then reference from a version.
     ///
     /// # Errors
     /// [`FileError`].
@@ -36,10 +36,11 @@ impl Replica {
         seal_into(self.sync.files_mut(), content, &mut *self.randomness)
     }
 
-    /// Writes a new record with a file: its body has the file's `name`, and what opens it as `file`.
+    /// Creates a record with an attached file. The body has the fields `name` and `file`, which
+    /// contains the key.
     ///
     /// # Errors
-    /// [`WriteFileError`]: neither is there.
+    /// [`WriteFileError`]. Neither the record nor the file is kept.
     pub fn write_file(
         &mut self,
         collection: &str,
@@ -48,35 +49,35 @@ impl Replica {
         now: UnixTime,
     ) -> Result<(Version, SealedFile), WriteFileError> {
         let file = self.add_file(content)?;
-        let body = Object::from([("name", Value::from(name)), ("file", file.in_body())]);
+        let body = Object::from([("name", Value::from(name)), ("file", file.to_body_json())]);
         let write = Write {
             collection: collection.to_owned(),
             body: Some(body.into()),
-            files: vec![file.entry()],
+            files: vec![file.to_files_entry()],
             ..Write::default()
         };
         match self.write(write, now) {
             Ok(version) => Ok((version, file)),
             Err(error) => {
-                // What stays is removed when the space is opened again.
-                let _ = self.sync.files_mut().remove(&file.named.id);
+                // If this fails, the file is removed when the space is next opened.
+                let _ = self.sync.files_mut().remove(&file.reference.id);
                 Err(error.into())
             }
         }
     }
 
-    /// The files that a version names and its body says how to open; none where it is a stub.
-    pub fn files_of(&self, version: &ContentId) -> Vec<SealedFile> {
-        let Some(version) = self.holdings.get(version) else {
+    /// Returns the files that a version references and has keys for. A stub has none.
+    pub fn attached_files(&self, version: &ContentId) -> Vec<SealedFile> {
+        let Some(version) = self.store.get(version) else {
             return Vec::new();
         };
         match self.space().open(version) {
-            Opened::Body(body) => SealedFile::all_in(&body, &named_files(version)),
+            OpenedBody::Body(body) => SealedFile::find_in_body(&body, &file_refs(version)),
             _ => Vec::new(),
         }
     }
 
-    /// Writes a range of a file's content to `out`. Its chunks must be here.
+    /// Decrypts a byte range of a file into `out`. The chunks must be stored locally.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -89,32 +90,34 @@ impl Replica {
         open_range(self.sync.files_mut(), file, content, out)
     }
 
-    /// Removes files that no version kept whole names.
+    /// Removes the files that no whole version references.
     ///
     /// # Errors
-    /// A file couldn't be removed.
-    pub fn drop_unnamed_files(&mut self) -> io::Result<()> {
-        self.sync.drop_unnamed_files(&self.holdings)
+    /// Fails if a file cannot be removed.
+    pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
+        self.sync.remove_unreferenced_files(&self.store)
     }
 
-    /// Fetches the chunks of a file from a peer, all or some of them, where they aren't here. A
-    /// version kept whole must name the file.
+    /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole
+    /// version must reference the file.
     pub fn fetch_file(
         &mut self,
         from: Did,
-        named: NamedFile,
+        reference: FileRef,
         chunks: Option<Range<u32>>,
     ) -> Vec<Effect> {
-        self.sync.fetch_file(from, named, chunks)
+        self.sync.fetch_file(from, reference, chunks)
     }
 
-    /// The next message of the files a peer asked for, to be sent once nothing else waits.
+    /// Returns the next message of file data for a peer. Call this only when no other message is
+    /// queued.
     pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
         self.sync.next_file_message(to)
     }
 
-    /// Asks a peer [whether it has](crate::sync::Sync::has_file) a file.
-    pub fn look_for_file(&mut self, at: Did, named: NamedFile) -> Vec<Effect> {
-        self.sync.look_for_file(at, named)
+    /// Asks a peer whether it has a file.
+    /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
+    pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
+        self.sync.probe_file(peer, reference)
     }
 }

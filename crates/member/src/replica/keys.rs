@@ -1,30 +1,30 @@
-//! A private space's keys on a device (03 §9): those it learns from boxes and key changes, and
-//! those it makes and hands on.
+//! Key management for a private space (03 §9): learning keys from key boxes and key changes,
+//! rotating the key, and sharing it with readers.
 
 use std::collections::BTreeSet;
 
+use clock::UnixTime;
 use minca_access::history::State;
 use minca_access::{
-    BOXES, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, MalformedEarlier, lacking_boxes,
-    member_key_of, seal_box,
+    BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, current_member_key,
+    readers_without_box, seal_box,
 };
-use minca_record::agreement::{AgreementKey, AgreementPublic};
+use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::content_id::ContentId;
 use minca_record::derive::{self, SpaceKey};
-use minca_record::did::{Did, Dids};
+use minca_record::did::{Did, DidCache};
 use minca_record::json::Text;
-use minca_record::version::{Checked, Version};
+use minca_record::version::{VerifiedVersion, Version};
 
 use super::{Replica, WriteError};
 use crate::access;
-use crate::clock::UnixTime;
-use crate::gatekeeper::history_of;
+use crate::gatekeeper::replay_history;
 use crate::randomness::random_bytes;
 use minca_access::history::{Status, Verdict};
 
 impl Replica {
-    /// Takes the keys that boxes for this account and earlier keys hold, until there is nothing
-    /// new, and goes by the keys the history names.
+    /// Learns keys from this account's key boxes and from key changes until no more are found, then
+    /// orders them by the history.
     pub(super) fn learn_keys(&mut self) {
         if !self.space().is_private() {
             return;
@@ -41,24 +41,27 @@ impl Replica {
                 );
             }
             let space = self.sync.gatekeeper_mut().space_mut();
-            let mut is_new = false;
+            let mut learned_any = false;
             for key in learned {
-                is_new |= space.hold_key(key);
+                learned_any |= space.add_key(key);
             }
-            if !is_new {
+            if !learned_any {
                 break;
             }
         }
-        let named: Vec<String> = state
+        let key_ids: Vec<String> = state
             .keys
             .iter()
             .filter_map(|key| key.key_id.as_str().map(str::to_owned))
             .collect();
-        self.sync.gatekeeper_mut().space_mut().go_by(&named);
+        self.sync
+            .gatekeeper_mut()
+            .space_mut()
+            .apply_key_order(&key_ids);
     }
 
-    /// The ids of key changes that are malformed to this device, which holds their key: their
-    /// earlier keys don't open, or leave the first out (03 §9.3). They call for another change.
+    /// Returns the key changes whose earlier keys fail to decrypt or omit the first key (03 §9.3).
+    /// Only changes to a key that this device has can be checked. The remedy is another key change.
     pub fn malformed_key_changes(&self) -> Vec<ContentId> {
         let state = self.gatekeeper().history().current();
         let malformed = state.keys.iter().filter(|key| {
@@ -68,61 +71,63 @@ impl Replica {
         malformed.map(|key| key.event).collect()
     }
 
-    /// What the change to a key says of earlier ones; `None` for the first key, and where the key or
-    /// the change isn't held.
+    /// Decrypts the earlier keys in the change that introduced `key`. Returns `None` for the first
+    /// key, or if this device lacks the key or the change.
     fn earlier_keys(
         &self,
         state: &State,
         key: &minca_access::history::SpaceKey,
-    ) -> Option<Result<Vec<SpaceKey>, MalformedEarlier>> {
+    ) -> Option<Result<Vec<SpaceKey>, EarlierKeysError>> {
         let space = self.space();
         let key_id = key.key_id.as_str()?;
-        let held = space.held_key(key_id)?;
-        let change = self.holdings.get(&key.event)?;
+        let space_key = space.key_by_id(key_id)?;
+        let change = self.store.get(&key.event)?;
         let earlier = change.body()?.as_object()?.get("earlier");
         let Some(earlier) = earlier.and_then(|earlier| earlier.as_str()) else {
-            return Some(Err(MalformedEarlier::NotOpened));
+            return Some(Err(EarlierKeysError::DecryptionFailed));
         };
         let change = KeyChange {
             space: space.id(),
             key_id,
             earlier,
         };
-        let first = space.constitution().encryption_key_id()?;
-        Some(change.open(held, first, |key_id, read_key| {
-            is_named(state, key_id, read_key)
+        let first_key_id = space.constitution().encryption_key_id()?;
+        Some(change.open(space_key, first_key_id, |key_id, read_key| {
+            history_lists_key(state, key_id, read_key)
         }))
     }
 
     fn keys_in_boxes(&self, state: &State) -> Vec<SpaceKey> {
         let (space, account) = (self.space(), self.device.account().did());
-        let own = self.member_key();
+        let member_key = self.member_key();
         let mut keys = Vec::new();
-        for version in self.holdings.versions_in(BOXES) {
-            let held = version
+        for version in self.store.versions_in(BOXES) {
+            let key_box = version
                 .body()
-                .and_then(|body| KeyBox::read(space.id(), body));
-            // What names no key of the space, or one that is held, isn't worth opening.
-            let is_key = |key_id: &str| state.keys.iter().any(|key| key.key_id == key_id);
-            let lacks =
-                held.filter(|held| is_key(held.key_id) && space.held_key(held.key_id).is_none());
-            let opened = lacks.and_then(|lacks| {
-                let is_named = |key_id: &str, read_key: &Did| is_named(state, key_id, read_key);
-                lacks.open(&account, &own, is_named).ok()
+                .and_then(|body| KeyBox::from_json(space.id(), body));
+            // Skip boxes for keys that are unknown to the space or already available.
+            let is_listed = |key_id: &str| state.keys.iter().any(|key| key.key_id == key_id);
+            let needed = key_box.filter(|key_box| {
+                is_listed(key_box.key_id) && space.key_by_id(key_box.key_id).is_none()
+            });
+            let opened = needed.and_then(|needed| {
+                let is_listed_key =
+                    |key_id: &str, read_key: &Did| history_lists_key(state, key_id, read_key);
+                needed.open(&account, &member_key, is_listed_key).ok()
             });
             keys.extend(opened);
         }
         keys
     }
 
-    /// The account's member key in this space (03 §9.1).
+    /// Derives the account's member key for this space (03 §9.1).
     fn member_key(&self) -> AgreementKey {
         let account_key = derive::account_key(self.device.account().seed());
         derive::member_key(&account_key, &self.space().id().to_string())
     }
 
-    /// Publishes the account's member key where another one, or none, is; `None` where there is
-    /// nothing to do. A public space needs none.
+    /// Publishes the account's member key. Returns `None` if it is already published, the space is
+    /// public, or the account is not a member.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -131,20 +136,22 @@ impl Replica {
         if !self.space().is_private() || !self.gatekeeper().history().is_member(&account) {
             return Ok(None);
         }
-        let own = self.member_key().public();
-        if member_key_of(&account, &self.standing_in(MEMBER_KEYS)) == Some(own) {
+        let public_key = self.member_key().public();
+        if current_member_key(&account, &self.standing_versions(MEMBER_KEYS)) == Some(public_key) {
             return Ok(None);
         }
-        self.write(access::member_key(&account, &own), now)
+        self.write(access::member_key(&account, &public_key), now)
             .map(Some)
     }
 
-    /// Makes a new space key and goes by it (03 §9.3): writes the change, and a box for every reader
-    /// with a member key. What was written, in order. The new key is on disk, in a box for this
-    /// account itself, before the change that names it.
+    /// Rotates the space's key (03 §9.3) and writes a key box for every reader with a member key.
+    /// Returns the new versions in order.
+    ///
+    /// This account's own box is written before the change, so that a crash cannot lose the new
+    /// key.
     ///
     /// # Errors
-    /// [`WriteError`]: where the change itself is refused, nothing was written.
+    /// [`WriteError`]. Nothing is written if the change itself is refused.
     pub fn change_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         if self.space().is_private() && self.space().current_key().is_none() {
             return Err(crate::space::SpaceError::CurrentKeyMissing.into());
@@ -152,18 +159,19 @@ impl Replica {
         let new = SpaceKey::new(random_bytes(&mut *self.randomness)?);
         let change =
             access::change_key(self.sync.gatekeeper().space(), &new, &mut *self.randomness)?;
-        self.ask(change.clone(), now)?;
+        self.prepare(change.clone(), now)?;
         let mut written: Vec<Version> = self.publish_member_key(now)?.into_iter().collect();
         let account = self.device.account().did();
-        let own = self.member_key().public();
-        written.push(self.write_box(&new, &account, &own, now)?);
+        let public_key = self.member_key().public();
+        written.push(self.write_box(&new, &account, &public_key, now)?);
         written.push(self.write(change, now)?);
         written.extend(self.share_key(now)?);
         Ok(written)
     }
 
-    /// Seals the current key to every reader with a member key that has no box of it yet, where
-    /// this account may change the key and holds it (03 §9.4). The boxes written.
+    /// Writes a key box with the current key for every reader that has a member key but no box yet
+    /// (03 §9.4). Does nothing unless this account has the key and may change it. Returns the new
+    /// boxes.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -172,22 +180,31 @@ impl Replica {
         let Some(key) = self.space().current_key().cloned() else {
             return Ok(Vec::new());
         };
-        let sealed = self.standing_in(BOXES);
-        let by: BTreeSet<Did> = sealed.iter().map(|it| it.root).chain([account]).collect();
-        let may = self.who_may_change_key(&by);
-        if !may.contains(&account) {
+        let existing = self.standing_versions(BOXES);
+        let sealers: BTreeSet<Did> = existing
+            .iter()
+            .map(|checked| checked.root)
+            .chain([account])
+            .collect();
+        let authorized = self.accounts_allowed_to_change_key(&sealers);
+        if !authorized.contains(&account) {
             return Ok(Vec::new());
         }
-        let member_keys = self.standing_in(MEMBER_KEYS);
+        let member_keys = self.standing_versions(MEMBER_KEYS);
         let readers = readers(&self.gatekeeper().history().current());
         let with_keys = readers
             .into_iter()
-            .filter_map(|reader| Some((reader, member_key_of(&reader, &member_keys)?)));
+            .filter_map(|reader| Some((reader, current_member_key(&reader, &member_keys)?)));
         let space = self.space().id();
-        let boxes = sealed
-            .iter()
-            .filter_map(|it| Some((it.root, KeyBox::read(space, it.version.body()?)?)));
-        let lacking = lacking_boxes(with_keys, &key.key_id(), boxes, |by| may.contains(by));
+        let boxes = existing.iter().filter_map(|checked| {
+            Some((
+                checked.root,
+                KeyBox::from_json(space, checked.version.body()?)?,
+            ))
+        });
+        let lacking = readers_without_box(with_keys, &key.key_id(), boxes, |by| {
+            authorized.contains(by)
+        });
         let mut written = Vec::with_capacity(lacking.len());
         for (reader, member_key) in lacking {
             written.push(self.write_box(&key, &reader, &member_key, now)?);
@@ -195,23 +212,23 @@ impl Replica {
         Ok(written)
     }
 
-    /// Everyone who reads: the members (03 §4.1).
+    /// Returns the space's readers, which are its members (03 §4.1).
     pub fn readers(&self) -> BTreeSet<Did> {
         readers(&self.gatekeeper().history().current())
     }
 
-    /// The readers no box of the current key is for.
+    /// Returns the readers that have no box for the current key.
     pub fn readers_without_box(&self) -> BTreeSet<Did> {
         let mut readers = self.readers();
         let Some(key) = self.space().current_key() else {
             return readers;
         };
         let (space, key_id) = (self.space().id(), key.key_id());
-        for sealed in self.standing_in(BOXES) {
-            let held = sealed.version.body();
-            let held = held.and_then(|body| KeyBox::read(space, body));
-            if let Some(held) = held.filter(|held| held.key_id == key_id) {
-                readers.retain(|reader| reader.to_string() != held.to);
+        for checked in self.standing_versions(BOXES) {
+            let key_box = checked.version.body();
+            let key_box = key_box.and_then(|body| KeyBox::from_json(space, body));
+            if let Some(key_box) = key_box.filter(|key_box| key_box.key_id == key_id) {
+                readers.retain(|reader| reader.to_string() != key_box.to);
             }
         }
         readers
@@ -221,7 +238,7 @@ impl Replica {
         &mut self,
         key: &SpaceKey,
         to: &Did,
-        member_key: &AgreementPublic,
+        member_key: &AgreementPublicKey,
         now: UnixTime,
     ) -> Result<Version, WriteError> {
         let ephemeral = AgreementKey::from_uniform(&random_bytes(&mut *self.randomness)?);
@@ -231,21 +248,21 @@ impl Replica {
         self.write(access::key_box(to, &key.key_id(), &by, sealed), now)
     }
 
-    /// The versions of a `sys.*` collection that count.
-    fn standing_in(&self, collection: &str) -> Vec<Checked> {
-        let held = self.holdings.versions_in(collection);
-        let standing = held
-            .filter(|version| self.gatekeeper().stands(version, &self.holdings) == Verdict::Stands);
-        let mut dids = Dids::default();
+    /// Returns the versions of a `sys.*` collection that stand.
+    fn standing_versions(&self, collection: &str) -> Vec<VerifiedVersion> {
+        let versions = self.store.versions_in(collection);
+        let standing = versions
+            .filter(|version| self.gatekeeper().verdict(version, &self.store) == Verdict::Stands);
+        let mut dids = DidCache::default();
         standing
-            .filter_map(|version| Checked::kept((**version).clone(), &mut dids))
+            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids))
             .collect()
     }
 
-    /// Which of these accounts may change the key now: those whose change to a key nobody had would
-    /// count.
-    fn who_may_change_key(&self, accounts: &BTreeSet<Did>) -> BTreeSet<Did> {
-        let mut scratch = history_of(self.space(), &self.holdings);
+    /// Returns the subset of `accounts` that may change the key. Each is tested by adding a dummy
+    /// key change to a copy of the history.
+    fn accounts_allowed_to_change_key(&self, accounts: &BTreeSet<Did>) -> BTreeSet<Did> {
+        let mut scratch = replay_history(self.space(), &self.store);
         let seen = scratch.heads();
         let probes: Vec<(Did, ContentId)> = accounts
             .iter()
@@ -259,11 +276,11 @@ impl Replica {
         for (account, id) in &probes {
             scratch.add(Event {
                 id: *id,
-                key: minca_access::keys::SPACE_KEY.into(),
+                key: minca_access::record_keys::SPACE_KEY.into(),
                 root: *account,
                 author: *account,
                 seen: seen.clone(),
-                log_place: 0,
+                log_position: 0,
                 cutoff: minca_access::Cutoff::default(),
                 kind: Kind::Key {
                     key_id: Text::from(id.to_string()),
@@ -278,7 +295,7 @@ impl Replica {
     }
 }
 
-/// Everyone who reads: the members (03 §4.1).
+/// Returns the space's readers, which are its members (03 §4.1).
 fn readers(state: &State) -> BTreeSet<Did> {
     let members = state.founders.iter().chain(state.assigned.keys());
     members
@@ -286,7 +303,7 @@ fn readers(state: &State) -> BTreeSet<Did> {
         .collect()
 }
 
-fn is_named(state: &State, key_id: &str, read_key: &Did) -> bool {
+fn history_lists_key(state: &State, key_id: &str, read_key: &Did) -> bool {
     let read_key = read_key.to_string();
     state
         .keys

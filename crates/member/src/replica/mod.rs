@@ -1,59 +1,59 @@
-//! A space on a device: what it holds, what it writes, and where its sync stands.
+//! [`Replica`], one device's copy of a space: its stored versions, local writes and sync state.
 
-mod asking;
 mod files;
 mod keys;
-mod reading;
+mod prepare;
+mod records;
 mod rules;
 
 pub use files::WriteFileError;
-pub use reading::Record;
+pub use records::Record;
 
+use clock::UnixTime;
 use minca_access::history;
-use minca_access::{ChangeKeyError, NoEvent};
+use minca_access::{ChangeKeyError, EventError};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hex;
 use minca_record::json::{Object, Text, Value};
-use minca_record::required::is_access_collection;
-use minca_record::rules::{RuleRefusal, has_rules};
+use minca_record::requirement::is_access_collection;
+use minca_record::rules::{RuleError, has_rules};
 use minca_record::version::{ShapeError, Version};
 use minca_sync::message::Holds;
 use thiserror::Error;
 
-use crate::clock::UnixTime;
 use crate::gatekeeper::Gatekeeper;
-use crate::holdings::{Holdings, JournalError};
 use crate::identity::Device;
+use crate::local_store::{JournalError, LocalStore};
 use crate::randomness::{Randomness, RandomnessError, random_bytes};
-use crate::space::{Opened, Space, SpaceError};
-use crate::sync::{Effect, Event, Sync};
+use crate::space::{OpenedBody, Space, SpaceError};
+use crate::sync::{Effect, Event, SyncMachine};
 use crate::write::{Draft, Position, new_record_key};
 
-/// Collections in which a writer keeps its versions whole though no host asks for it (02 §4.5).
-const RETAINED_BY_CUSTOM: [&str; 3] = ["sys.profile", "sys.memberkey", "sys.box"];
+/// Collections whose versions a writer retains by convention, although hosts do not require it (02
+/// §4.5).
+const RETAINED_BY_CONVENTION: [&str; 3] = ["sys.profile", "sys.memberkey", "sys.box"];
 
-/// Why nothing was written.
+/// An error writing a version.
 #[derive(Debug, Error)]
 pub enum WriteError {
     /// There is no record at this key.
     #[error("there is no record with this key")]
     NoRecord,
-    /// What would be written is no version: its collection, key, links or size.
+    /// The version would have an invalid collection, key, links or size.
     #[error(transparent)]
     Shape(#[from] ShapeError),
-    /// The account may not start a record at this key (02 §4.1).
+    /// The account may not create a record at this key (02 §4.1).
     #[error(transparent)]
-    Key(minca_record::version::Refusal),
-    /// A version by this device's key came from elsewhere: under this key it could use a place of
-    /// a line twice. [`Replica::use_fresh_key`] helps.
+    Key(minca_record::version::VersionError),
+    /// A copy of this device wrote with the same key, so another write could reuse a line position.
+    /// Recover with [`Replica::rotate_device_key`].
     #[error("a copy of this device wrote with the same key, so a new key is required")]
-    LineUnknown,
-    /// The account may not make this change of access (03 §4.5).
+    DeviceKeyReused,
+    /// The account may not make this access change (03 §4.5).
     #[error("access change refused: {0}")]
     ChangeRefused(history::Refusal),
-    /// No role of the account holds the command a change of access asks for, with these arguments
-    /// (03 §4.5).
+    /// None of the account's roles grants the required command with these arguments (03 §4.5).
     #[error(
         "access change refused: no role of this account grants {command} with {}",
         String::from_utf8_lossy(&arguments.canonical())
@@ -61,28 +61,28 @@ pub enum WriteError {
     ChangeNotGranted {
         /// The command.
         command: &'static str,
-        /// What a policy on it reads.
+        /// The arguments that the grant's policy is evaluated on.
         arguments: Object,
     },
-    /// It would be no change of access (03 §3.3).
+    /// The version would not be a valid access change (03 §3.3).
     #[error("invalid access change: {0}")]
-    NoEvent(#[from] NoEvent),
-    /// The account is no member of the space, and may write nothing.
+    InvalidChange(#[from] EventError),
+    /// The account is not a member of the space.
     #[error("this account is not a member of the space")]
     NotMember,
-    /// No role the account has lets it write this.
+    /// None of the account's roles permits this write.
     #[error("no role of this account allows this write in {collection}")]
     NotGranted {
         /// The collection.
         collection: String,
     },
-    /// It would be withdrawn as soon as it is written.
+    /// The version would be withdrawn immediately.
     #[error("this device's key can no longer write: it was revoked or its line has forked")]
     Withdrawn,
-    /// It breaks a rule of the definition in force (02 §7).
+    /// The version breaks a rule of the definition in force (02 §7).
     #[error(transparent)]
-    Rule(#[from] RuleRefusal),
-    /// The content gives no record key under `onePer`.
+    Rule(#[from] RuleError),
+    /// The body lacks a field that `onePer` needs to derive the record key.
     #[error("the content lacks a field that the collection's `onePer` rule requires")]
     NoOnePerKey,
     /// The record key can't be derived without the space's first key.
@@ -90,126 +90,125 @@ pub enum WriteError {
         "this device does not have the space's first key, which is required to derive `onePer` keys"
     )]
     FirstKeyMissing,
-    /// It names changes of access that aren't held.
+    /// The version's `seen` lists access changes that are not stored locally.
     #[error("the version refers to access changes that this device does not have")]
     SeenMissing,
-    /// The key can't be changed.
+    /// The key change could not be built.
     #[error(transparent)]
     ChangeKey(#[from] ChangeKeyError),
     /// The body couldn't be sealed.
     #[error(transparent)]
     Space(#[from] SpaceError),
-    /// There were no random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
-    /// It couldn't be put on disk.
+    /// The version could not be written to disk.
     #[error(transparent)]
     Journal(#[from] JournalError),
 }
 
-/// What to write.
+/// The input to [`Replica::write`].
 #[derive(Clone, Debug, Default)]
 pub struct Write {
     /// The collection.
     pub collection: String,
-    /// The record key; `None` for a new record of the account's own.
+    /// The record key, or `None` to generate one owned by the account.
     pub key: Option<String>,
-    /// The content, not sealed yet; `None` deletes the record.
+    /// The plaintext body, or `None` to delete the record.
     pub body: Option<Value>,
-    /// Links, as JSON has them.
+    /// The record's links, as JSON.
     pub links: Vec<Value>,
-    /// The member `files`, as JSON has it; none where it is empty.
+    /// The entries of the `files` field, which is omitted if empty.
     pub files: Vec<Value>,
-    /// Keep it whole once superseded, also where nothing asks for that.
+    /// Keeps the version whole after it is superseded, even if no rule requires that.
     pub retain: bool,
-    /// Heads of the access history the writer knew; `None` for those that are
-    /// [held](Replica::heads).
+    /// The access history heads to list as `seen`. Defaults to [`Replica::heads`].
     pub seen: Option<Vec<ContentId>>,
 }
 
-/// A space on a device.
+/// One device's copy of a space.
 pub struct Replica {
     device: Device,
-    holdings: Holdings,
-    sync: Sync,
+    store: LocalStore,
+    sync: SyncMachine,
     randomness: Box<dyn Randomness + Send>,
-    line_unknown: bool,
+    device_key_reused: bool,
 }
 
 impl Replica {
-    /// The space on this device, which holds every collection.
+    /// Creates a replica that syncs every collection.
     pub fn new(
         space: Space,
         device: Device,
-        holdings: Holdings,
+        store: LocalStore,
         randomness: Box<dyn Randomness + Send>,
     ) -> Replica {
-        Replica::holding(space, device, holdings, randomness, Holds::All)
+        Replica::with_holds(space, device, store, randomness, Holds::All)
     }
 
-    /// The space on a device that holds these collections.
-    pub fn holding(
+    /// Creates a replica that syncs only the collections in `holds`.
+    pub fn with_holds(
         space: Space,
         device: Device,
-        holdings: Holdings,
+        store: LocalStore,
         randomness: Box<dyn Randomness + Send>,
         holds: Holds,
     ) -> Replica {
-        let gatekeeper = Gatekeeper::new(space, &holdings);
-        let sync = Sync::new(device.did(), gatekeeper, holds);
-        let line_unknown = holdings.has_foreign_version_by(&device.did());
+        let gatekeeper = Gatekeeper::new(space, &store);
+        let sync = SyncMachine::new(device.did(), gatekeeper, holds);
+        let device_key_reused = store.has_foreign_version_by(&device.did());
         let mut replica = Replica {
             device,
-            holdings,
+            store,
             sync,
             randomness,
-            line_unknown,
+            device_key_reused,
         };
         replica.learn_keys();
         replica
     }
 
-    /// The space.
+    /// Returns the space.
     pub fn space(&self) -> &Space {
         self.sync.gatekeeper().space()
     }
 
-    /// Who may do what in it.
+    /// Returns the gatekeeper, which has the access history.
     pub fn gatekeeper(&self) -> &Gatekeeper {
         self.sync.gatekeeper()
     }
 
-    /// The device.
+    /// Returns the device.
     pub fn device(&self) -> &Device {
         &self.device
     }
 
-    /// The device, to change.
+    /// Returns the device mutably.
     pub fn device_mut(&mut self) -> &mut Device {
         &mut self.device
     }
 
-    /// What is held.
-    pub fn holdings(&self) -> &Holdings {
-        &self.holdings
+    /// Returns the local store.
+    pub fn store(&self) -> &LocalStore {
+        &self.store
     }
 
-    /// Where sync stands.
-    pub fn sync(&self) -> &Sync {
+    /// Returns the sync state machine.
+    pub fn sync(&self) -> &SyncMachine {
         &self.sync
     }
 
-    /// Sync, to change.
-    pub fn sync_mut(&mut self) -> &mut Sync {
+    /// Returns the sync state machine mutably.
+    pub fn sync_mut(&mut self) -> &mut SyncMachine {
         &mut self.sync
     }
 
-    /// Random bytes for the handshake.
+    /// Returns the replica's source of random bytes.
     pub fn randomness(&mut self) -> &mut dyn Randomness {
         &mut *self.randomness
     }
 
-    /// The note the device signs under now.
+    /// Returns the device's note, renewing it if necessary.
     ///
     /// # Errors
     /// [`RandomnessError`].
@@ -217,12 +216,12 @@ impl Replica {
         self.device.note(now, &mut *self.randomness)
     }
 
-    /// Takes the space off the device: what is left is its holdings.
-    pub fn into_holdings(self) -> Holdings {
-        self.holdings
+    /// Consumes the replica and returns its store.
+    pub fn into_store(self) -> LocalStore {
+        self.store
     }
 
-    /// Writes a new record of the account's own.
+    /// Creates a record with a generated key.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -243,10 +242,10 @@ impl Replica {
         )
     }
 
-    /// Writes a record anew, a deleted one too.
+    /// Replaces the body of a record, which may be deleted.
     ///
     /// # Errors
-    /// [`WriteError::NoRecord`] where there is none at `key`; else as [`write`](Replica::write).
+    /// [`WriteError::NoRecord`] if `key` is unknown, or the errors of [`write`](Replica::write).
     pub fn edit(&mut self, key: &str, body: Value, now: UnixTime) -> Result<Version, WriteError> {
         self.replace(key, Some(body), now)
     }
@@ -254,30 +253,30 @@ impl Replica {
     /// Deletes a record.
     ///
     /// # Errors
-    /// As [`edit`](Replica::edit).
+    /// The errors of [`edit`](Replica::edit).
     pub fn delete(&mut self, key: &str, now: UnixTime) -> Result<Version, WriteError> {
         self.replace(key, None, now)
     }
 
-    /// Brings the record at a key to what it is to say, `None` for nothing: writes or deletes it, or
-    /// does nothing where it says that already.
+    /// Sets the record at `key` to `body`, or deletes it for `None`. Writes nothing if the record
+    /// already matches.
     ///
     /// # Errors
-    /// As [`write`](Replica::write).
-    pub fn settle(
+    /// The errors of [`write`](Replica::write).
+    pub fn write_if_changed(
         &mut self,
         collection: &str,
         key: &str,
         body: Option<Value>,
         now: UnixTime,
     ) -> Result<Option<Version>, WriteError> {
-        let says = self.record(key).map(|record| record.body);
-        let is_settled = match (&says, &body) {
+        let current = self.record(key).map(|record| record.body);
+        let is_unchanged = match (&current, &body) {
             (None, None) => true,
-            (Some(Opened::Body(says)), Some(body)) => says == body,
+            (Some(OpenedBody::Body(current)), Some(body)) => current == body,
             _ => false,
         };
-        if is_settled {
+        if is_unchanged {
             return Ok(None);
         }
         let write = Write {
@@ -295,7 +294,7 @@ impl Replica {
         body: Option<Value>,
         now: UnixTime,
     ) -> Result<Version, WriteError> {
-        let current = self.holdings.current(key).ok_or(WriteError::NoRecord)?;
+        let current = self.store.current(key).ok_or(WriteError::NoRecord)?;
         let collection = current.collection().to_owned();
         self.write(
             Write {
@@ -308,54 +307,54 @@ impl Replica {
         )
     }
 
-    /// Writes a version. When it comes back, the version and its place in the device's line are
-    /// on disk; it goes to peers by [`push`](Replica::push), or with the next sync.
+    /// Writes a version. On return, the version and its line position are on disk. Peers receive it
+    /// through [`push`](Replica::push) or the next sync.
     ///
     /// # Errors
-    /// [`WriteError`]: nothing was written, be it that the account may not.
+    /// [`WriteError`], including when the account lacks permission. Nothing is written.
     pub fn write(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
-        let version = self.ask(write, now)?;
-        self.adopt(version.clone())?;
+        let version = self.prepare(write, now)?;
+        self.insert_own(version.clone())?;
         Ok(version)
     }
 
-    /// What [`write`](Replica::write) would sign, to be changed and signed by whoever tests a
-    /// host. It uses up no place, and whether the account may write it is not asked.
+    /// Builds the unsigned draft that [`write`](Replica::write) would sign, so that tests can
+    /// modify it. Does not check permissions or use up a line position.
     ///
     /// # Errors
     /// [`WriteError`].
     pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
-        if self.line_unknown {
-            return Err(WriteError::LineUnknown);
+        if self.device_key_reused {
+            return Err(WriteError::DeviceKeyReused);
         }
         let root = self.device.account().did();
         let heads = self.heads(&write.collection);
         let gatekeeper = self.sync.gatekeeper();
         let seen = write.seen.as_ref().unwrap_or(&heads);
-        let status = gatekeeper.definition(&write.collection, seen, &self.holdings);
-        let (mut derived, mut tags) = (None, Vec::new());
+        let status = gatekeeper.definition(&write.collection, seen, &self.store);
+        let (mut derived_key, mut tags) = (None, Vec::new());
         if let Some(definition) = status.definition() {
-            derived = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
-            tags = rules::tags_due(gatekeeper.space(), definition, &write)?;
+            derived_key = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
+            tags = rules::required_tags(gatekeeper.space(), definition, &write)?;
         }
-        let key = match write.key.or(derived) {
+        let key = match write.key.or(derived_key) {
             Some(key) => key,
-            // `sys.*` takes no owned keys (02 §4.1).
+            // `sys.*` collections do not use owned keys (02 §4.1).
             None if !has_rules(&write.collection) => {
                 hex::encode(&random_bytes::<16>(&mut *self.randomness)?)
             }
             None => new_record_key(&root, &mut *self.randomness)?,
         };
-        let current = self.holdings.current(&key);
+        let current = self.store.current(&key);
         let position = current.map_or(Position::FIRST, |current| Position::after(current));
         let log = self
-            .holdings
-            .next_place(&self.device.did(), &write.collection);
-        let retain =
-            write.retain || self.retains(&write.collection, position.seq, write.body.is_none());
+            .store
+            .next_log_position(&self.device.did(), &write.collection);
+        let retain = write.retain
+            || self.should_retain(&write.collection, position.seq, write.body.is_none());
         let seen = match write.seen {
             Some(seen) => Some(seen),
-            // The constitution is named where there is nothing else to name.
+            // Without heads, the draft's default applies, which lists the constitution.
             None => Some(heads).filter(|heads| !heads.is_empty()),
         };
         let space = self.sync.gatekeeper().space();
@@ -399,108 +398,109 @@ impl Replica {
         Ok(draft)
     }
 
-    /// Holds a version as this device's own, whatever it is.
+    /// Stores a version as this device's own, without validating it.
     ///
     /// # Errors
     /// [`JournalError`].
-    pub fn adopt(&mut self, version: Version) -> Result<(), JournalError> {
-        // Whoever tests a host may have it hold what was never signed.
-        let is_change = is_access_collection(&version.collection().into());
-        let change = is_change.then(|| self.gatekeeper().check(version.object().clone()));
-        self.holdings.stage_own(version);
-        self.holdings.commit()?;
-        self.sync.drop_freed_files(&mut self.holdings);
+    pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
+        // Tests may insert unsigned versions, which must not enter the history.
+        let is_access_change = is_access_collection(&version.collection().into());
+        let change = is_access_change.then(|| self.gatekeeper().check(version.object().clone()));
+        self.store.stage_own(version);
+        self.store.commit()?;
+        self.sync.remove_freed_files(&mut self.store);
         if let Some(Ok(change)) = change {
-            self.gatekeeper().took_in(&change);
+            self.gatekeeper().add_to_history(&change);
             self.learn_keys();
         }
         Ok(())
     }
 
-    /// What sends a version this device wrote to its peers.
+    /// Returns the effects that push a locally written version to the connected peers.
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
-        self.sync.written(version)
+        self.sync.push(version)
     }
 
-    /// A peer is connected.
-    pub fn connected(&mut self, peer: Did) -> Vec<Effect> {
-        self.sync.connected(peer, &self.holdings)
+    /// Handles a new peer connection.
+    pub fn on_connected(&mut self, peer: Did) -> Vec<Effect> {
+        self.sync.on_connected(peer, &self.store)
     }
 
-    /// A peer is gone.
-    pub fn disconnected(&mut self, peer: Did) {
-        self.sync.disconnected(peer);
+    /// Handles a peer's disconnection.
+    pub fn on_disconnected(&mut self, peer: Did) {
+        self.sync.on_disconnected(peer);
     }
 
-    /// Says hello to a peer.
-    pub fn say_hello(&mut self, peer: Did) -> Vec<Effect> {
-        self.sync.say_hello(peer, &self.holdings)
+    /// Sends a hello to a peer.
+    pub fn send_hello(&mut self, peer: Did) -> Vec<Effect> {
+        self.sync.send_hello(peer, &self.store)
     }
 
-    /// A peer sent a sync message.
+    /// Handles a sync message from a peer.
     ///
     /// # Errors
-    /// [`JournalError`]: see [`Sync::received`].
-    pub fn received(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, JournalError> {
-        let effects = self.sync.received(from, payload, &mut self.holdings)?;
-        self.line_unknown |= effects
+    /// [`JournalError`]; see [`SyncMachine::on_message`].
+    pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, JournalError> {
+        let effects = self.sync.on_message(from, payload, &mut self.store)?;
+        self.device_key_reused |= effects
             .iter()
-            .any(|effect| matches!(effect, Effect::Event(Event::OwnLineUnknown { .. })));
-        let took_in = |effect: &Effect| matches!(effect, Effect::Event(Event::TookIn { .. }));
-        if effects.iter().any(took_in) {
+            .any(|effect| matches!(effect, Effect::Event(Event::DeviceKeyReused { .. })));
+        let is_ingest = |effect: &Effect| matches!(effect, Effect::Event(Event::Ingested { .. }));
+        if effects.iter().any(is_ingest) {
             self.learn_keys();
         }
         Ok(effects)
     }
 
-    /// Sends less per message from now on (04 §8).
-    pub fn send_less(&mut self) {
-        self.sync.send_less();
+    /// Reduces the size of outgoing messages (04 §8).
+    pub fn reduce_message_size(&mut self) {
+        self.sync.reduce_message_size();
     }
 
-    /// It is now `now`, in milliseconds since any moment.
+    /// Advances the sync clock to `now`, in monotonic milliseconds.
     pub fn tick(&mut self, now: u64) -> Vec<Effect> {
-        self.sync.tick(now, &mut self.holdings)
+        self.sync.tick(now, &mut self.store)
     }
 
-    /// Whether the device's key may have been used elsewhere, and so can't be written under.
-    pub fn needs_fresh_key(&self) -> bool {
-        self.line_unknown
+    /// Returns whether a copy of this device may have used its key. Writes fail until the key is
+    /// rotated.
+    pub fn needs_key_rotation(&self) -> bool {
+        self.device_key_reused
     }
 
-    /// Goes on under a fresh session key.
+    /// Switches to a newly generated session key.
     ///
     /// # Errors
     /// [`RandomnessError`].
-    pub fn use_fresh_key(&mut self) -> Result<(), RandomnessError> {
+    pub fn rotate_device_key(&mut self) -> Result<(), RandomnessError> {
         let device = self
             .device
             .account()
             .clone()
             .new_device(&mut *self.randomness)?;
-        self.use_device(device);
+        self.set_device(device);
         Ok(())
     }
 
-    /// Goes on as `device`, whose key wrote nothing in this space but what is held. Peers know the
-    /// replica by the key before, so it must connect anew.
-    pub fn use_device(&mut self, device: Device) {
-        self.line_unknown = self.holdings.has_foreign_version_by(&device.did());
+    /// Switches to `device`. Every version that its key wrote in this space must be stored locally.
+    /// The replica must then reconnect, because peers know it by the old key.
+    pub fn set_device(&mut self, device: Device) {
+        self.device_key_reused = self.store.has_foreign_version_by(&device.did());
         self.device = device;
-        self.sync.go_on_as(self.device.did());
+        self.sync.reset_session(self.device.did());
     }
 
-    /// Whether a writer keeps a version whole (02 §4.5). The definition it goes by is the current
-    /// one held.
-    fn retains(&self, collection: &str, seq: u64, is_delete: bool) -> bool {
+    /// Returns whether a new version must set `retain` (02 §4.5), based on the latest stored
+    /// definition.
+    fn should_retain(&self, collection: &str, seq: u64, is_delete: bool) -> bool {
         if is_access_collection(&Text::from(collection)) {
             return true;
         }
-        if RETAINED_BY_CUSTOM.contains(&collection) {
+        if RETAINED_BY_CONVENTION.contains(&collection) {
             return true;
         }
-        let definition = self.holdings.current(&format!("collection:{collection}"));
-        let Some(Opened::Body(Value::Object(definition))) =
+        let definition = self.store.current(&format!("collection:{collection}"));
+        let Some(OpenedBody::Body(Value::Object(definition))) =
             definition.map(|definition| self.space().open(definition))
         else {
             return false;

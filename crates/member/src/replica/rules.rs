@@ -1,5 +1,5 @@
-//! Writing by the definition in force: the record key that `onePer` derives, and the tags of a
-//! collection's topics (02 §7.3, §8).
+//! Applies a collection's definition to a new version: derives the `onePer` record key and the
+//! topic tags (02 §7.3, §8).
 
 use minca_record::definition::Definition;
 use minca_record::derive::SpaceKey;
@@ -12,7 +12,7 @@ use minca_record::topics::{TagKey, tags};
 use super::{Write, WriteError};
 use crate::space::{Space, SpaceError};
 
-/// The key of a new record under `onePer`; `None` where the definition has no such rule, and for a
+/// Derives the record key under a `onePer` rule. Returns `None` without such a rule, or for a
 /// delete.
 pub(super) fn one_per_key(
     space: &Space,
@@ -23,21 +23,21 @@ pub(super) fn one_per_key(
     let (Some(parts), Some(body)) = (&definition.rules.one_per, &write.body) else {
         return Ok(None);
     };
-    let with = match space.constitution().encryption_key_id() {
-        None => OnePerKey::of_public_space(space.id()),
+    let secret = match space.constitution().encryption_key_id() {
+        None => OnePerKey::for_public_space(space.id()),
         Some(first) => {
-            let first = space.held_key(first).ok_or(WriteError::FirstKeyMissing)?;
-            OnePerKey::of_first_space_key(first)
+            let first = space.key_by_id(first).ok_or(WriteError::FirstKeyMissing)?;
+            OnePerKey::from_first_space_key(first)
         }
     };
-    let (root, links) = (root.to_string(), links(write));
-    derived_key(&with, &write.collection, parts, &root, body, &links)
+    let (root, links) = (root.to_string(), parse_links(write));
+    derived_key(&secret, &write.collection, parts, &root, body, &links)
         .map(Some)
         .ok_or(WriteError::NoOnePerKey)
 }
 
-/// The tags a version is to have.
-pub(super) fn tags_due(
+/// Computes the tags that the definition's topics require.
+pub(super) fn required_tags(
     space: &Space,
     definition: &Definition,
     write: &Write,
@@ -50,20 +50,20 @@ pub(super) fn tags_due(
         return Ok(Vec::new());
     };
     let key = match (space.is_private(), space.current_key()) {
-        (false, _) => TagKey::of_public_space(space.id()),
-        (true, Some(key)) => TagKey::of_space_key(key),
+        (false, _) => TagKey::for_public_space(space.id()),
+        (true, Some(key)) => TagKey::from_space_key(key),
         (true, None::<&SpaceKey>) => return Err(SpaceError::CurrentKeyMissing.into()),
     };
-    let due = tags(
+    let computed = tags(
         &key,
         &write.collection,
         &definition.topics,
         body,
-        &links(write),
+        &parse_links(write),
     );
-    Ok(due.into_iter().map(Value::from).collect())
+    Ok(computed.into_iter().map(Value::from).collect())
 }
 
-fn links(write: &Write) -> Vec<Link<'_>> {
-    write.links.iter().filter_map(Link::read).collect()
+fn parse_links(write: &Write) -> Vec<Link<'_>> {
+    write.links.iter().filter_map(Link::from_json).collect()
 }

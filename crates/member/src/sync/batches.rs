@@ -1,5 +1,5 @@
-//! How versions go out: newest first, a record's together, in messages that stay small (05 §6.3,
-//! 04 §7.1).
+//! Splits outgoing versions into size-limited messages, newest first and grouped by record (05
+//! §6.3, 04 §7.1).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,48 +8,48 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use minca_sync::message::MAX_IDS;
 
-/// Bytes of versions a message carries, unless a single version is larger (04 §7.1).
-pub(super) const MAX_BYTES: usize = 960 * 1024;
+/// Limit on the versions in one message. A single larger version is sent alone (04 §7.1).
+pub(super) const MAX_BATCH_BYTES: usize = 960 * 1024;
 
-/// What one `want` is answered with at most, in bytes of versions, unless a single one is larger.
-const MAX_ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// Limit on the versions in a response to a `want`. A single larger version is sent alone.
+const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Canonical forms, for one message.
+/// The canonical encodings of the versions in one message.
 pub(super) type Batch = Vec<Vec<u8>>;
 
-/// Puts the versions found lacking at a peer, given oldest first, into messages: newest first,
-/// each record's together in the place of its newest. A message is of at most `max_bytes`, unless a
-/// single version is larger.
-pub(super) fn newest_first(
-    found: &[Arc<Version>],
+/// Splits `versions` (given oldest first) into batches of at most `max_bytes`, newest first. A
+/// record's versions stay adjacent, at the position of its newest. A single larger version gets its
+/// own batch.
+pub(super) fn split_newest_first(
+    versions: &[Arc<Version>],
     max_bytes: usize,
 ) -> Vec<(Vec<ContentId>, Batch)> {
-    let mut places: HashMap<&str, usize> = HashMap::new();
+    let mut record_indices: HashMap<&str, usize> = HashMap::new();
     let mut records: Vec<Vec<&Version>> = Vec::new();
-    for version in found.iter().rev() {
-        let place = *places.entry(version.key()).or_insert_with(|| {
+    for version in versions.iter().rev() {
+        let index = *record_indices.entry(version.key()).or_insert_with(|| {
             records.push(Vec::new());
             records.len() - 1
         });
-        records[place].push(version);
+        records[index].push(version);
     }
     let mut messages: Vec<(Vec<ContentId>, Batch)> = Vec::new();
     let (mut ids, mut batch, mut bytes) = (Vec::new(), Batch::new(), 0);
     for record in records {
-        let forms: Vec<Vec<u8>> = record.iter().map(|version| version.canonical()).collect();
-        let size: usize = forms.iter().map(Vec::len).sum();
-        let fits_beside = batch.len() + forms.len() <= MAX_IDS && bytes + size <= max_bytes;
-        let mut begin_anew = !batch.is_empty() && !fits_beside;
-        for (version, form) in record.into_iter().zip(forms) {
-            let is_full = batch.len() == MAX_IDS || bytes + form.len() > max_bytes;
-            if begin_anew || (is_full && !batch.is_empty()) {
+        let encodings: Vec<Vec<u8>> = record.iter().map(|version| version.canonical()).collect();
+        let size: usize = encodings.iter().map(Vec::len).sum();
+        let fits_in_batch = batch.len() + encodings.len() <= MAX_IDS && bytes + size <= max_bytes;
+        let mut start_new_batch = !batch.is_empty() && !fits_in_batch;
+        for (version, encoded) in record.into_iter().zip(encodings) {
+            let is_full = batch.len() == MAX_IDS || bytes + encoded.len() > max_bytes;
+            if start_new_batch || (is_full && !batch.is_empty()) {
                 messages.push((std::mem::take(&mut ids), std::mem::take(&mut batch)));
                 bytes = 0;
             }
-            begin_anew = false;
-            bytes += form.len();
+            start_new_batch = false;
+            bytes += encoded.len();
             ids.push(version.id());
-            batch.push(form);
+            batch.push(encoded);
         }
     }
     if !batch.is_empty() {
@@ -58,16 +58,16 @@ pub(super) fn newest_first(
     messages
 }
 
-/// The answer to a `want`: as many of the versions as fit, at least one if there is any.
-pub(super) fn answer(asked: impl IntoIterator<Item = Arc<Version>>) -> Batch {
+/// Builds the response to a `want`: as many versions as fit, and at least one if any exist.
+pub(super) fn want_response(requested: impl IntoIterator<Item = Arc<Version>>) -> Batch {
     let (mut batch, mut bytes) = (Batch::new(), 0);
-    for version in asked {
-        let form = version.canonical();
-        bytes += form.len();
-        if bytes > MAX_ANSWER_BYTES && !batch.is_empty() {
+    for version in requested {
+        let encoded = version.canonical();
+        bytes += encoded.len();
+        if bytes > MAX_RESPONSE_BYTES && !batch.is_empty() {
             break;
         }
-        batch.push(form);
+        batch.push(encoded);
     }
     batch
 }
@@ -75,17 +75,17 @@ pub(super) fn answer(asked: impl IntoIterator<Item = Arc<Version>>) -> Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::UnixTime;
     use crate::identity::Account;
     use crate::write::{Draft, Position};
-    use minca_record::version::LogPlace;
+    use clock::UnixTime;
+    use minca_record::version::LogPosition;
     use proptest::prelude::*;
 
-    /// Records with so many versions each, of about so many bytes, oldest first by turns.
+    /// Generates versions oldest first, interleaving records given as `(version count, body size)`.
     fn versions(records: &[(u8, u16)]) -> Vec<Arc<Version>> {
         let account = Account::from_seed([4; 16]);
         let space = ContentId::of(b"space");
-        let mut made: Vec<Arc<Version>> = Vec::new();
+        let mut versions: Vec<Arc<Version>> = Vec::new();
         let rounds = records.iter().map(|(count, _)| *count).max().unwrap_or(0);
         for round in 0..rounds {
             for (number, (count, size)) in records.iter().enumerate() {
@@ -93,29 +93,29 @@ mod tests {
                     continue;
                 }
                 let key = format!("k{number}");
-                let before = made.iter().rev().find(|version| version.key() == key);
-                let position = before.map_or(Position::FIRST, |version| Position::after(version));
-                let log = LogPlace { n: 0, prev: None };
-                let now = UnixTime::from_milliseconds(made.len() as u64);
+                let previous = versions.iter().rev().find(|version| version.key() == key);
+                let position = previous.map_or(Position::FIRST, |version| Position::after(version));
+                let log = LogPosition { n: 0, prev: None };
+                let now = UnixTime::from_milliseconds(versions.len() as u64);
                 let body = "x".repeat(usize::from(*size));
                 let draft = Draft::new(space, "app.note", &key, position, log, now);
                 let object = draft.body(body.into()).sign(account.root_key());
-                made.push(Arc::new(Version::shape(object.into()).unwrap()));
+                versions.push(Arc::new(Version::from_json(object.into()).unwrap()));
             }
         }
-        made
+        versions
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn every_version_goes_out_once_newest_first_and_in_small_messages(
+        fn every_version_is_sent_once_newest_first_within_the_size_limit(
             records in proptest::collection::vec((1u8..5, 0u16..2000), 0..12),
             max_bytes in 1000usize..20_000,
         ) {
             let found = versions(&records);
-            let messages = newest_first(&found, max_bytes);
+            let messages = split_newest_first(&found, max_bytes);
             let mut sent: Vec<ContentId> = Vec::new();
             for (ids, batch) in &messages {
                 prop_assert_eq!(ids.len(), batch.len());
@@ -125,8 +125,8 @@ mod tests {
             }
             let place = |id: &ContentId| sent.iter().position(|other| other == id);
             prop_assert_eq!(sent.len(), found.len());
-            // Within a record the newest comes first, and nothing comes between; the records are
-            // in the order of their newest.
+            // Each record's versions are adjacent and newest first. Records are ordered by their
+            // newest version.
             let key = |id: &ContentId| found.iter().find(|v| v.id() == *id).unwrap().key();
             let mut keys: Vec<&str> = sent.iter().map(key).collect();
             keys.dedup();
@@ -146,10 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn a_records_versions_share_a_message_where_they_fit() {
+    fn versions_of_a_record_share_a_batch_if_they_fit() {
         let found = versions(&[(3, 900), (3, 900)]);
         let size = found[0].canonical().len();
-        let messages = newest_first(&found, 4 * size + 1000);
+        let messages = split_newest_first(&found, 4 * size + 1000);
         assert_eq!(
             messages
                 .iter()
@@ -160,11 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_holds_what_fits_in_4_mib_and_at_least_one() {
+    fn want_response_is_limited_to_4_mib() {
         let found = versions(&[(1, 60_000); 80]);
         let size = found[0].canonical().len();
-        assert_eq!(answer(found.iter().cloned()).len(), MAX_ANSWER_BYTES / size);
-        assert_eq!(answer(found.into_iter().take(1)).len(), 1);
-        assert_eq!(answer([]), Batch::new());
+        assert_eq!(
+            want_response(found.iter().cloned()).len(),
+            MAX_RESPONSE_BYTES / size
+        );
+        assert_eq!(want_response(found.into_iter().take(1)).len(), 1);
+        assert_eq!(want_response([]), Batch::new());
     }
 }

@@ -1,119 +1,118 @@
-//! What a sync machine asks for and tells.
+//! The outputs of the sync state machine: effects, events and per-peer status.
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;
-use minca_sync::message::NotTaken;
+use minca_sync::message::MessageError;
 
-use super::files::NotFetched;
+use super::files::TransferError;
 use crate::gatekeeper::Refusal;
 
-/// What comes out of the machine, in order.
+/// An output of the sync state machine. Effects must be handled in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Send the peer this sync message: the `payload` of a `sync` envelope (04 §9), as JSON.
+    /// Send a sync message to a peer.
     Send {
         /// The peer's session DID.
         to: Did,
-        /// The payload.
+        /// The JSON `payload` of a `sync` envelope (04 §9).
         payload: Vec<u8>,
     },
-    /// Something happened.
+    /// Report an event to the caller.
     Event(Event),
 }
 
-/// What happened, for whoever watches.
+/// A notable occurrence during sync.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// Versions were stored that weren't held, or not so whole, and are on disk.
-    TookIn {
-        /// Who sent them.
+    /// New versions, or bodies for existing stubs, were committed to disk.
+    Ingested {
+        /// The sender.
         from: Did,
-        /// Their ids.
+        /// The version ids.
         ids: Vec<ContentId>,
     },
-    /// A version that came was dropped.
+    /// A received version was refused.
     Refused {
-        /// Who sent it.
+        /// The sender.
         from: Did,
-        /// The id it claims, where that is one.
+        /// The version's claimed id, if it is well formed.
         id: Option<ContentId>,
-        /// Why.
-        why: Refusal,
+        /// The reason for the refusal.
+        reason: Refusal,
     },
-    /// A peer stored versions this device sent it.
+    /// A peer acknowledged versions from this device.
     Stored {
-        /// Who says so.
+        /// The peer.
         by: Did,
-        /// Their ids.
+        /// The version ids.
         ids: Vec<ContentId>,
     },
-    /// A collection is the same here and there, as far as it could be taken in.
+    /// A collection is level with a peer, apart from versions that could not be accepted.
     Level {
         /// The peer.
         peer: Did,
         /// The collection.
         collection: Box<str>,
     },
-    /// A session or a request heard nothing for too long, or failed, and was given up. The next
-    /// hello begins anew.
-    GaveUp {
+    /// A session or request failed or timed out. The next hello restarts it.
+    Aborted {
         /// The peer.
         peer: Did,
         /// The collection.
         collection: Box<str>,
     },
-    /// All that was to be fetched of a file is here.
+    /// All requested chunks of a file are stored.
     FileFetched {
-        /// Who sent it.
+        /// The sender.
         from: Did,
         /// The file.
         file: FileId,
     },
-    /// A file wasn't fetched, or not all that was to be.
-    FileNotFetched {
-        /// Who was asked.
+    /// A file fetch failed, possibly after some chunks were stored.
+    FileFetchFailed {
+        /// The peer.
         from: Did,
         /// The file.
         file: FileId,
-        /// Why.
-        why: NotFetched,
+        /// The cause.
+        error: TransferError,
     },
-    /// A message was dropped, unanswered.
-    Dropped {
-        /// Who sent it.
+    /// A message could not be parsed and was ignored.
+    MessageDropped {
+        /// The sender.
         from: Did,
-        /// Why.
-        why: NotTaken,
+        /// The cause.
+        error: MessageError,
     },
-    /// A version signed by this device's own key came that the device didn't hold: it doesn't
-    /// know where its lines end, and must write under a fresh key (02 §4.10).
-    OwnLineUnknown {
+    /// A peer sent an unknown version signed with this device's key. The device no longer knows
+    /// where its lines end and must rotate its key (02 §4.10).
+    DeviceKeyReused {
         /// The version.
         id: ContentId,
     },
 }
 
-/// Where a device stands with a peer.
+/// The state of sync with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// Not connected, or it hasn't said hello.
-    Unheard,
+pub enum SyncStatus {
+    /// The peer is not connected or has not sent a hello.
+    NoHello,
     /// Sessions or requests are in flight, or a difference is known.
-    Working,
-    /// Nothing is in flight, but the peer didn't say that it stored so many versions sent to it.
+    InProgress,
+    /// Nothing is in flight, but the peer has not acknowledged this many versions.
     Unacknowledged(usize),
-    /// Both hold the same, as far as is known, and all that was sent is stored there.
+    /// No differences are known and everything sent was acknowledged.
     Level,
 }
 
-impl std::fmt::Display for Standing {
+impl std::fmt::Display for SyncStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Standing::Unheard => f.write_str("no hello from the peer"),
-            Standing::Working => f.write_str("sync in progress"),
-            Standing::Unacknowledged(count) => write!(f, "{count} versions unacknowledged"),
-            Standing::Level => f.write_str("records in sync"),
+            SyncStatus::NoHello => f.write_str("no hello from the peer"),
+            SyncStatus::InProgress => f.write_str("sync in progress"),
+            SyncStatus::Unacknowledged(count) => write!(f, "{count} versions unacknowledged"),
+            SyncStatus::Level => f.write_str("records in sync"),
         }
     }
 }

@@ -1,16 +1,18 @@
-//! A device's side of sync (05 §4–§8): messages in, messages out. No socket, no clock and no
-//! randomness; all it touches is the device's [`Holdings`], so that nothing is acknowledged before it
-//! is on disk, and its [files](FileStore), of which only a chunk at a time is in memory.
+//! The client's sync state machine (05 §4–§8).
 //!
-//! Written against the text alone, apart from the host's engine, so that the two check each other.
+//! It has no socket, clock or randomness. Its only I/O is to the [`LocalStore`], so that versions
+//! are on disk before they are acknowledged, and to the [`FileStore`], one chunk at a time.
+//!
+//! It is written from the specification independently of the host's engine, so that the two
+//! implementations check each other.
 
 mod batches;
 mod event;
 mod files;
-mod intake;
+mod ingest;
 mod peer;
+mod pending;
 mod sessions;
-mod waiting;
 
 #[cfg(test)]
 mod tests;
@@ -26,123 +28,122 @@ use minca_sync::message::{
     write_versions,
 };
 
-pub use event::{Effect, Event, Standing};
-pub use files::{NotFetched, ServesFiles};
+pub use event::{Effect, Event, SyncStatus};
+pub use files::{ServeMode, TransferError};
 
-use crate::files::{FileStore, MemoryFiles};
+use crate::files::{FileStore, MemoryFileStore};
 use crate::gatekeeper::Gatekeeper;
-use crate::holdings::{Holdings, JournalError};
+use crate::local_store::{JournalError, LocalStore};
 use peer::Peer;
-use waiting::Waiting;
+use pending::PendingBuffer;
 
-/// Under so many bytes of versions a message isn't made smaller.
-const LEAST_MESSAGE_BYTES: usize = 16 * 1024;
+/// Lower bound for [`SyncMachine::reduce_message_size`].
+const MIN_BATCH_BYTES: usize = 16 * 1024;
 
-/// One device's sync of one space with any number of peers.
+/// Syncs one space on one device with any number of peers.
 #[derive(Debug)]
-pub struct Sync {
-    me: Did,
-    /// `me` as versions name it.
+pub struct SyncMachine {
+    did: Did,
+    /// `did` as it appears in a version's `author`.
     author: String,
     gatekeeper: Gatekeeper,
     holds: Holds,
     peers: BTreeMap<Did, Peer>,
-    waiting: Waiting,
-    last_request: u32,
+    pending: PendingBuffer,
+    last_request_id: u32,
     now: u64,
-    message_bytes: usize,
+    max_batch_bytes: usize,
     files: Box<dyn FileStore>,
-    serves_files: ServesFiles,
+    serve_mode: ServeMode,
     effects: Vec<Effect>,
 }
 
-impl Sync {
-    /// A device with the session DID `me`, which holds these collections of the gatekeeper's space,
-    /// and has its files in memory.
-    pub fn new(me: Did, gatekeeper: Gatekeeper, holds: Holds) -> Sync {
-        Sync {
-            me,
-            author: me.to_string(),
+impl SyncMachine {
+    /// Creates a state machine for the session `did` that syncs the collections in `holds`. Files
+    /// are stored in memory by default.
+    pub fn new(did: Did, gatekeeper: Gatekeeper, holds: Holds) -> SyncMachine {
+        SyncMachine {
+            did,
+            author: did.to_string(),
             gatekeeper,
             holds,
             peers: BTreeMap::new(),
-            waiting: Waiting::default(),
-            last_request: 0,
+            pending: PendingBuffer::default(),
+            last_request_id: 0,
             now: 0,
-            message_bytes: batches::MAX_BYTES,
-            files: Box::new(MemoryFiles::default()),
-            serves_files: ServesFiles::default(),
+            max_batch_bytes: batches::MAX_BATCH_BYTES,
+            files: Box::new(MemoryFileStore::default()),
+            serve_mode: ServeMode::default(),
             effects: Vec::new(),
         }
     }
 
-    /// Goes on as the session DID `me`: no peer is connected, and nothing waits.
-    pub fn go_on_as(&mut self, me: Did) {
-        self.me = me;
-        self.author = me.to_string();
+    /// Switches to a new session DID and discards all peers and pending versions.
+    pub fn reset_session(&mut self, did: Did) {
+        self.did = did;
+        self.author = did.to_string();
         self.peers.clear();
-        self.waiting = Waiting::default();
+        self.pending = PendingBuffer::default();
         self.effects.clear();
     }
 
-    /// Who may do what in the space.
+    /// Returns the gatekeeper.
     pub fn gatekeeper(&self) -> &Gatekeeper {
         &self.gatekeeper
     }
 
-    /// The gatekeeper, to change.
+    /// Returns the gatekeeper mutably.
     pub fn gatekeeper_mut(&mut self) -> &mut Gatekeeper {
         &mut self.gatekeeper
     }
 
-    /// A peer with this session DID is connected: it gets a hello.
-    pub fn connected(&mut self, peer: Did, holdings: &Holdings) -> Vec<Effect> {
+    /// Registers a peer by its session DID and sends it a hello.
+    pub fn on_connected(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         self.peers.insert(peer, Peer::default());
-        self.send_hello(peer, holdings, false);
+        self.queue_hello(peer, store, false);
         self.take_effects()
     }
 
-    /// The peer is gone: what was in flight with it is forgotten.
-    pub fn disconnected(&mut self, peer: Did) {
+    /// Removes a peer and discards its in-flight requests.
+    pub fn on_disconnected(&mut self, peer: Did) {
         self.peers.remove(&peer);
     }
 
-    /// Says hello to a connected peer, as is done now and then (05 §6.2).
-    pub fn say_hello(&mut self, peer: Did, holdings: &Holdings) -> Vec<Effect> {
+    /// Sends a periodic hello to a connected peer (05 §6.2).
+    pub fn send_hello(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         if self.peers.contains_key(&peer) {
-            self.send_hello(peer, holdings, false);
+            self.queue_hello(peer, store, false);
         }
         self.take_effects()
     }
 
-    /// A peer sent a sync message: `payload` of its envelope. One from a peer that isn't connected
-    /// is ignored.
+    /// Handles the `payload` of a peer's sync envelope. Messages from unknown peers are ignored.
     ///
     /// # Errors
-    /// [`JournalError`] where what came couldn't be put on disk; the machine and the holdings are
-    /// then of no more use.
-    pub fn received(
+    /// [`JournalError`] if received data cannot be written to disk. The state machine and the store
+    /// are unusable afterwards.
+    pub fn on_message(
         &mut self,
         from: Did,
         payload: Value,
-        holdings: &mut Holdings,
+        store: &mut LocalStore,
     ) -> Result<Vec<Effect>, JournalError> {
         if !self.peers.contains_key(&from) {
             return Ok(Vec::new());
         }
-        // What couldn't be put on disk is in memory all the same, and must reach no one.
-        holdings.commit()?;
-        match Message::read(payload) {
-            Err(why) => self.tell(Event::Dropped { from, why }),
-            Ok(message) => self.handle(from, message, holdings)?,
+        // After a failed write, memory contains versions that are not on disk. They must not reach
+        // a peer.
+        store.commit()?;
+        match Message::from_json(payload) {
+            Err(error) => self.emit(Event::MessageDropped { from, error }),
+            Ok(message) => self.dispatch(from, message, store)?,
         }
-        self.drop_freed_files(holdings);
+        self.remove_freed_files(store);
         Ok(self.take_effects())
     }
 
-    /// This device wrote a version, which is in the holdings and on disk: the peers that hold its
-    /// collection get it (05 §7).
-    pub fn written(&mut self, version: &Version) -> Vec<Effect> {
+    /// Pushes a committed local version to the peers that hold its collection (05 §7).
+    pub fn push(&mut self, version: &Version) -> Vec<Effect> {
         let mut payload = Vec::new();
         write_push_update(&mut payload, &version.canonical());
         for (to, peer) in &mut self.peers {
@@ -158,167 +159,167 @@ impl Sync {
         self.take_effects()
     }
 
-    /// It is now `now`, in milliseconds since any moment, never going back. What heard nothing for
-    /// too long is given up.
-    pub fn tick(&mut self, now: u64, holdings: &mut Holdings) -> Vec<Effect> {
+    /// Advances the clock to `now`, in monotonic milliseconds, and expires timed-out requests.
+    pub fn tick(&mut self, now: u64, store: &mut LocalStore) -> Vec<Effect> {
         self.now = now;
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
-            self.give_up_the_unheard(peer, holdings);
+            self.expire_requests(peer, store);
         }
         self.take_effects()
     }
 
-    /// Sends less per message from now on, as after a close with `1009` (04 §8).
-    pub fn send_less(&mut self) {
-        self.message_bytes = (self.message_bytes / 2).max(LEAST_MESSAGE_BYTES);
+    /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
+    pub fn reduce_message_size(&mut self) {
+        self.max_batch_bytes = (self.max_batch_bytes / 2).max(MIN_BATCH_BYTES);
     }
 
-    /// Where this device stands with a peer.
-    pub fn standing(&self, peer: &Did) -> Standing {
+    /// Returns the sync status with a peer.
+    pub fn status(&self, peer: &Did) -> SyncStatus {
         let Some(peer) = self.peers.get(peer).filter(|peer| peer.holds.is_some()) else {
-            return Standing::Unheard;
+            return SyncStatus::NoHello;
         };
         if !peer.is_idle() || !peer.differing.is_empty() {
-            return Standing::Working;
+            return SyncStatus::InProgress;
         }
         match peer.unacknowledged.len() {
-            0 => Standing::Level,
-            some => Standing::Unacknowledged(some),
+            0 => SyncStatus::Level,
+            count => SyncStatus::Unacknowledged(count),
         }
     }
 
-    /// Versions sent to the peer on this connection that it didn't say it stored.
+    /// Returns the versions sent to a peer on this connection that it has not acknowledged.
     pub fn unacknowledged(&self, peer: &Did) -> Vec<ContentId> {
         self.peers.get(peer).map_or_else(Vec::new, |peer| {
             peer.unacknowledged.keys().copied().collect()
         })
     }
 
-    /// How many versions wait for others.
-    pub fn waiting(&self) -> usize {
-        self.waiting.len()
+    /// Returns the number of versions waiting for a dependency.
+    pub fn pending_count(&self) -> usize {
+        self.pending.len()
     }
 
-    /// The collections this device holds.
+    /// Returns the collections that this device syncs.
     pub fn holds(&self) -> &Holds {
         &self.holds
     }
 
-    /// The session DID this device has.
-    pub fn me(&self) -> Did {
-        self.me
+    /// Returns this device's session DID.
+    pub fn did(&self) -> Did {
+        self.did
     }
 
-    fn handle(
+    fn dispatch(
         &mut self,
         from: Did,
         message: Message,
-        holdings: &mut Holdings,
+        store: &mut LocalStore,
     ) -> Result<(), JournalError> {
         match message {
-            Message::Hello(hello) => self.on_hello(from, hello, holdings)?,
-            Message::Reconcile(round) => self.on_reconcile(from, round, holdings),
-            Message::Reconciled(answer) => self.on_reconciled(from, answer, holdings),
-            Message::Want(want) => self.on_want(from, &want, holdings),
-            Message::Versions(versions) => self.on_versions(from, versions, holdings)?,
+            Message::Hello(hello) => self.on_hello(from, hello, store)?,
+            Message::Reconcile(round) => self.on_reconcile(from, round, store),
+            Message::Reconciled(response) => self.on_reconciled(from, response, store),
+            Message::Want(want) => self.on_want(from, &want, store),
+            Message::Versions(versions) => self.on_versions(from, versions, store)?,
             Message::PushUpdate(push) => {
-                self.take_batch(from, vec![Value::from(push.version)], holdings)?;
-                self.go_on_asking(from);
+                self.ingest_batch(from, vec![Value::from(push.version)], store)?;
+                self.send_wants(from);
             }
-            Message::Stored(stored) => self.on_stored(from, stored.ids, holdings)?,
-            Message::WantFile(want) => self.on_want_file(from, want, holdings),
+            Message::Stored(stored) => self.on_stored(from, stored.ids, store)?,
+            Message::WantFile(want) => self.on_want_file(from, want, store),
             Message::File(bytes) => self.on_file(from, bytes),
             Message::FileDone(done) => self.on_file_done(from, &done),
         }
         Ok(())
     }
 
-    /// 05 §6.2.
+    /// Compares the peer's sums with ours and starts reconciling the collections that differ (05
+    /// §6.2).
     fn on_hello(
         &mut self,
         from: Did,
         hello: Hello,
-        holdings: &mut Holdings,
+        store: &mut LocalStore,
     ) -> Result<(), JournalError> {
         let mut differing = Vec::new();
         let mut level = Vec::new();
-        let own_list: Vec<Box<str>> = match &self.holds {
+        let own_collections: Vec<Box<str>> = match &self.holds {
             Holds::All => Vec::new(),
-            Holds::Only(held) => held.iter().cloned().collect(),
+            Holds::Only(collections) => collections.iter().cloned().collect(),
         };
         let mut names: Vec<Box<str>> = hello.sums.keys().cloned().collect();
-        names.extend(holdings.sums().map(|(name, _)| Box::from(name)));
-        names.extend(own_list);
+        names.extend(store.sums().map(|(name, _)| Box::from(name)));
+        names.extend(own_collections);
         names.sort_unstable();
         names.dedup();
         for name in names {
             if !self.holds.includes(&name) || !hello.holds.includes(&name) {
                 continue;
             }
-            let own = holdings.sum(&name);
+            let own = store.sum(&name);
             let own = (own.count() > 0).then(|| own.fingerprint());
             match (hello.sums.get(&name), own) {
-                // Nothing on either side: a name in a list of what is held.
+                // Listed in `holds` but empty on both sides.
                 (None, None) => {}
-                (Some(Some(theirs)), Some(own)) if *theirs == own => level.push(name),
+                (Some(Some(remote)), Some(own)) if *remote == own => level.push(name),
                 _ => differing.push(name),
             }
         }
-        self.confirm_level(from, &level, holdings)?;
+        self.confirm_level(from, &level, store)?;
         let Some(peer) = self.peers.get_mut(&from) else {
             return Ok(());
         };
         peer.holds = Some(hello.holds);
-        // A session that is under way goes on whatever the newer sums say.
+        // Sessions in progress continue regardless of the new sums.
         peer.differing = differing.iter().cloned().collect();
         if differing.is_empty() {
-            peer.to_begin.clear();
+            peer.session_queue.clear();
             return Ok(());
         }
-        if self.me < from {
-            peer.to_begin = differing
+        if self.did < from {
+            peer.session_queue = differing
                 .into_iter()
-                .filter(|name| !peer.under_way.contains(name))
+                .filter(|name| !peer.in_progress.contains(name))
                 .collect();
-            self.begin_sessions(from, holdings);
+            self.start_sessions(from, store);
         } else if !hello.reply {
-            self.send_hello(from, holdings, true);
+            self.queue_hello(from, store, true);
         }
         Ok(())
     }
 
-    /// Equal sums mean that the peer has everything this device has there (05 §9).
+    /// Treats equal sums as an acknowledgement of everything in those collections (05 §9).
     fn confirm_level(
         &mut self,
         by: Did,
         collections: &[Box<str>],
-        holdings: &mut Holdings,
+        store: &mut LocalStore,
     ) -> Result<(), JournalError> {
         if collections.is_empty() {
             return Ok(());
         }
-        let has = |id: &ContentId| {
-            holdings.get(id).is_some_and(|version| {
+        let is_level = |id: &ContentId| {
+            store.get(id).is_some_and(|version| {
                 collections
                     .iter()
                     .any(|collection| **collection == *version.collection())
             })
         };
-        let ids: Vec<ContentId> = holdings
-            .unconfirmed(&self.me)
+        let ids: Vec<ContentId> = store
+            .unconfirmed(&self.did)
             .into_iter()
-            .filter(has)
+            .filter(is_level)
             .collect();
-        holdings.confirm(&ids, by)?;
+        store.confirm(&ids, by)?;
         if !ids.is_empty() {
-            self.tell(Event::Stored { by, ids });
+            self.emit(Event::Stored { by, ids });
         }
         if let Some(peer) = self.peers.get_mut(&by) {
             peer.unacknowledged
                 .retain(|_, collection| !collections.contains(collection));
         }
         for collection in collections {
-            self.tell(Event::Level {
+            self.emit(Event::Level {
                 peer: by,
                 collection: collection.clone(),
             });
@@ -326,9 +327,9 @@ impl Sync {
         Ok(())
     }
 
-    fn on_want(&mut self, from: Did, want: &Want, holdings: &Holdings) {
-        let held = want.ids.iter().filter_map(|id| holdings.get(id).cloned());
-        let batch = batches::answer(held);
+    fn on_want(&mut self, from: Did, want: &Want, store: &LocalStore) {
+        let available = want.ids.iter().filter_map(|id| store.get(id).cloned());
+        let batch = batches::want_response(available);
         let mut payload = Vec::new();
         write_versions(&mut payload, Some(want.id), batch.iter().map(Vec::as_slice));
         self.send(from, payload);
@@ -338,28 +339,28 @@ impl Sync {
         &mut self,
         by: Did,
         ids: Vec<ContentId>,
-        holdings: &mut Holdings,
+        store: &mut LocalStore,
     ) -> Result<(), JournalError> {
         if let Some(peer) = self.peers.get_mut(&by) {
-            peer.took_at = self.now;
+            peer.last_transfer_at = self.now;
             for id in &ids {
                 peer.unacknowledged.remove(id);
             }
         }
-        self.begin_sessions(by, holdings);
+        self.start_sessions(by, store);
         let is_own = |id: &ContentId| {
-            holdings
+            store
                 .get(id)
                 .is_some_and(|version| version.author().as_str() == Some(&self.author))
         };
         let own: Vec<ContentId> = ids.iter().copied().filter(is_own).collect();
-        holdings.confirm(&own, by)?;
-        self.tell(Event::Stored { by, ids });
+        store.confirm(&own, by)?;
+        self.emit(Event::Stored { by, ids });
         Ok(())
     }
 
-    fn send_hello(&mut self, to: Did, holdings: &Holdings, reply: bool) {
-        let sums = holdings
+    fn queue_hello(&mut self, to: Did, store: &LocalStore, reply: bool) {
+        let sums = store
             .sums()
             .filter(|(name, _)| self.holds.includes(name))
             .take(MAX_HELLO_COLLECTIONS)
@@ -373,7 +374,7 @@ impl Sync {
         self.effects.push(Effect::Send { to, payload });
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         self.effects.push(Effect::Event(event));
     }
 

@@ -1,4 +1,4 @@
-//! What a device knows of one peer, and what is in flight with it.
+//! Per-peer sync state: reconciliation sessions, requests in flight and unacknowledged versions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -7,37 +7,38 @@ use minca_record::content_id::ContentId;
 use minca_sync::message::{Holds, RequestId, is_system};
 use minca_sync::negentropy::SortedItems;
 
-use super::files::{Fetches, Looking, Serving};
+use super::files::{Downloads, Probes, Uploads};
 
-/// Refusals remembered of one peer.
+/// Maximum number of refused version ids remembered per peer.
 const MAX_REFUSED: usize = 10_000;
 
-/// Milliseconds without a `stored` after which a peer takes in no more of what it was sent.
-const TAKES_IN: u64 = 5_000;
+/// After this long without a `stored`, the peer is assumed to have finished ingesting what it was
+/// sent.
+const ACK_TIMEOUT_MS: u64 = 5_000;
 
-/// A session this device initiated.
+/// A reconciliation session that this device initiated.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) collection: Box<str>,
-    /// The collection as it was when the session began.
+    /// A snapshot of the collection from the start of the session.
     pub(super) items: Arc<SortedItems>,
     pub(super) rounds: u32,
-    /// Found in the rounds so far, oldest first, each once.
-    pub(super) have: Found,
-    pub(super) need: Found,
-    /// When anything was last heard of it.
-    pub(super) heard_at: u64,
+    /// The differences found so far, oldest first.
+    pub(super) have: OrderedIds,
+    pub(super) need: OrderedIds,
+    /// When the peer last responded.
+    pub(super) last_response_at: u64,
 }
 
-/// Ids in the order they were found, each once.
+/// A set of ids that preserves insertion order.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct OrderedIds {
     pub(super) order: Vec<ContentId>,
     known: HashSet<ContentId>,
 }
 
-impl Found {
-    pub(super) fn note(&mut self, ids: impl IntoIterator<Item = [u8; 32]>) {
+impl OrderedIds {
+    pub(super) fn add_all(&mut self, ids: impl IntoIterator<Item = [u8; 32]>) {
         for id in ids.into_iter().map(ContentId::from_digest) {
             if self.known.insert(id) {
                 self.order.push(id);
@@ -46,125 +47,130 @@ impl Found {
     }
 }
 
-/// A `want` that isn't answered yet.
+/// An unanswered `want`.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct PendingWant {
     pub(super) collection: Box<str>,
     pub(super) ids: Vec<ContentId>,
-    pub(super) asked_at: u64,
+    pub(super) sent_at: u64,
 }
 
-/// One peer.
+/// The sync state for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// What it said it holds; `None` before its first hello.
+    /// The collections that the peer holds. `None` before its first hello.
     pub(super) holds: Option<Holds>,
-    /// Collections known to differ and not brought level since.
+    /// Collections that are known to differ.
     pub(super) differing: BTreeSet<Box<str>>,
-    /// Of those, the ones whose session has not begun.
-    pub(super) to_begin: VecDeque<Box<str>>,
+    /// Differing collections whose session has not started.
+    pub(super) session_queue: VecDeque<Box<str>>,
     pub(super) sessions: HashMap<RequestId, Session>,
-    pub(super) wanted: HashMap<RequestId, Wanted>,
-    /// To ask for, in order, with their collections.
-    pub(super) to_ask: VecDeque<(Box<str>, ContentId)>,
-    /// All that is in `wanted` and `to_ask`.
-    pub(super) asking: HashSet<ContentId>,
-    /// Collections this device initiated a session for that isn't over, answers to it included.
-    pub(super) under_way: BTreeSet<Box<str>>,
-    /// Sent and not in a `stored` yet, with their collections.
+    pub(super) wants: HashMap<RequestId, PendingWant>,
+    /// Ids to request, in order, with their collections.
+    pub(super) want_queue: VecDeque<(Box<str>, ContentId)>,
+    /// All ids in `wants` and `want_queue`.
+    pub(super) wanted_ids: HashSet<ContentId>,
+    /// Collections whose session, or the requests that follow it, have not finished.
+    pub(super) in_progress: BTreeSet<Box<str>>,
+    /// Versions sent but not yet acknowledged, with their collections.
     pub(super) unacknowledged: BTreeMap<ContentId, Box<str>>,
-    /// When the last version was sent to it after a session, or acknowledged by it.
-    pub(super) took_at: u64,
-    /// Files being fetched from it.
-    pub(super) fetches: Fetches,
-    /// Files it was asked whether it has.
-    pub(super) looking: Looking,
-    /// Files it asked for.
-    pub(super) serving: Serving,
+    /// When versions were last sent after a session, or last acknowledged.
+    pub(super) last_transfer_at: u64,
+    pub(super) downloads: Downloads,
+    pub(super) probes: Probes,
+    pub(super) uploads: Uploads,
     refused: HashSet<ContentId>,
 }
 
 impl Peer {
-    /// Whether the peer holds the collection, as far as is known.
+    /// Returns whether the peer holds the collection. Assumes that it does before its first hello.
     pub(super) fn holds(&self, collection: &str) -> bool {
         self.holds
             .as_ref()
             .is_none_or(|holds| holds.includes(collection))
     }
 
-    /// Whether nothing is in flight or about to be.
+    /// Returns whether no session or request is in flight or queued.
     pub(super) fn is_idle(&self) -> bool {
         self.sessions.is_empty()
-            && self.wanted.is_empty()
-            && self.to_ask.is_empty()
-            && self.to_begin.is_empty()
+            && self.wants.is_empty()
+            && self.want_queue.is_empty()
+            && self.session_queue.is_empty()
     }
 
-    /// Takes the next collection whose session is to begin. None while those of `sys.*` run, or
-    /// the peer takes in what it lacked there: others would wait for that, and more of them than
-    /// a peer keeps waiting.
-    pub(super) fn next_to_begin(&mut self, now: u64) -> Option<Box<str>> {
-        if let Some(at) = self.to_begin.iter().position(|name| is_system(name)) {
-            return self.to_begin.remove(at);
+    /// Dequeues the next collection to reconcile, `sys.*` first.
+    ///
+    /// Other collections wait until the `sys.*` sessions have finished and the peer has ingested
+    /// their versions. Otherwise their versions could overflow the peer's pending buffer.
+    pub(super) fn next_collection(&mut self, now: u64) -> Option<Box<str>> {
+        if let Some(index) = self.session_queue.iter().position(|name| is_system(name)) {
+            return self.session_queue.remove(index);
         }
-        if self.to_begin.is_empty() {
+        if self.session_queue.is_empty() {
             return None;
         }
         let mut running = self.sessions.values();
         let mut unacknowledged = self.unacknowledged.values();
-        let takes_in = now.saturating_sub(self.took_at) < TAKES_IN;
+        let is_ingesting = now.saturating_sub(self.last_transfer_at) < ACK_TIMEOUT_MS;
         if running.any(|session| is_system(&session.collection))
-            || takes_in && unacknowledged.any(|collection| is_system(collection))
+            || is_ingesting && unacknowledged.any(|collection| is_system(collection))
         {
             return None;
         }
-        self.to_begin.pop_front()
+        self.session_queue.pop_front()
     }
 
-    /// Ids in `want`s that aren't answered yet.
-    pub(super) fn ids_wanted(&self) -> usize {
-        self.wanted.values().map(|wanted| wanted.ids.len()).sum()
+    /// Returns the number of ids in unanswered `want`s.
+    pub(super) fn ids_in_flight(&self) -> usize {
+        self.wants.values().map(|want| want.ids.len()).sum()
     }
 
-    /// Lines ids up to be asked for, but those that are already, or were refused from this peer.
-    pub(super) fn ask(&mut self, collection: &str, ids: impl IntoIterator<Item = ContentId>) {
+    /// Queues ids to request, skipping those already wanted or previously refused from this peer.
+    pub(super) fn queue_wants(
+        &mut self,
+        collection: &str,
+        ids: impl IntoIterator<Item = ContentId>,
+    ) {
         for id in ids {
-            if !self.refused.contains(&id) && self.asking.insert(id) {
-                self.to_ask.push_back((collection.into(), id));
+            if !self.refused.contains(&id) && self.wanted_ids.insert(id) {
+                self.want_queue.push_back((collection.into(), id));
             }
         }
     }
 
-    /// Takes the next ids to ask for, all of one collection.
-    pub(super) fn next_to_ask(&mut self, most: usize) -> Option<(Box<str>, Vec<ContentId>)> {
-        let (collection, first) = self.to_ask.pop_front()?;
+    /// Dequeues up to `max_ids` ids of a single collection.
+    pub(super) fn next_want(&mut self, max_ids: usize) -> Option<(Box<str>, Vec<ContentId>)> {
+        let (collection, first) = self.want_queue.pop_front()?;
         let mut ids = vec![first];
-        while ids.len() < most
+        while ids.len() < max_ids
             && self
-                .to_ask
+                .want_queue
                 .front()
                 .is_some_and(|(next, _)| *next == collection)
         {
-            ids.extend(self.to_ask.pop_front().map(|(_, id)| id));
+            ids.extend(self.want_queue.pop_front().map(|(_, id)| id));
         }
         Some((collection, ids))
     }
 
-    /// Whether nothing more is to come for a collection this device initiated on.
+    /// Returns whether the collection has no session or request left.
     pub(super) fn is_done_with(&self, collection: &str) -> bool {
         !self
             .sessions
             .values()
             .any(|session| *session.collection == *collection)
             && !self
-                .wanted
+                .wants
                 .values()
-                .any(|wanted| *wanted.collection == *collection)
-            && !self.to_ask.iter().any(|(other, _)| **other == *collection)
+                .any(|want| *want.collection == *collection)
+            && !self
+                .want_queue
+                .iter()
+                .any(|(other, _)| **other == *collection)
     }
 
-    /// Remembers that a copy this peer sent was refused.
-    pub(super) fn refuse(&mut self, id: ContentId) {
+    /// Records that a version from this peer was refused, so that it is not requested again.
+    pub(super) fn mark_refused(&mut self, id: ContentId) {
         if self.refused.len() < MAX_REFUSED {
             self.refused.insert(id);
         }

@@ -1,53 +1,54 @@
-//! Sessions and requests (05 §6.3, §6.4).
+//! Negentropy reconciliation sessions and the `want` requests that follow them (05 §6.3, §6.4).
 
 use minca_record::did::Did;
 use minca_sync::message::{
-    MAX_IDS, Reconcile, Reconciled, RequestId, Says, write_not_held, write_reconcile,
+    MAX_IDS, Reconcile, ReconcileReply, Reconciled, RequestId, write_not_held, write_reconcile,
     write_reconciled, write_unreadable, write_versions, write_want,
 };
 use minca_sync::negentropy::{
-    Found, FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
+    FrameLimit, IdDiff, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
 use minca_sync::shallow::Depth;
 
-use super::peer::{Session, Wanted};
-use super::{Event, Sync, batches};
-use crate::holdings::Holdings;
+use super::peer::{PendingWant, Session};
+use super::{Event, SyncMachine, batches};
+use crate::local_store::LocalStore;
 
-/// Sessions with one peer at once.
+/// Maximum concurrent sessions per peer.
 const MAX_SESSIONS: usize = 64;
 
-/// `want`s to one peer that aren't answered, at once, each of one collection …
+/// Maximum unanswered `want`s per peer. Each covers one collection.
 const MAX_WANTS: usize = 64;
 
-/// … and ids in them all, above which no more are asked for.
+/// No new `want` is sent while this many ids are in flight.
 const MAX_WANTED_IDS: usize = 4 * MAX_IDS;
 
-/// Rounds after which a session is given up. Each splits its ranges 16 ways or lists 900 ids.
+/// A session is aborted after this many rounds. Each round splits its ranges 16 ways or lists 900
+/// ids.
 const MAX_ROUNDS: u32 = 10_000;
 
-/// Milliseconds without a word after which a session or a `want` is given up.
-const GIVE_UP_AFTER: u64 = 30_000;
+/// Timeout for a response to a session round or a `want`.
+const RESPONSE_TIMEOUT_MS: u64 = 30_000;
 
-impl Sync {
-    /// Begins sessions for what waits to begin, as many as may run at once: those of `sys.*`
-    /// first, so that what others rest on is there before them.
-    pub(super) fn begin_sessions(&mut self, with: Did, holdings: &mut Holdings) {
-        while let Some(peer) = self.peers.get_mut(&with) {
+impl SyncMachine {
+    /// Starts queued sessions up to the concurrency limit. `sys.*` collections go first because the
+    /// others depend on them.
+    pub(super) fn start_sessions(&mut self, peer_did: Did, store: &mut LocalStore) {
+        while let Some(peer) = self.peers.get_mut(&peer_did) {
             if peer.sessions.len() >= MAX_SESSIONS {
                 return;
             }
-            let Some(collection) = peer.next_to_begin(self.now) else {
+            let Some(collection) = peer.next_collection(self.now) else {
                 return;
             };
-            let items = holdings.items(&collection);
-            // All items are in memory, so the first message needs none loaded.
+            let items = store.items(&collection);
+            // All items are in memory, so this never needs to load any.
             let Ok(message) = initiate(&*items) else {
                 continue;
             };
-            self.last_request += 1;
-            let id = RequestId::from(self.last_request);
-            peer.under_way.insert(collection.clone());
+            self.last_request_id += 1;
+            let id = RequestId::from(self.last_request_id);
+            peer.in_progress.insert(collection.clone());
             let mut payload = Vec::new();
             write_reconcile(&mut payload, id, &collection, Depth::Full, &message);
             let session = Session {
@@ -56,56 +57,61 @@ impl Sync {
                 rounds: 1,
                 have: Default::default(),
                 need: Default::default(),
-                heard_at: self.now,
+                last_response_at: self.now,
             };
             peer.sessions.insert(id, session);
-            self.send(with, payload);
+            self.send(peer_did, payload);
         }
     }
 
-    /// The peer answered a round.
-    pub(super) fn on_reconciled(&mut self, from: Did, answer: Reconciled, holdings: &mut Holdings) {
+    /// Handles the peer's response to a reconciliation round.
+    pub(super) fn on_reconciled(
+        &mut self,
+        from: Did,
+        response: Reconciled,
+        store: &mut LocalStore,
+    ) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
         };
-        let Some(mut session) = peer.sessions.remove(&answer.id) else {
+        let Some(mut session) = peer.sessions.remove(&response.id) else {
             return;
         };
-        session.heard_at = now;
-        let message = match answer.says {
-            Says::NotHeld => return self.end_session(from, session, holdings),
-            Says::Message(message) => message,
-            Says::Unreadable => return self.fail_session(from, session, holdings),
+        session.last_response_at = now;
+        let message = match response.reply {
+            ReconcileReply::NotHeld => return self.end_session(from, session, store),
+            ReconcileReply::Message(message) => message,
+            ReconcileReply::Unreadable => return self.fail_session(from, session, store),
         };
         let Some((found, next)) = run_initiator(message, &session.items) else {
-            return self.fail_session(from, session, holdings);
+            return self.fail_session(from, session, store);
         };
-        session.have.note(found.have);
-        session.need.note(found.need);
+        session.have.add_all(found.have);
+        session.need.add_all(found.need);
         let Some(next) = next else {
-            return self.end_session(from, session, holdings);
+            return self.end_session(from, session, store);
         };
         session.rounds += 1;
         if session.rounds > MAX_ROUNDS {
-            return self.fail_session(from, session, holdings);
+            return self.fail_session(from, session, store);
         }
         let mut payload = Vec::new();
         write_reconcile(
             &mut payload,
-            answer.id,
+            response.id,
             &session.collection,
             Depth::Full,
             &next,
         );
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.sessions.insert(answer.id, session);
+            peer.sessions.insert(response.id, session);
         }
         self.send(from, payload);
     }
 
-    /// A round of a session the peer initiates: always answered.
-    pub(super) fn on_reconcile(&mut self, from: Did, round: Reconcile, holdings: &mut Holdings) {
+    /// Responds to a round of a session that the peer initiated. Every round gets a response.
+    pub(super) fn on_reconcile(&mut self, from: Did, round: Reconcile, store: &mut LocalStore) {
         let mut payload = Vec::new();
         let collection = round
             .collection
@@ -114,8 +120,8 @@ impl Sync {
             (None, _) => write_not_held(&mut payload, round.id),
             (Some(_), None) => write_unreadable(&mut payload, round.id),
             (Some(collection), Some(message)) => {
-                match run_responder(message, &holdings.items(&collection)) {
-                    Some(answer) => write_reconciled(&mut payload, round.id, &answer),
+                match run_responder(message, &store.items(&collection)) {
+                    Some(response) => write_reconciled(&mut payload, round.id, &response),
                     None => write_unreadable(&mut payload, round.id),
                 }
             }
@@ -123,31 +129,31 @@ impl Sync {
         self.send(from, payload);
     }
 
-    fn fail_session(&mut self, with: Did, session: Session, holdings: &mut Holdings) {
+    fn fail_session(&mut self, peer_did: Did, session: Session, store: &mut LocalStore) {
         let collection = session.collection.clone();
-        self.tell(Event::GaveUp {
-            peer: with,
+        self.emit(Event::Aborted {
+            peer: peer_did,
             collection,
         });
-        self.end_session(with, session, holdings);
+        self.end_session(peer_did, session, store);
     }
 
-    /// However a session ends, what it found is sent and asked for, newest first.
-    fn end_session(&mut self, with: Did, session: Session, holdings: &mut Holdings) {
-        let Some(peer) = self.peers.get_mut(&with) else {
+    /// Sends and requests the differences found, newest first, even if the session failed.
+    fn end_session(&mut self, peer_did: Did, session: Session, store: &mut LocalStore) {
+        let Some(peer) = self.peers.get_mut(&peer_did) else {
             return;
         };
         let have: Vec<_> = session
             .have
             .order
             .iter()
-            .filter_map(|id| holdings.get(id).cloned())
+            .filter_map(|id| store.get(id).cloned())
             .collect();
         if !have.is_empty() {
-            peer.took_at = self.now;
+            peer.last_transfer_at = self.now;
         }
         let mut payloads = Vec::new();
-        for (ids, batch) in batches::newest_first(&have, self.message_bytes) {
+        for (ids, batch) in batches::split_newest_first(&have, self.max_batch_bytes) {
             for id in ids {
                 peer.unacknowledged.insert(id, session.collection.clone());
             }
@@ -157,140 +163,141 @@ impl Sync {
         }
         let need = session.need.order.iter().rev().copied();
         let need: Vec<_> = need
-            .filter(|id| !holdings.holds(id) && !self.waiting.contains(id) && !peer.was_refused(id))
+            .filter(|id| !store.contains(id) && !self.pending.contains(id) && !peer.was_refused(id))
             .collect();
-        peer.ask(&session.collection, need);
+        peer.queue_wants(&session.collection, need);
         for payload in payloads {
-            self.send(with, payload);
+            self.send(peer_did, payload);
         }
-        self.go_on_asking(with);
-        self.finish_collections(with, holdings);
-        self.begin_sessions(with, holdings);
+        self.send_wants(peer_did);
+        self.finish_collections(peer_did, store);
+        self.start_sessions(peer_did, store);
     }
 
-    /// Sends `want`s for what is lined up, as many as may be unanswered at once.
-    pub(super) fn go_on_asking(&mut self, of: Did) {
-        while let Some(peer) = self.peers.get_mut(&of) {
-            if peer.wanted.len() >= MAX_WANTS || peer.ids_wanted() >= MAX_WANTED_IDS {
+    /// Sends queued `want`s up to the in-flight limits.
+    pub(super) fn send_wants(&mut self, peer_did: Did) {
+        while let Some(peer) = self.peers.get_mut(&peer_did) {
+            if peer.wants.len() >= MAX_WANTS || peer.ids_in_flight() >= MAX_WANTED_IDS {
                 return;
             }
-            let Some((collection, ids)) = peer.next_to_ask(MAX_IDS) else {
+            let Some((collection, ids)) = peer.next_want(MAX_IDS) else {
                 return;
             };
-            self.last_request += 1;
-            let id = RequestId::from(self.last_request);
+            self.last_request_id += 1;
+            let id = RequestId::from(self.last_request_id);
             let mut payload = Vec::new();
             write_want(&mut payload, id, &ids);
-            peer.wanted.insert(
+            peer.wants.insert(
                 id,
-                Wanted {
+                PendingWant {
                     collection,
                     ids,
-                    asked_at: self.now,
+                    sent_at: self.now,
                 },
             );
-            self.send(of, payload);
+            self.send(peer_did, payload);
         }
     }
 
-    /// Collections whose session and requests are over are level; the peer is told by a hello
-    /// that asks for no answer, once for all that are in flight together.
-    pub(super) fn finish_collections(&mut self, with: Did, holdings: &mut Holdings) {
-        let Some(peer) = self.peers.get_mut(&with) else {
+    /// Marks collections as level once their session and requests have finished. After the last
+    /// one, sends a single hello that needs no reply.
+    pub(super) fn finish_collections(&mut self, peer_did: Did, store: &mut LocalStore) {
+        let Some(peer) = self.peers.get_mut(&peer_did) else {
             return;
         };
         let done: Vec<Box<str>> = peer
-            .under_way
+            .in_progress
             .iter()
             .filter(|collection| peer.is_done_with(collection))
             .cloned()
             .collect();
         for collection in &done {
-            peer.under_way.remove(collection);
+            peer.in_progress.remove(collection);
             peer.differing.remove(collection);
         }
-        let is_last = !done.is_empty() && peer.under_way.is_empty() && peer.to_begin.is_empty();
+        let is_last =
+            !done.is_empty() && peer.in_progress.is_empty() && peer.session_queue.is_empty();
         for collection in done {
-            self.tell(Event::Level {
-                peer: with,
+            self.emit(Event::Level {
+                peer: peer_did,
                 collection,
             });
         }
         if is_last {
-            self.send_hello(with, holdings, true);
+            self.queue_hello(peer_did, store, true);
         }
     }
 
-    /// Gives up what heard nothing for too long.
-    pub(super) fn give_up_the_unheard(&mut self, with: Did, holdings: &mut Holdings) {
+    /// Aborts sessions, `want`s and downloads that have timed out.
+    pub(super) fn expire_requests(&mut self, peer_did: Did, store: &mut LocalStore) {
         let now = self.now;
-        let Some(peer) = self.peers.get_mut(&with) else {
+        let Some(peer) = self.peers.get_mut(&peer_did) else {
             return;
         };
-        let is_over = |since: u64| now.saturating_sub(since) >= GIVE_UP_AFTER;
+        let is_expired = |since: u64| now.saturating_sub(since) >= RESPONSE_TIMEOUT_MS;
         let sessions: Vec<RequestId> = peer
             .sessions
             .iter()
-            .filter(|(_, session)| is_over(session.heard_at))
+            .filter(|(_, session)| is_expired(session.last_response_at))
             .map(|(id, _)| *id)
             .collect();
         let wants: Vec<RequestId> = peer
-            .wanted
+            .wants
             .iter()
-            .filter(|(_, wanted)| is_over(wanted.asked_at))
+            .filter(|(_, want)| is_expired(want.sent_at))
             .map(|(id, _)| *id)
             .collect();
-        let ended: Vec<Session> = sessions
+        let expired_sessions: Vec<Session> = sessions
             .iter()
             .filter_map(|id| peer.sessions.remove(id))
             .collect();
-        let mut given_up = Vec::new();
-        for wanted in wants.iter().filter_map(|id| peer.wanted.remove(id)) {
-            for id in &wanted.ids {
-                peer.asking.remove(id);
+        let mut aborted = Vec::new();
+        for want in wants.iter().filter_map(|id| peer.wants.remove(id)) {
+            for id in &want.ids {
+                peer.wanted_ids.remove(id);
             }
-            given_up.push(wanted.collection);
+            aborted.push(want.collection);
         }
-        for collection in given_up {
-            self.tell(Event::GaveUp {
-                peer: with,
+        for collection in aborted {
+            self.emit(Event::Aborted {
+                peer: peer_did,
                 collection,
             });
         }
-        for session in ended {
-            self.fail_session(with, session, holdings);
+        for session in expired_sessions {
+            self.fail_session(peer_did, session, store);
         }
-        self.give_up_fetches(with, is_over);
-        self.go_on_asking(with);
-        self.finish_collections(with, holdings);
-        self.begin_sessions(with, holdings);
+        self.expire_downloads(peer_did, is_expired);
+        self.send_wants(peer_did);
+        self.finish_collections(peer_did, store);
+        self.start_sessions(peer_did, store);
     }
 }
 
-/// One round as the initiator: what it finds, and the next message. `None` where the answer can't
-/// be read.
-fn run_initiator(message: Vec<u8>, items: &SortedItems) -> Option<(Found, Option<Vec<u8>>)> {
+/// Runs one round as the initiator. Returns the differences and the next message, or `None` if the
+/// response is malformed.
+fn run_initiator(message: Vec<u8>, items: &SortedItems) -> Option<(IdDiff, Option<Vec<u8>>)> {
     let mut round = Initiator::new(message, FrameLimit::SYNC).ok()?;
-    let mut all = Found::default();
+    let mut total = IdDiff::default();
     loop {
         let (found, next) = match round.step(items) {
-            // Nothing is ever left out of a set in memory.
-            InitiatorStep::Needs(_) => return None,
+            // An in-memory set never needs to load items.
+            InitiatorStep::NeedsItems(_) => return None,
             InitiatorStep::Found(found) => (found, None),
-            InitiatorStep::Done { found, next } => (found, Some(next)),
+            InitiatorStep::Done { diff: found, next } => (found, Some(next)),
         };
-        all.have.extend(found.have);
-        all.need.extend(found.need);
+        total.have.extend(found.have);
+        total.need.extend(found.need);
         if let Some(next) = next {
-            return Some((all, next));
+            return Some((total, next));
         }
     }
 }
 
-/// One answer as the responder; `None` where the round can't be read.
+/// Runs one round as the responder. Returns `None` if the message is malformed.
 fn run_responder(message: Vec<u8>, items: &SortedItems) -> Option<Vec<u8>> {
     match Responder::new(message, FrameLimit::SYNC).ok()?.step(items) {
-        ResponderStep::Needs(_) => None,
-        ResponderStep::Done(answer) => Some(answer),
+        ResponderStep::NeedsItems(_) => None,
+        ResponderStep::Done(response) => Some(response),
     }
 }

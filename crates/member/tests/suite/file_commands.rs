@@ -1,17 +1,17 @@
-//! `holdfast member file …`, as a person runs it.
+//! Tests of `holdfast member file`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::running::{error, lines, ok, text};
-use crate::support::{Host, Manner};
+use crate::cli::{json_lines, run_err, run_ok, str_field};
+use crate::fake_host::{Behavior, FakeHost};
 use member::folder::MemberFolder;
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-/// Two devices of an account, in a space that a host holds, and a file to put.
+/// Two devices of one account in a hosted space, and a file to upload.
 struct Devices {
-    temporary: TempDir,
+    temp_dir: TempDir,
     first: PathBuf,
     second: PathBuf,
     file: PathBuf,
@@ -19,23 +19,25 @@ struct Devices {
 }
 
 impl Devices {
-    async fn with_host(manner: Manner) -> (Devices, Host) {
-        let temporary = tempfile::tempdir().unwrap();
-        let path = |name: &str| temporary.path().join(name);
+    async fn with_host(behavior: Behavior) -> (Devices, FakeHost) {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| temp_dir.path().join(name);
         let (first, second, file) = (path("first"), path("second"), path("film.mp4"));
-        let content: Vec<u8> = (0..1_000_000).map(|at| (at / 251 + at) as u8).collect();
+        let content: Vec<u8> = (0..1_000_000)
+            .map(|index| (index / 251 + index) as u8)
+            .collect();
         fs::write(&file, &content).unwrap();
-        ok(&first, &["init"]).await;
-        ok(&first, &["found", "Our films"]).await;
+        run_ok(&first, &["init"]).await;
+        run_ok(&first, &["found", "Our films"]).await;
         let space = MemberFolder::open(&first).unwrap().spaces().unwrap();
-        let host = Host::start(space[0].space.as_handed_around(), manner).await;
-        ok(&first, &["sync", "--node", &host.url()]).await;
+        let host = FakeHost::start(space[0].space.constitution_json(), behavior).await;
+        run_ok(&first, &["sync", "--node", &host.url()]).await;
         let card = path("card.json");
         let card = card.to_str().unwrap();
-        ok(&first, &["card", card, "--with-account"]).await;
-        ok(&second, &["join", card]).await;
+        run_ok(&first, &["card", card, "--with-account"]).await;
+        run_ok(&second, &["join", card]).await;
         let devices = Devices {
-            temporary,
+            temp_dir,
             first,
             second,
             file,
@@ -44,36 +46,36 @@ impl Devices {
         (devices, host)
     }
 
-    /// Puts the file, and gives the key of its record.
+    /// Uploads the file and returns its record's key.
     async fn put(&self) -> String {
-        let put = ok(
+        let put = run_ok(
             &self.first,
             &["file", "put", self.file.to_str().unwrap(), "--json"],
         )
         .await;
-        let put = lines(&put).remove(0);
-        let kept_by = put.get("keptBy").and_then(Value::as_array);
-        assert_eq!(kept_by.unwrap().len(), 1);
-        text(&put, "key").to_owned()
+        let put = json_lines(&put).remove(0);
+        let stored_on = put.get("keptBy").and_then(Value::as_array);
+        assert_eq!(stored_on.unwrap().len(), 1);
+        str_field(&put, "key").to_owned()
     }
 
-    async fn get(&self, folder: &Path, key: &str, more: &[&str]) -> (Vec<u8>, u64) {
-        let out = self.temporary.path().join("out");
+    async fn get(&self, folder: &Path, key: &str, extra_args: &[&str]) -> (Vec<u8>, u64) {
+        let out = self.temp_dir.path().join("out");
         let mut arguments = vec!["file", "get", key, out.to_str().unwrap(), "--json"];
-        arguments.extend(more);
-        let got = lines(&ok(folder, &arguments).await).remove(0);
+        arguments.extend(extra_args);
+        let result = json_lines(&run_ok(folder, &arguments).await).remove(0);
         let read = fs::read(&out).unwrap();
         fs::remove_file(out).unwrap();
-        let fetched = got.get("fetchedChunks").and_then(Value::whole_number);
+        let fetched = result.get("fetchedChunks").and_then(Value::as_u64);
         (read, fetched.unwrap())
     }
 }
 
 #[tokio::test]
-async fn a_file_goes_over_a_host_and_a_part_of_it_is_read_without_the_rest() {
-    let (devices, host) = Devices::with_host(Manner::Well).await;
+async fn file_round_trips_and_ranges_fetch_only_their_chunks() {
+    let (devices, host) = Devices::with_host(Behavior::Normal).await;
     let key = devices.put().await;
-    ok(&devices.second, &["sync"]).await;
+    run_ok(&devices.second, &["sync"]).await;
     let second = &devices.second;
     let part = devices
         .get(second, &key, &["--range", "500000-500999"])
@@ -81,7 +83,7 @@ async fn a_file_goes_over_a_host_and_a_part_of_it_is_read_without_the_rest() {
     assert!(part == (devices.content[500_000..501_000].to_vec(), 1));
     let end = devices.get(second, &key, &["--range", "999990-"]).await;
     assert!(end == (devices.content[999_990..].to_vec(), 1));
-    // The same again needs nobody.
+    // Repeating the read fetches nothing.
     let again = devices
         .get(second, &key, &["--range", "500000-500999"])
         .await;
@@ -89,93 +91,99 @@ async fn a_file_goes_over_a_host_and_a_part_of_it_is_read_without_the_rest() {
     let whole = devices.get(second, &key, &[]).await;
     assert!(whole == (devices.content.clone(), 2));
 
-    // Who has it all doesn't ask for it.
-    *host.kept.lock().await = None;
+    // A device with the complete file does not contact the host.
+    *host.space.lock().await = None;
     assert!(devices.get(&devices.first, &key, &[]).await == (devices.content.clone(), 0));
     assert!(devices.get(second, &key, &[]).await == (devices.content.clone(), 0));
 }
 
 #[tokio::test]
-async fn a_connection_lost_while_a_file_is_put_is_made_again() {
-    let (devices, host) = Devices::with_host(Manner::DropsAfter(30)).await;
+async fn upload_reconnects_after_a_dropped_connection() {
+    let (devices, host) = Devices::with_host(Behavior::DropsAfter(30)).await;
     let key = devices.put().await;
-    assert!(host.kept.lock().await.is_some());
-    ok(&devices.second, &["sync"]).await;
-    let got = devices.get(&devices.second, &key, &[]).await;
-    assert!(got == (devices.content.clone(), 4));
+    assert!(host.space.lock().await.is_some());
+    run_ok(&devices.second, &["sync"]).await;
+    let result = devices.get(&devices.second, &key, &[]).await;
+    assert!(result == (devices.content.clone(), 4));
 }
 
 #[tokio::test]
-async fn a_host_that_fetches_nothing_is_given_up_and_what_to_do_is_said() {
-    let (devices, _host) = Devices::with_host(Manner::WithoutFiles).await;
+async fn upload_times_out_with_a_hint_if_the_host_fetches_nothing() {
+    let (devices, _host) = Devices::with_host(Behavior::WithoutFiles).await;
     let file = devices.file.to_str().unwrap();
-    let why = error(&devices.first, &["file", "put", file, "--timeout", "1"]).await;
+    let error_text = run_err(&devices.first, &["file", "put", file, "--timeout", "1"]).await;
     assert!(
-        why.contains("1 of 1 hosts") && why.contains("sync --watch"),
-        "{why}"
+        error_text.contains("1 of 1 hosts") && error_text.contains("sync --watch"),
+        "{error_text}"
     );
-    let put = ok(&devices.first, &["list"]).await;
+    let put = run_ok(&devices.first, &["list"]).await;
     assert!(put.contains("film.mp4"), "{put}");
-    // The record is there, and reaches who reads; its file doesn't.
-    let key = text(
-        &lines(&ok(&devices.first, &["list", "--json"]).await)[0],
+    // The record reaches other devices, but its file does not.
+    let key = str_field(
+        &json_lines(&run_ok(&devices.first, &["list", "--json"]).await)[0],
         "key",
     )
     .to_owned();
-    ok(&devices.second, &["sync"]).await;
-    let out = devices.temporary.path().join("out");
-    let why = error(
+    run_ok(&devices.second, &["sync"]).await;
+    let out = devices.temp_dir.path().join("out");
+    let error_text = run_err(
         &devices.second,
         &["file", "get", &key, out.to_str().unwrap()],
     )
     .await;
-    assert!(why.contains("no host provided the complete file"), "{why}");
-    assert!(why.contains("does not have the complete file"), "{why}");
+    assert!(
+        error_text.contains("no host provided the complete file"),
+        "{error_text}"
+    );
+    assert!(
+        error_text.contains("does not have the complete file"),
+        "{error_text}"
+    );
     assert!(!out.exists());
 }
 
 #[tokio::test]
-async fn what_can_not_be_put_or_got_says_why() {
-    let (devices, _host) = Devices::with_host(Manner::Well).await;
-    let (first, out) = (&devices.first, devices.temporary.path().join("out"));
+async fn put_and_get_errors_explain_the_cause() {
+    let (devices, _host) = Devices::with_host(Behavior::Normal).await;
+    let (first, out) = (&devices.first, devices.temp_dir.path().join("out"));
     let out = out.to_str().unwrap();
     assert!(
-        error(first, &["file", "put", "/no/such/file"])
+        run_err(first, &["file", "put", "/no/such/file"])
             .await
             .contains("/no/such/file")
     );
     let key = devices.put().await;
     let film = devices.file.to_str().unwrap();
     assert!(
-        error(first, &["file", "get", &key, film])
+        run_err(first, &["file", "get", &key, film])
             .await
             .contains("already exists")
     );
     assert!(
-        error(first, &["file", "get", "nothing", out])
+        run_err(first, &["file", "get", "nothing", out])
             .await
             .contains("\"nothing\"")
     );
-    let get = |more: &[&'static str]| [&["file", "get", &key, out], more].concat();
+    let get = |extra_args: &[&'static str]| [&["file", "get", &key, out], extra_args].concat();
     assert!(
-        error(first, &get(&["--range", "9-3"]))
+        run_err(first, &get(&["--range", "9-3"]))
             .await
             .contains("0-999")
     );
     assert!(
-        error(first, &get(&["--range", "1000000-"]))
+        run_err(first, &get(&["--range", "1000000-"]))
             .await
             .contains("1000000 bytes")
     );
     assert!(
-        error(first, &get(&["--file", "x"]))
+        run_err(first, &get(&["--file", "x"]))
             .await
             .contains("no matching file")
     );
-    let note = ok(first, &["write", "app.note", "\"no file\"", "--json"]).await;
-    let note = text(&lines(&note)[0], "key").to_owned();
+    let note = run_ok(first, &["write", "app.note", "\"no file\"", "--json"]).await;
+    let note = str_field(&json_lines(&note)[0], "key").to_owned();
     assert!(
-        error(first, &["file", "get", &note, out])
+        run_err(first, &["file", "get", &note, out])
             .await
             .contains("no matching file")
     );
@@ -185,10 +193,10 @@ async fn what_can_not_be_put_or_got_says_why() {
         files.unwrap().count()
     };
     assert_eq!(files(), 2, "the file and its list");
-    ok(first, &["delete", &key]).await;
+    run_ok(first, &["delete", &key]).await;
     assert_eq!(files(), 0);
     assert!(
-        error(first, &["file", "get", &key, out])
+        run_err(first, &["file", "get", &key, out])
             .await
             .contains("deleted")
     );

@@ -1,54 +1,51 @@
-//! Having a host carry an account's spaces, as a person does it, against a small host of the tests' own.
+//! Tests of `holdfast member host` against a fake host with subscriptions.
 
 use std::path::{Path, PathBuf};
 
+use clock::UnixTime;
 use hosting::call::Call;
 use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
-use member::clock::UnixTime;
 use member::folder::MemberFolder;
 use member::hosts::passes::close_carry_space;
-use member::space::Opened;
+use member::space::OpenedBody;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-use crate::carrier::{Carrier, Fate};
-use crate::running::{error, lines, ok, text, told_and_ended};
+use crate::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
+use crate::subscription_host::{Fault, SubscriptionHost};
 
-/// A device with an account and a space of notes.
+/// Creates a folder with an account and a space that contains one note.
 pub(crate) async fn device_with_notes() -> (TempDir, PathBuf) {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("first");
-    ok(&folder, &["init"]).await;
-    ok(&folder, &["found", "Notes"]).await;
-    ok(&folder, &["write", "app.note", "\"from the first\""]).await;
-    (temporary, folder)
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("first");
+    run_ok(&folder, &["init"]).await;
+    run_ok(&folder, &["found", "Notes"]).await;
+    run_ok(&folder, &["write", "app.note", "\"from the first\""]).await;
+    (temp_dir, folder)
 }
 
-/// Another device of the account, which has the space too.
-async fn second_device(temporary: &TempDir, first: &Path) -> PathBuf {
-    let (card, second) = (
-        temporary.path().join("card"),
-        temporary.path().join("second"),
-    );
+/// Creates a second device of the same account, with the same space.
+async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
+    let (card, second) = (temp_dir.path().join("card"), temp_dir.path().join("second"));
     let card = card.to_str().unwrap();
-    ok(first, &["card", card, "--with-account"]).await;
-    ok(&second, &["join", card]).await;
+    run_ok(first, &["card", card, "--with-account"]).await;
+    run_ok(&second, &["join", card]).await;
     second
 }
 
-/// The id of the space with this name.
-fn space(folder: &Path, name: &str) -> ContentId {
+/// Returns the id of the space with this name.
+fn space_id(folder: &Path, name: &str) -> ContentId {
     let spaces = MemberFolder::open(folder).unwrap().spaces().unwrap();
     let mut spaces = spaces.into_iter();
     let found = spaces.find(|entry| entry.space.constitution().name().as_str() == Some(name));
     found.unwrap().space.id()
 }
 
-/// The spaces that the host has passes for.
-fn passed(carrier: &Carrier) -> Vec<ContentId> {
-    let state = carrier.state();
+/// Returns the spaces that the host has passes for.
+fn spaces_with_passes(host: &SubscriptionHost) -> Vec<ContentId> {
+    let state = host.state();
     let contents = state.contents(&state.only_carry());
     contents.passes.into_keys().collect()
 }
@@ -59,79 +56,85 @@ fn sorted<const N: usize>(mut ids: [ContentId; N]) -> Vec<ContentId> {
 }
 
 #[tokio::test]
-async fn two_devices_meet_through_a_host_that_both_use() {
-    let (temporary, first) = device_with_notes().await;
-    let second = second_device(&temporary, &first).await;
-    let carrier = Carrier::start().await;
-    let used = ok(&first, &["host", "use", &carrier.url]).await;
+async fn two_devices_sync_through_a_shared_subscription() {
+    let (temp_dir, first) = device_with_notes().await;
+    let second = second_device(&temp_dir, &first).await;
+    let host = SubscriptionHost::start().await;
+    let output = run_ok(&first, &["host", "use", &host.url]).await;
     assert!(
-        used.contains("Test hosting") && used.contains("a song"),
-        "{used}"
+        output.contains("Test hosting") && output.contains("a song"),
+        "{output}"
     );
-    let notes = space(&first, "Notes");
-    let expected = sorted([notes, space(&first, "Account registry")]);
-    assert_eq!(passed(&carrier), expected);
+    let notes = space_id(&first, "Notes");
+    let expected = sorted([notes, space_id(&first, "Account registry")]);
+    assert_eq!(spaces_with_passes(&host), expected);
 
-    ok(&second, &["host", "use", &carrier.url]).await;
-    assert!(ok(&second, &["list"]).await.contains("from the first"));
-    assert_eq!(carrier.state().subscriptions.len(), 1);
-    assert_eq!(passed(&carrier), expected);
-    ok(&second, &["write", "app.note", "\"from the second\""]).await;
-    ok(&second, &["sync"]).await;
-    ok(&first, &["sync"]).await;
-    assert!(ok(&first, &["list"]).await.contains("from the second"));
+    run_ok(&second, &["host", "use", &host.url]).await;
+    assert!(run_ok(&second, &["list"]).await.contains("from the first"));
+    assert_eq!(host.state().subscriptions.len(), 1);
+    assert_eq!(spaces_with_passes(&host), expected);
+    run_ok(&second, &["write", "app.note", "\"from the second\""]).await;
+    run_ok(&second, &["sync"]).await;
+    run_ok(&first, &["sync"]).await;
+    assert!(run_ok(&first, &["list"]).await.contains("from the second"));
 }
 
 #[tokio::test]
-async fn a_sync_passes_what_was_made_and_takes_back_what_was_left() {
-    let (temporary, first) = device_with_notes().await;
-    let carrier = Carrier::start().await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    let registry = space(&first, "Account registry");
-    let notes = space(&first, "Notes").to_string();
+async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
+    let (temp_dir, first) = device_with_notes().await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    let registry = space_id(&first, "Account registry");
+    let notes = space_id(&first, "Notes").to_string();
 
-    // A guest is brought to the host by the invite, and uses none itself.
-    ok(&first, &["found", "Club"]).await;
-    let club = space(&first, "Club");
+    // A guest reaches the host through the invite, without a subscription of its own.
+    run_ok(&first, &["found", "Club"]).await;
+    let club = space_id(&first, "Club");
     let in_club = |arguments: &[&'static str]| {
         let id = club.to_string();
-        let mut all: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
+        let mut all: Vec<String> = arguments.iter().map(|item| (*item).to_owned()).collect();
         all.extend(["--space".to_owned(), id]);
         all
     };
     let run = async |folder: &Path, arguments: Vec<String>| {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        ok(folder, &arguments).await
+        run_ok(folder, &arguments).await
     };
     run(&first, in_club(&["sync"])).await;
-    let notes_id = space(&first, "Notes");
-    assert_eq!(passed(&carrier), sorted([notes_id, registry, club]));
+    let notes_id = space_id(&first, "Notes");
+    assert_eq!(
+        spaces_with_passes(&host),
+        sorted([notes_id, registry, club])
+    );
     let opened = run(&first, in_club(&["invite", "open", "editor", "--json"])).await;
-    let invite = text(&lines(&opened)[0], "invite").to_owned();
+    let invite = str_field(&json_lines(&opened)[0], "invite").to_owned();
     run(&first, in_club(&["sync"])).await;
-    let guest = temporary.path().join("guest");
-    ok(&guest, &["join", &invite]).await;
-    ok(&guest, &["sync"]).await;
+    let guest = temp_dir.path().join("guest");
+    run_ok(&guest, &["join", &invite]).await;
+    run_ok(&guest, &["sync"]).await;
     run(&first, in_club(&["sync"])).await;
 
-    // The host hears that the first left before it is told to carry the space no more.
+    // The pass is removed only after the host has stored the change that leaves the space.
     run(&first, in_club(&["leave"])).await;
     run(&first, in_club(&["sync"])).await;
-    assert_eq!(passed(&carrier), sorted([notes_id, registry, club]));
-    ok(&first, &["sync", "--space", &notes]).await;
-    assert_eq!(passed(&carrier), sorted([notes_id, registry]));
+    assert_eq!(
+        spaces_with_passes(&host),
+        sorted([notes_id, registry, club])
+    );
+    run_ok(&first, &["sync", "--space", &notes]).await;
+    assert_eq!(spaces_with_passes(&host), sorted([notes_id, registry]));
     let entry = MemberFolder::open(&first).unwrap().space(club).unwrap();
     assert!(entry.nodes.is_empty());
 }
 
 #[tokio::test]
-async fn a_changed_key_changes_the_pass() {
+async fn key_change_updates_the_pass() {
     let (_temporary, first) = device_with_notes().await;
-    let carrier = Carrier::start().await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    let notes = space(&first, "Notes");
-    ok(&first, &["key", "change"]).await;
-    ok(&first, &["sync"]).await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    let notes = space_id(&first, "Notes");
+    run_ok(&first, &["key", "change"]).await;
+    run_ok(&first, &["sync"]).await;
     let folder = MemberFolder::open(&first).unwrap();
     let replica = folder.replica(&folder.space(notes).unwrap()).unwrap();
     let expected = pass_body(
@@ -139,197 +142,198 @@ async fn a_changed_key_changes_the_pass() {
         replica.space().current_key(),
     );
     assert!(expected.contains("readKey"));
-    let carry = carrier.state().only_carry().parse().unwrap();
+    let carry = host.state().only_carry().parse().unwrap();
     let carry = folder.replica(&folder.space(carry).unwrap()).unwrap();
     let written = carry.record(&pass_key(&notes)).unwrap().body;
-    assert!(matches!(written, Opened::Body(body) if body == expected.into()));
+    assert!(matches!(written, OpenedBody::Body(body) if body == expected.into()));
     drop((carry, replica, folder));
 
-    // Nothing is written where nothing changed.
+    // An unchanged pass is not rewritten.
     let seq = || {
-        let state = carrier.state();
-        let current = state.current(&state.only_carry());
+        let state = host.state();
+        let current = state.current_versions(&state.only_carry());
         let pass = current
             .iter()
-            .find(|it| it.version.key() == pass_key(&notes));
+            .find(|item| item.version.key() == pass_key(&notes));
         pass.unwrap().version.seq()
     };
     assert_eq!(seq(), 1);
-    ok(&first, &["sync"]).await;
+    run_ok(&first, &["sync"]).await;
     assert_eq!(seq(), 1);
 }
 
 #[tokio::test]
-async fn two_devices_that_began_at_once_end_with_one_subscription() {
-    let (temporary, first) = device_with_notes().await;
-    let second = second_device(&temporary, &first).await;
-    let carrier = Carrier::start().await;
-    carrier.fail(Call::Attach, Fate::LostAfter);
-    error(&first, &["host", "use", &carrier.url]).await;
-    ok(&second, &["host", "use", &carrier.url]).await;
-    assert_eq!(carrier.state().subscriptions.len(), 2);
+async fn concurrent_subscriptions_converge_to_one() {
+    let (temp_dir, first) = device_with_notes().await;
+    let second = second_device(&temp_dir, &first).await;
+    let host = SubscriptionHost::start().await;
+    host.inject_fault(Call::Attach, Fault::DropResponse);
+    run_err(&first, &["host", "use", &host.url]).await;
+    run_ok(&second, &["host", "use", &host.url]).await;
+    assert_eq!(host.state().subscriptions.len(), 2);
     for folder in [&first, &second] {
-        ok(folder, &["host", "use", &carrier.url]).await;
+        run_ok(folder, &["host", "use", &host.url]).await;
     }
-    assert_eq!(passed(&carrier).len(), 2);
+    assert_eq!(spaces_with_passes(&host).len(), 2);
     let subscription = async |folder: &Path| {
-        let status = ok(folder, &["host", "status", "--json"]).await;
-        text(&lines(&status)[0], "subscription").to_owned()
+        let status = run_ok(folder, &["host", "status", "--json"]).await;
+        str_field(&json_lines(&status)[0], "subscription").to_owned()
     };
     assert_eq!(subscription(&first).await, subscription(&second).await);
     // Both subscriptions share the carry space, and leaving ends both.
-    ok(&first, &["host", "leave", &carrier.url]).await;
-    assert!(carrier.attached().is_empty());
+    run_ok(&first, &["host", "leave", &host.url]).await;
+    assert!(host.attached().is_empty());
 }
 
 #[tokio::test]
-async fn the_status_is_the_hosts_word_and_its_last_where_it_is_away() {
+async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
     let (_temporary, first) = device_with_notes().await;
     assert!(
-        ok(&first, &["host", "status"])
+        run_ok(&first, &["host", "status"])
             .await
             .contains("has no host yet")
     );
-    let carrier = Carrier::start().await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    let told = ok(&first, &["host", "status"]).await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    let output = run_ok(&first, &["host", "status"]).await;
     assert!(
-        told.contains("active") && told.contains("spaces   2"),
-        "{told}"
+        output.contains("active") && output.contains("spaces   2"),
+        "{output}"
     );
-    assert!(told.contains("just now"), "{told}");
-    let json = lines(&ok(&first, &["host", "status", &carrier.url, "--json"]).await).remove(0);
-    assert_eq!(text(&json, "state"), "active");
+    assert!(output.contains("just now"), "{output}");
+    let json =
+        json_lines(&run_ok(&first, &["host", "status", &host.url, "--json"]).await).remove(0);
+    assert_eq!(str_field(&json, "state"), "active");
     assert_eq!(json.get("spaces"), Some(&Value::from(2u32)));
     assert_eq!(json.get("answered"), Some(&Value::from(true)));
 
-    carrier.fail(Call::Status, Fate::Refused(503, Some(20)));
-    let (away, ended) = told_and_ended(&first, &["host", "status"]).await;
-    assert!(ended.unwrap_err().to_string().contains("1 of 1 hosts"));
+    host.inject_fault(Call::Status, Fault::Reject(503, Some(20)));
+    let (output, result) = run_with_output(&first, &["host", "status"]).await;
+    assert!(result.unwrap_err().to_string().contains("1 of 1 hosts"));
     assert!(
-        away.contains("in 20 s") && away.contains("active"),
-        "{away}"
+        output.contains("in 20 s") && output.contains("active"),
+        "{output}"
     );
-    let unknown = error(&first, &["host", "status", "https://other.example"]).await;
+    let unknown = run_err(&first, &["host", "status", "https://other.example"]).await;
     assert!(unknown.contains("does not use"), "{unknown}");
 }
 
 #[tokio::test]
-async fn what_a_host_refuses_says_what_to_do() {
+async fn host_rejections_include_a_hint() {
     let (_temporary, first) = device_with_notes().await;
-    let carrier = Carrier::start().await;
+    let host = SubscriptionHost::start().await;
     let account = MemberFolder::open(&first).unwrap().account().did();
-    for (fate, expected) in [
-        (Fate::Refused(401, None), "clock"),
-        (Fate::Refused(429, Some(7)), "in 7 s"),
-        (Fate::Refused(503, Some(9)), "in 9 s"),
-        (Fate::Refused(500, None), "try again later"),
-        (Fate::Refused(404, None), "accepts subscriptions"),
+    for (fault, expected) in [
+        (Fault::Reject(401, None), "clock"),
+        (Fault::Reject(429, Some(7)), "in 7 s"),
+        (Fault::Reject(503, Some(9)), "in 9 s"),
+        (Fault::Reject(500, None), "try again later"),
+        (Fault::Reject(404, None), "accepts subscriptions"),
     ] {
-        carrier.fail(Call::Attach, fate);
-        let refused = error(&first, &["host", "use", &carrier.url]).await;
+        host.inject_fault(Call::Attach, fault);
+        let error_text = run_err(&first, &["host", "use", &host.url]).await;
         assert!(
-            refused.contains("as told") && refused.contains(expected),
-            "{refused}"
+            error_text.contains("as told") && error_text.contains(expected),
+            "{error_text}"
         );
     }
-    carrier.state().policy = Policy::free(Some([].into()));
-    let refused = error(&first, &["host", "use", &carrier.url]).await;
+    host.state().policy = Policy::free(Some([].into()));
+    let error_text = run_err(&first, &["host", "use", &host.url]).await;
     assert!(
-        refused.contains("403") && refused.contains(&account.to_string()),
-        "{refused}"
+        error_text.contains("403") && error_text.contains(&account.to_string()),
+        "{error_text}"
     );
 
-    carrier.state().policy = Policy::paid();
-    let refused = error(&first, &["host", "use", &carrier.url]).await;
-    let status = ok(&first, &["host", "status", "--json"]).await;
-    let subscription = text(&lines(&status)[0], "subscription").to_owned();
+    host.state().policy = Policy::paid();
+    let error_text = run_err(&first, &["host", "use", &host.url]).await;
+    let status = run_ok(&first, &["host", "status", "--json"]).await;
+    let subscription = str_field(&json_lines(&status)[0], "subscription").to_owned();
     assert!(
-        refused.contains("402") && refused.contains(&subscription),
-        "{refused}"
+        error_text.contains("402") && error_text.contains(&subscription),
+        "{error_text}"
     );
-    // What isn't carried there isn't synced there.
-    assert!(error(&first, &["sync"]).await.contains("has no host"));
+    // A host that rejected the subscription is not added to the space.
+    assert!(run_err(&first, &["sync"]).await.contains("has no host"));
 
-    carrier.state().policy = Policy::free(None);
-    ok(&first, &["host", "use", &carrier.url]).await;
-    assert_eq!(carrier.state().subscriptions.len(), 1);
+    host.state().policy = Policy::free(None);
+    run_ok(&first, &["host", "use", &host.url]).await;
+    assert_eq!(host.state().subscriptions.len(), 1);
 }
 
 #[tokio::test]
-async fn addresses_that_are_none_and_hosts_that_are_others_are_refused() {
+async fn invalid_urls_and_changed_host_keys_are_rejected() {
     let (_temporary, first) = device_with_notes().await;
     for address in ["host.example", "http://host.example", "wss://host.example"] {
-        let refused = error(&first, &["host", "use", address]).await;
-        assert!(refused.contains("https://"), "{refused}");
+        let error_text = run_err(&first, &["host", "use", address]).await;
+        assert!(error_text.contains("https://"), "{error_text}");
     }
-    let carrier = Carrier::start().await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    carrier.change_key();
-    let refused = error(&first, &["host", "use", &carrier.url]).await;
-    assert!(refused.contains("has a different key"), "{refused}");
-    // What another key signed is nobody's word.
-    let refused = error(&first, &["host", "leave", &carrier.url]).await;
-    assert!(refused.contains("signature"), "{refused}");
+    let host = SubscriptionHost::start().await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    host.change_key();
+    let error_text = run_err(&first, &["host", "use", &host.url]).await;
+    assert!(error_text.contains("has a different key"), "{error_text}");
+    // A status signed with a different key is rejected.
+    let error_text = run_err(&first, &["host", "leave", &host.url]).await;
+    assert!(error_text.contains("signature"), "{error_text}");
 }
 
 #[tokio::test]
-async fn a_host_is_given_time_to_hold_what_it_was_told_to_carry() {
+async fn use_retries_until_the_host_applies_the_passes() {
     let (_temporary, first) = device_with_notes().await;
-    let carrier = Carrier::start().await;
-    carrier.state().finds_nothing = 4;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    assert_eq!(carrier.state().finds_nothing, 0);
+    let host = SubscriptionHost::start().await;
+    host.state().not_hosted_responses = 4;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    assert_eq!(host.state().not_hosted_responses, 0);
 
-    let founded = ok(&first, &["found", "Films"]).await;
+    let founded = run_ok(&first, &["found", "Films"]).await;
     assert!(founded.contains("member sync"), "{founded}");
-    let films = space(&first, "Films");
-    carrier.state().no_room_for = Some(films);
-    let (used, ended) =
-        told_and_ended(&first, &["host", "use", &carrier.url, "--timeout", "1"]).await;
+    let films = space_id(&first, "Films");
+    host.state().over_quota_space = Some(films);
+    let (output, result) =
+        run_with_output(&first, &["host", "use", &host.url, "--timeout", "1"]).await;
     assert!(
-        used.contains("failed   \"Films\": the host does not carry it"),
-        "{used}"
+        output.contains("failed   \"Films\": the host does not carry it"),
+        "{output}"
     );
-    assert!(used.contains("synced   \"Notes\""), "{used}");
-    assert!(ended.unwrap_err().to_string().contains("1 of 2 spaces"));
+    assert!(output.contains("synced   \"Notes\""), "{output}");
+    assert!(result.unwrap_err().to_string().contains("1 of 2 spaces"));
 }
 
 #[tokio::test]
-async fn a_device_hears_that_another_left_the_host() {
-    let (temporary, first) = device_with_notes().await;
-    let second = second_device(&temporary, &first).await;
-    let carrier = Carrier::start().await;
+async fn device_learns_that_another_device_left_the_host() {
+    let (temp_dir, first) = device_with_notes().await;
+    let second = second_device(&temp_dir, &first).await;
+    let host = SubscriptionHost::start().await;
     for folder in [&first, &second] {
-        ok(folder, &["host", "use", &carrier.url]).await;
+        run_ok(folder, &["host", "use", &host.url]).await;
     }
-    ok(&first, &["host", "leave", &carrier.url]).await;
-    let (synced, _) = told_and_ended(&second, &["sync"]).await;
+    run_ok(&first, &["host", "leave", &host.url]).await;
+    let (synced, _) = run_with_output(&second, &["sync"]).await;
     assert!(synced.contains("host leave"), "{synced}");
-    let status = ok(&second, &["host", "status"]).await;
+    let status = run_ok(&second, &["host", "status"]).await;
     assert!(status.contains("carries no spaces"), "{status}");
-    // It isn't asked again by itself once it said so.
-    let (synced, _) = told_and_ended(&second, &["sync"]).await;
+    // Later syncs skip the host once it has reported that nothing is attached.
+    let (synced, _) = run_with_output(&second, &["sync"]).await;
     assert!(!synced.contains("host leave"), "{synced}");
-    ok(&second, &["host", "leave", &carrier.url]).await;
-    ok(&second, &["host", "use", &carrier.url]).await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    assert_eq!(passed(&carrier).len(), 2);
+    run_ok(&second, &["host", "leave", &host.url]).await;
+    run_ok(&second, &["host", "use", &host.url]).await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    assert_eq!(spaces_with_passes(&host).len(), 2);
 }
 
 #[tokio::test]
-async fn nothing_is_passed_in_a_carry_space_that_was_closed() {
+async fn no_passes_are_written_to_a_closed_carry_space() {
     let (_temporary, first) = device_with_notes().await;
-    let carrier = Carrier::start().await;
-    ok(&first, &["host", "use", &carrier.url]).await;
-    // As it comes from another device, before the host heard of it.
+    let host = SubscriptionHost::start().await;
+    run_ok(&first, &["host", "use", &host.url]).await;
+    // Simulate a close from another device that the host has not seen yet.
     let folder = MemberFolder::open(&first).unwrap();
-    let carry = ContentId::parse(&carrier.state().only_carry()).unwrap();
+    let carry = ContentId::parse(&host.state().only_carry()).unwrap();
     let mut replica = folder.replica(&folder.space(carry).unwrap()).unwrap();
     close_carry_space(&mut replica, UnixTime::now()).unwrap();
     drop((replica, folder));
-    let (synced, _) = told_and_ended(&first, &["sync"]).await;
+    let (synced, _) = run_with_output(&first, &["sync"]).await;
     assert!(synced.contains("another device"), "{synced}");
-    let state = carrier.state();
+    let state = host.state();
     assert!(state.contents(&carry.to_string()).passes.is_empty());
 }

@@ -1,12 +1,12 @@
 //! Upstream's published examples for hosting and account spaces, except payments and the free tier.
 
+use hosting::constants::STATUS_LABEL;
 use hosting::description::Description;
-use hosting::device::{DescribedHost, peer_address};
-use hosting::names::STATUS_LABEL;
-use hosting::request::{NotSigned, Request};
+use hosting::device::{ParsedDescription, peer_address};
+use hosting::request::{Request, RequestAuthError};
 use hosting::status::SignedStatus;
 use hosting::subscription::SubscriptionId;
-use member::hosts::own_space;
+use member::hosts::account_spaces;
 use member::identity::Account;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
@@ -28,7 +28,10 @@ fn upstream_examples_pass() {
             ("peerAddress", _) => {
                 let peer = case["peer"].as_str();
                 let url = peer.and_then(|peer| peer_address(text(&case["url"]), peer));
-                assert_eq!(url.as_ref().map(|it| it.address()), case["expect"].as_str());
+                assert_eq!(
+                    url.as_ref().map(|url| url.address()),
+                    case["expect"].as_str()
+                );
             }
             ("shape", Some("description")) => description(case["value"].clone()),
             ("shape", Some("authorization")) => authorization(text(&case["value"])),
@@ -45,19 +48,24 @@ fn account_space(case: &Value) {
     let account = Account::from_seed(hex::decode_exact(text(&case["seed"])).unwrap());
     let [label, bound, name] = ["label", "bound", "name"].map(|member| text(&case[member]));
     let derive = |bound: &str| {
-        own_space::derive(&account, label, bound, name)
+        account_spaces::derive(&account, label, bound, name)
             .unwrap()
             .id()
     };
     assert_eq!(derive(bound).to_string(), case["expect"]["id"]);
     if label == "minca/account-registry" {
-        assert_eq!(own_space::registry(&account).unwrap().id(), derive(bound));
+        assert_eq!(
+            account_spaces::registry(&account).unwrap().id(),
+            derive(bound)
+        );
     } else if label == "minca/carry" {
         // The example's host DID is not a real key.
         let host = account.did();
         let bound = bound.replace("did:key:zexample", &host.to_string());
         assert_eq!(
-            own_space::carry_space(&account, &host, 0).unwrap().id(),
+            account_spaces::carry_space(&account, &host, 0)
+                .unwrap()
+                .id(),
             derive(&bound)
         );
     }
@@ -74,13 +82,13 @@ fn assert_same(ours: &str, mut example: Value, unimplemented: &[&str]) {
 
 fn description(mut example: Value) {
     example["did"] = identity_key(&[1; 32]).did().to_string().into();
-    let read = DescribedHost::read(example.to_string().as_bytes()).unwrap();
+    let parsed = ParsedDescription::parse(example.to_string().as_bytes()).unwrap();
     let ours = Description {
-        did: read.did,
-        name: read.name,
-        is_free: read.is_free,
-        price: read.price,
-        terms: read.terms,
+        did: parsed.did,
+        name: parsed.name,
+        is_free: parsed.is_free,
+        price: parsed.price,
+        terms: parsed.terms,
     };
     assert_same(&ours.to_json(), example, &["remind", "bots", "fund"]);
 }
@@ -94,8 +102,8 @@ fn authorization(header: &str) {
         target: "/",
         body: b"",
     };
-    let refusal = request.check(Some(header), &did, at).unwrap_err();
-    assert_eq!(refusal, NotSigned::BadSignature);
+    let refusal = request.verify(Some(header), &did, at).unwrap_err();
+    assert_eq!(refusal, RequestAuthError::BadSignature);
 }
 
 /// The example's ids are shortened, so they are replaced before signing.
@@ -113,6 +121,10 @@ fn status(mut example: Value) {
     }
     let payload = example.to_string();
     let signature = host.sign(format!("{STATUS_LABEL}\n{payload}").as_bytes());
-    let read = SignedStatus { payload, signature }.check(&host.did(), &id);
-    assert_same(&read.unwrap().payload(), example, &["plan", "over", "bots"]);
+    let parsed = SignedStatus { payload, signature }.verify(&host.did(), &id);
+    assert_same(
+        &parsed.unwrap().payload(),
+        example,
+        &["plan", "over", "bots"],
+    );
 }

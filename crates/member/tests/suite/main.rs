@@ -1,23 +1,23 @@
-//! What needs a socket or a folder.
+//! Integration tests of the client library and its commands.
 
-#![allow(clippy::unwrap_used, reason = "a test that finds an error fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod access_changes;
 mod access_commands;
-mod access_mistakes;
-mod carrier;
-mod changing_access;
-mod club;
+mod access_warnings;
+mod cli;
 mod commands;
+mod demo_steps;
+mod fake_host;
 mod file_commands;
-mod files_and_writes;
-mod host_calls;
+mod file_priority;
+mod gatekeeping;
+mod group;
+mod host_api;
 mod host_commands;
-mod host_cuts;
+mod host_recovery;
 mod host_vectors;
-mod judging;
-mod over_a_socket;
-mod over_tls;
-mod people;
-mod running;
-mod support;
-mod trying_out;
+mod replicas_in_memory;
+mod subscription_host;
+mod tls;
+mod websocket;

@@ -1,6 +1,6 @@
-//! Histories to measure: events made directly, signed by nobody.
+//! Builds benchmark histories from unsigned events.
 
-use minca_access::{Cutoff, Event, Grant, Kind, RoleDefinition, keys};
+use minca_access::{Cutoff, Event, Grant, Kind, RoleDefinition, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -8,18 +8,18 @@ use minca_record::json::{self, Object, Text, Value};
 use minca_record::policy::Policy;
 use minca_record::signing::SigningKey;
 
-/// Accounts there are; the first is the founder, the next [`ADMINS`] hold `admin`.
+/// The number of accounts. The first is the founder, and the next [`ADMINS`] hold `admin`.
 pub const ACCOUNTS: usize = 2_100;
 pub const ADMINS: usize = 60;
 
-/// A history being written down.
+/// A history under construction.
 pub struct Builder {
     pub constitution: Constitution,
     pub accounts: Vec<Did>,
     pub events: Vec<Event>,
 }
 
-/// The text of a constitution whose roles are these.
+/// A constitution with the given roles, which are JSON objects separated by commas.
 fn constitution(accounts: &[Did], roles: &str) -> Constitution {
     let assigned: Vec<String> = accounts[1..=ADMINS]
         .iter()
@@ -32,8 +32,8 @@ fn constitution(accounts: &[Did], roles: &str) -> Constitution {
         accounts[0],
         assigned.join(",")
     );
-    let Ok(Value::Object(mut object)) = json::read(text.as_bytes(), 100) else {
-        panic!("a constitution's JSON");
+    let Ok(Value::Object(mut object)) = json::from_slice(text.as_bytes(), 100) else {
+        panic!("the constitution is not a JSON object");
     };
     let id = ContentId::of(&object.canonical());
     object.insert("id", id.to_string());
@@ -61,8 +61,8 @@ impl Builder {
         }
     }
 
-    /// The same accounts and space, with no events.
-    pub fn anew(&self) -> Builder {
+    /// A builder with the same accounts and space but no events.
+    pub fn empty_copy(&self) -> Builder {
         Builder {
             constitution: self.constitution.clone(),
             accounts: self.accounts.clone(),
@@ -70,19 +70,25 @@ impl Builder {
         }
     }
 
-    pub fn text(&self, account: usize) -> Text {
+    pub fn did_text(&self, account: usize) -> Text {
         Text::from(self.accounts[account].to_string())
     }
 
-    /// Adds an event by an account that saw these.
+    /// Adds an event by account number `by`.
     pub fn add(&mut self, by: usize, seen: &[ContentId], kind: Kind) -> ContentId {
         self.add_at(by, seen, 0, kind)
     }
 
-    /// Adds one at a place of its author's line.
-    pub fn add_at(&mut self, by: usize, seen: &[ContentId], place: u64, kind: Kind) -> ContentId {
+    /// Adds an event at a given log position.
+    pub fn add_at(
+        &mut self,
+        by: usize,
+        seen: &[ContentId],
+        log_position: u64,
+        kind: Kind,
+    ) -> ContentId {
         let root = self.accounts[by];
-        let key = keys::of(&kind, &root);
+        let key = record_keys::for_change(&kind, &root);
         let id = ContentId::of(&(self.events.len() as u64).to_be_bytes());
         self.events.push(Event {
             id,
@@ -90,7 +96,7 @@ impl Builder {
             root,
             author: root,
             seen: seen.to_vec(),
-            log_place: place,
+            log_position,
             cutoff: Cutoff::default(),
             kind,
         });
@@ -99,7 +105,7 @@ impl Builder {
 
     pub fn assign(&self, account: usize, role: &str, assigned: bool) -> Kind {
         Kind::Assign {
-            did: self.text(account),
+            did: self.did_text(account),
             role: role.into(),
             assigned,
             via_invite: None,
@@ -107,15 +113,15 @@ impl Builder {
     }
 }
 
-/// A definition of a role.
+/// A role definition with the given `(cmd, pol)` grants.
 pub fn role(name: &str, grants: &[(&str, &str)], nests: &[String]) -> Kind {
     let grants = grants.iter().map(|(cmd, pol)| {
-        let written = json::read(pol.as_bytes(), 100).unwrap();
-        let compared = Object::from([("cmd", Value::from(*cmd)), ("pol", written.clone())]);
+        let policy = json::from_slice(pol.as_bytes(), 100).unwrap();
+        let comparable = Object::from([("cmd", Value::from(*cmd)), ("pol", policy.clone())]);
         Grant {
             cmd: Text::from(*cmd),
-            pol: Policy::read(&written).unwrap(),
-            canonical: compared.canonical(),
+            pol: Policy::from_json(&policy).unwrap(),
+            canonical: comparable.canonical(),
         }
     });
     Kind::Role(RoleDefinition {

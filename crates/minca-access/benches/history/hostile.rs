@@ -1,5 +1,5 @@
-//! The worst a member may make of a history: each shape at growing numbers of events,
-//! and by which power of them the time grows.
+//! Adversarial histories that a member could write. Replays each shape at several sizes and reports
+//! the growth exponent of the CPU time.
 
 use std::time::Duration;
 
@@ -8,50 +8,53 @@ use minca_access::history::History;
 use minca_record::content_id::ContentId;
 
 use crate::builder::{ADMINS, Builder, role};
-use crate::{Stopwatch, replayed, worse};
+use crate::{Stopwatch, replay, uncached};
 
 const SIZES: [usize; 3] = [500, 1_000, 2_000];
 
 pub type Shape = fn(&Builder, usize) -> Builder;
 
-pub fn measure(builder: &Builder, is_wanted: impl Fn(&str) -> bool) {
+pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
     let shapes: [(&str, Shape); 13] = [
-        ("layers of 64, each naming all of the last", layers),
-        ("rivals of rivals in layers of 64", rivals),
+        ("layers of 64, each citing the previous layer", layers),
+        ("rival role definitions in layers of 64", rivals),
+        ("concurrent rivals of one role, then checks", flat_rivals),
         (
-            "one role's rivals, all apart, then asked about",
-            flat_rivals,
+            "cyclic nesting of 16 roles each, then checks",
+            cyclic_nesting,
         ),
-        ("nestings of 16 that loop, asked about", nestings),
-        ("views on views, each author able by the last", deep_views),
-        ("views on views through 300 nested roles", deep_nests),
-        ("two accounts unassigning each other", duel),
-        ("everybody removing everybody", melee),
-        ("two branches, merged again and again", branches),
-        ("an account with half the roles, in policies", many_roles),
+        ("definer chain", definer_chain),
         (
-            "a definition contested by half, then asked about",
-            contested,
+            "definer chain through 300 nested roles",
+            nested_definer_chain,
         ),
-        ("assigned and removed by half, then asked about", torn),
-        ("a struck start that all else rests on", struck_start),
+        ("two accounts unassigning each other", mutual_unassignments),
+        ("all admins removing each other", mutual_removals),
+        ("two branches, merged repeatedly", branches),
+        ("policies over an account with many roles", many_roles),
+        ("heavily contested definition, then checks", contested),
+        (
+            "concurrent assigns and removals, then checks",
+            assigns_and_removals,
+        ),
+        ("long chain on a struck first event", struck_start),
     ];
-    for (name, shape) in shapes.into_iter().chain(worse::SHAPES) {
-        if !is_wanted(name) {
+    for (name, shape) in shapes.into_iter().chain(uncached::SHAPES) {
+        if !is_selected(name) {
             continue;
         }
         measure_one(name, |size| {
             let built = shape(builder, size);
             let start = Stopwatch::start();
-            let history = replayed(&built.constitution, &built.events);
+            let history = replay(&built.constitution, &built.events);
             (start.elapsed(), history)
         });
     }
-    if is_wanted("live") {
+    if is_selected("live") {
         measure_one(
             "live: two accounts unassigning, settled each time",
             |size| {
-                let built = duel(builder, size);
+                let built = mutual_unassignments(builder, size);
                 let start = Stopwatch::start();
                 let mut history = History::new(&built.constitution);
                 for event in &built.events {
@@ -65,33 +68,33 @@ pub fn measure(builder: &Builder, is_wanted: impl Fn(&str) -> bool) {
 }
 
 fn measure_one(name: &str, run: impl Fn(usize) -> (Duration, History)) {
-    let mut figures = Vec::new();
+    let mut samples = Vec::new();
     for size in SIZES {
         let (time, history) = run(size);
-        figures.push((time, history.spent()));
+        samples.push((time, history.steps_spent()));
     }
-    let shown: Vec<String> = figures
+    let columns: Vec<String> = samples
         .iter()
         .map(|(time, spent)| format!("{time:>9.2?} ({spent:>9})"))
         .collect();
-    let growth = figures[2].0.as_secs_f64() / figures[1].0.as_secs_f64();
+    let growth = samples[2].0.as_secs_f64() / samples[1].0.as_secs_f64();
     println!(
-        "  {name:<50} {}  grows by the power of {:.1}",
-        shown.join("  "),
+        "  {name:<50} {}  growth exponent {:.1}",
+        columns.join("  "),
         growth.log2()
     );
 }
 
 fn layers(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
-    in_layers(&mut built, size, |built, number| {
+    let mut built = builder.empty_copy();
+    add_layers(&mut built, size, |built, number| {
         built.assign(ADMINS + 1 + number % 2_000, "member", true)
     });
     built
 }
 
-/// Adds events in layers of 64, each naming the whole layer before.
-pub fn in_layers(built: &mut Builder, size: usize, kind: impl Fn(&Builder, usize) -> Kind) {
+/// Adds events in layers of 64, each citing the whole previous layer.
+pub fn add_layers(built: &mut Builder, size: usize, kind: impl Fn(&Builder, usize) -> Kind) {
     let mut last: Vec<ContentId> = Vec::new();
     let mut layer = Vec::new();
     for number in 0..size {
@@ -120,19 +123,19 @@ fn wide_role(name: &str, number: usize, nests: &[String]) -> Kind {
 }
 
 fn rivals(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
-    in_layers(&mut built, size, |_, number| {
+    let mut built = builder.empty_copy();
+    add_layers(&mut built, size, |_, number| {
         wide_role("admin", number, &[])
     });
     built
 }
 
 fn flat_rivals(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let rivals: Vec<ContentId> = (0..size / 2)
         .map(|number| built.add(1 + number % ADMINS, &[], wide_role("admin", number, &[])))
         .collect();
-    let mut last = gather(&mut built, rivals);
+    let mut last = merge_heads(&mut built, rivals);
     while built.events.len() < size {
         let number = built.events.len();
         let kind = built.assign(ADMINS + number % 2_000, "member", true);
@@ -141,8 +144,8 @@ fn flat_rivals(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-fn nestings(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+fn cyclic_nesting(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
     let roles = size / 2;
     let mut seen = Vec::new();
     for number in 0..roles {
@@ -154,29 +157,29 @@ fn nestings(builder: &Builder, size: usize) -> Builder {
         let kind = role(&format!("r{number}"), &[("/role/assign", &pol)], &nests);
         seen = vec![built.add(1 + number % ADMINS, &seen, kind)];
     }
-    let asking = ADMINS + 1;
-    let kind = built.assign(asking, "r0", true);
+    let actor = ADMINS + 1;
+    let kind = built.assign(actor, "r0", true);
     seen = vec![built.add(0, &seen, kind)];
     while built.events.len() < size {
         let kind = built.assign(ADMINS + built.events.len() % 2_000, "member", true);
-        built.add(asking, &seen, kind);
+        built.add(actor, &seen, kind);
     }
     built
 }
 
-/// A chain of definitions of one role, each by an account that may only by the one
-/// before; then changes that ask all the way down, each with other arguments.
-pub fn deep_views(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
-    let able = [("/role", "[]")];
-    let mut seen = vec![built.add(0, &[], role("deep", &able, &[]))];
+/// A chain of definitions of one role, each authorized only by the previous one. It is followed by
+/// changes with distinct arguments, whose permission checks walk the whole chain.
+pub fn definer_chain(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
+    let allowed_grants = [("/role", "[]")];
+    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
     for account in [ADMINS + 1, ADMINS + 2] {
         let kind = built.assign(account, "deep", true);
         seen = vec![built.add(0, &seen, kind)];
     }
     while built.events.len() < size / 2 {
         let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &able, &[]))];
+        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
     }
     while built.events.len() < size {
         let kind = built.assign(ADMINS + 3 + built.events.len() % 2_000, "member", true);
@@ -185,11 +188,11 @@ pub fn deep_views(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-/// As [`deep_views`], where in each view the way leads through a chain of nested roles.
-pub fn deep_nests(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
-    let able = [("/role", "[]")];
-    let mut seen = vec![built.add(0, &[], role("deep", &able, &[]))];
+/// Like [`definer_chain`], but each permission check also walks a chain of nested roles.
+pub fn nested_definer_chain(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
+    let allowed_grants = [("/role", "[]")];
+    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
     let links = size * 3 / 20;
     for link in (0..links).rev() {
         let next = match link + 1 == links {
@@ -204,7 +207,7 @@ pub fn deep_nests(builder: &Builder, size: usize) -> Builder {
     }
     while built.events.len() < size / 2 {
         let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &able, &[]))];
+        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
     }
     while built.events.len() < size {
         let kind = built.assign(ADMINS + 3 + built.events.len() % 2_000, "member", true);
@@ -213,8 +216,8 @@ pub fn deep_nests(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-fn duel(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+fn mutual_unassignments(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
     let mut seen = Vec::new();
     let roles = size / 6;
     for number in 0..roles {
@@ -238,11 +241,11 @@ fn duel(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-fn melee(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+fn mutual_removals(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
     for number in 0..size {
         let by = 1 + number % ADMINS;
-        let did = built.text(1 + (number / ADMINS + by) % ADMINS);
+        let did = built.did_text(1 + (number / ADMINS + by) % ADMINS);
         let seen = built
             .events
             .iter()
@@ -256,7 +259,7 @@ fn melee(builder: &Builder, size: usize) -> Builder {
 }
 
 pub fn branches(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let mut ends: [Vec<ContentId>; 2] = [Vec::new(), Vec::new()];
     for number in 0..size / 2 {
         let kind = built.assign(ADMINS + 1 + number % 2_000, "member", true);
@@ -272,15 +275,15 @@ pub fn branches(builder: &Builder, size: usize) -> Builder {
 }
 
 fn many_roles(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let mut seen = Vec::new();
-    let pol: Vec<String> = (0..40).map(|it| format!(r#"["!=",".","x{it}"]"#)).collect();
+    let pol: Vec<String> = (0..40).map(|n| format!(r#"["!=",".","x{n}"]"#)).collect();
     let pol = format!(r#"[["all",".roles",["and",[{}]]]]"#, pol.join(","));
     let careful = role("careful", &[("/role/unassign", &pol)], &[]);
     seen = vec![built.add(0, &seen, careful)];
-    let asking = ADMINS + 1;
+    let actor = ADMINS + 1;
     let target = ADMINS + 2;
-    let kind = built.assign(asking, "careful", true);
+    let kind = built.assign(actor, "careful", true);
     seen = vec![built.add(0, &seen, kind)];
     for number in 0..size / 4 {
         let kind = role(&format!("r{number}"), &[], &[]);
@@ -291,15 +294,15 @@ fn many_roles(builder: &Builder, size: usize) -> Builder {
     while built.events.len() < size {
         let role = format!("r{}", built.events.len() % (size / 4));
         let kind = built.assign(target, &role, false);
-        built.add(asking, &seen, kind);
+        built.add(actor, &seen, kind);
     }
     built
 }
 
-/// Definitions of one collection made apart, each after a delete of its own, and then
-/// changes by an account that may only if it defined it first.
+/// Concurrent definitions of one collection, each following its own delete. They are followed by
+/// changes from an account that is allowed only if it is the first definer.
 fn contested(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let defines = |deleted| Kind::Definition {
         name: "app.chat".into(),
         deleted,
@@ -314,18 +317,18 @@ fn contested(builder: &Builder, size: usize) -> Builder {
         let by = 1 + built.events.len() % ADMINS;
         rivals.push(built.add(by, &[deleted], defines(false)));
     }
-    let mut last = gather(&mut built, rivals);
+    let mut last = merge_heads(&mut built, rivals);
     while built.events.len() < size {
         last = built.add(member, &[last], defines(false));
     }
     built
 }
 
-/// Names all of these in a tree of changes, as one can name sixty-four; its root.
-pub fn gather(built: &mut Builder, mut gathered: Vec<ContentId>) -> ContentId {
+/// Joins the events with a tree of changes, each citing at most 64, and returns its root.
+pub fn merge_heads(built: &mut Builder, mut heads: Vec<ContentId>) -> ContentId {
     let mut number = 0;
-    while gathered.len() > 1 {
-        gathered = gathered
+    while heads.len() > 1 {
+        heads = heads
             .chunks(64)
             .map(|chunk| {
                 number += 1;
@@ -334,38 +337,38 @@ pub fn gather(built: &mut Builder, mut gathered: Vec<ContentId>) -> ContentId {
             })
             .collect();
     }
-    gathered[0]
+    heads[0]
 }
 
-/// An account that is assigned a role and removed many times apart, whose changes come
-/// after all of that.
-fn torn(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
-    let torn = ADMINS + 1_900;
-    let mut apart = Vec::new();
-    let kind = built.assign(torn, "member", true);
+/// An account that is concurrently assigned a role and removed many times, and then makes changes
+/// that have seen all of that.
+fn assigns_and_removals(builder: &Builder, size: usize) -> Builder {
+    let mut built = builder.empty_copy();
+    let target = ADMINS + 1_900;
+    let mut concurrent = Vec::new();
+    let kind = built.assign(target, "member", true);
     let assigned = built.add(0, &[], kind);
     while built.events.len() < size / 2 {
         let by = 1 + built.events.len() % ADMINS;
         let kind = match built.events.len() % 2 {
-            0 => built.assign(torn, "member", true),
+            0 => built.assign(target, "member", true),
             _ => Kind::Remove {
-                did: built.text(torn),
+                did: built.did_text(target),
             },
         };
-        apart.push(built.add(by, &[assigned], kind));
+        concurrent.push(built.add(by, &[assigned], kind));
     }
-    let mut last = gather(&mut built, apart);
+    let mut last = merge_heads(&mut built, concurrent);
     while built.events.len() < size {
         let kind = built.assign(ADMINS + built.events.len() % 1_800, "admin", true);
-        last = built.add(torn, &[last], kind);
+        last = built.add(target, &[last], kind);
     }
     built
 }
 
-/// Two removals that strike what two admins did first, and a long chain on top of it.
+/// A long chain whose first event is struck by a late removal of its author.
 fn struck_start(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let kind = built.assign(ADMINS + 1, "admin", true);
     let mut seen = vec![built.add(1, &[], kind)];
     while built.events.len() < size - 1 {
@@ -378,7 +381,7 @@ fn struck_start(builder: &Builder, size: usize) -> Builder {
         };
         seen = vec![built.add(by, &seen, kind)];
     }
-    let did = built.text(1);
+    let did = built.did_text(1);
     built.add(0, &[], Kind::Remove { did });
     built
 }

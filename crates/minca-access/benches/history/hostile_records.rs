@@ -1,5 +1,5 @@
-//! One record judged over the worst histories, each naming another `seen`: what the slowest
-//! takes.
+//! Judges records with distinct `seen` values against adversarial histories, and reports the median
+//! and slowest CPU time.
 
 use std::time::Duration;
 
@@ -10,17 +10,17 @@ use minca_record::json::{self, Value};
 
 use crate::builder::{ADMINS, Builder, role};
 use crate::hostile::branches;
-use crate::{Stopwatch, replayed, resident};
+use crate::{Stopwatch, replay, resident_bytes};
 
 const SIZE: usize = 2_000;
-/// Records judged over each.
+/// The number of records judged against each history.
 const RECORDS: usize = 60;
 
-pub fn measure(builder: &Builder, is_wanted: impl Fn(&str) -> bool) {
-    let small = json::read(br#"{"text":"a"}"#, 100).unwrap();
-    let large: Vec<String> = (0..60_000).map(|it| format!("\"{it}\"")).collect();
+pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
+    let small = json::from_slice(br#"{"text":"a"}"#, 100).unwrap();
+    let large: Vec<String> = (0..60_000).map(|n| format!("\"{n}\"")).collect();
     let large = format!(r#"{{"list":[{}]}}"#, large.join(","));
-    let large = json::read(large.as_bytes(), 100).unwrap();
+    let large = json::from_slice(large.as_bytes(), 100).unwrap();
     let shapes: [(&str, Builder, &Value); 5] = [
         (
             "record: a revoke at the end of 2,000",
@@ -33,42 +33,42 @@ pub fn measure(builder: &Builder, is_wanted: impl Fn(&str) -> bool) {
             &small,
         ),
         (
-            "record: 500 reductions it saw none of",
-            reduced(builder),
+            "record: 500 unseen reductions",
+            unseen_reductions(builder),
             &small,
         ),
         (
-            "record: views on views through nested roles",
+            "record: definer chain through nested roles",
             nested(builder),
             &small,
         ),
         (
-            "record: one great policy over a great body",
+            "record: large policy over a large body",
             policies(builder),
             &large,
         ),
     ];
     for (name, built, body) in shapes {
-        if is_wanted(name) {
+        if is_selected(name) {
             measure_one(name, &built, body);
         }
     }
 }
 
-/// What a history of 5,000 takes in memory whose every event merges two branches: alone, with
-/// a start that is struck, and with records judged that each name two events.
+/// Reports the memory use of a 5,000-event history with many merges of two branches: as is, with a
+/// struck first event, and after judging records that each cite two events.
 pub fn measure_memory(builder: &Builder) {
     const EVENTS: usize = 5_000;
     for struck in [false, true] {
         let mut built = branches(builder, EVENTS);
         if struck {
-            let did = built.text(1);
+            let did = built.did_text(1);
             built.add(0, &[], Kind::Remove { did });
         }
-        let before = resident();
-        let mut history = replayed(&built.constitution, &built.events);
-        let replayed = resident().saturating_sub(before);
-        let invocation = RecordInvocation::new("app.a", false, true, Body::Read(None));
+        let before = resident_bytes();
+        let mut history = replay(&built.constitution, &built.events);
+        let replay_bytes = resident_bytes().saturating_sub(before);
+        let invocation = RecordInvocation::new("app.a", false, true, Body::Readable(None));
         let member = built.accounts[ADMINS + 1];
         for number in 0..EVENTS / 2 - 1 {
             let seen = [
@@ -80,7 +80,7 @@ pub fn measure_memory(builder: &Builder) {
                 author: &member,
                 seen: &seen,
                 collection: "app.a",
-                place: 0,
+                log_position: 0,
                 invocation: &invocation,
             };
             std::hint::black_box(history.standing(&record, None));
@@ -88,27 +88,27 @@ pub fn measure_memory(builder: &Builder) {
         println!(
             "  memory: 5,000 merges{:<30} {:>5} MB, with 2,500 records {:>5} MB",
             if struck { ", over a struck start" } else { "" },
-            replayed >> 20,
-            resident().saturating_sub(before) >> 20,
+            replay_bytes >> 20,
+            resident_bytes().saturating_sub(before) >> 20,
         );
     }
 }
 
 fn measure_one(name: &str, built: &Builder, body: &Value) {
-    let mut history = replayed(&built.constitution, &built.events);
+    let mut history = replay(&built.constitution, &built.events);
     let member = built.accounts[ADMINS + 1];
     let mut times = Vec::new();
     for number in 0..RECORDS {
         let seen = [built.events[built.events.len() - 3 - number * 13].id];
-        let read = Body::Read(Some(body));
+        let readable = Body::Readable(Some(body));
         let collection = format!("app.c{number}");
-        let invocation = RecordInvocation::new(&collection, false, true, read);
+        let invocation = RecordInvocation::new(&collection, false, true, readable);
         let record = Record {
             root: &member,
             author: &member,
             seen: &seen,
             collection: &collection,
-            place: 0,
+            log_position: 0,
             invocation: &invocation,
         };
         let start = Stopwatch::start();
@@ -123,41 +123,42 @@ fn measure_one(name: &str, built: &Builder, body: &Value) {
     );
 }
 
-/// A long chain by two accounts of which one's key is revoked at the end, or again and again.
-fn revoked(builder: &Builder, all: bool) -> Builder {
-    let mut built = builder.anew();
+/// A long chain that ends with a revoke of one admin's key. If `alternate` is set, that key signed
+/// every other event.
+fn revoked(builder: &Builder, alternate: bool) -> Builder {
+    let mut built = builder.empty_copy();
     let kind = built.assign(ADMINS + 1, "member", true);
     let mut seen = vec![built.add(0, &[], kind)];
     while built.events.len() < SIZE - 1 {
         let number = built.events.len();
         let kind = built.assign(ADMINS + 2 + number % 1_900, "member", true);
-        let by = if all { 1 + number % 2 } else { 2 };
+        let by = if alternate { 1 + number % 2 } else { 2 };
         seen = vec![built.add(by, &seen, kind)];
     }
-    let target = built.text(1);
+    let target = built.did_text(1);
     built.add(1, &seen, Kind::Revoke { target });
     built
 }
 
-fn reduced(builder: &Builder) -> Builder {
+fn unseen_reductions(builder: &Builder) -> Builder {
     let mut built = revoked(builder, true);
     let seen = [built.events[900].id];
     built.events.truncate(1_500);
     while built.events.len() < SIZE {
         let number = built.events.len();
-        let did = built.text(1 + number % ADMINS);
+        let did = built.did_text(1 + number % ADMINS);
         built.add(0, &seen, Kind::Remove { did });
     }
     built
 }
 
-/// The chain of definitions through nested roles, over a start that a revoke at the end strikes.
+/// A definer chain through nested roles, whose first event is struck by a final revoke.
 fn nested(builder: &Builder) -> Builder {
-    let mut built = builder.anew();
+    let mut built = builder.empty_copy();
     let kind = built.assign(ADMINS + 1_990, "member", true);
     let mut seen = vec![built.add(1, &[], kind)];
-    let able = [("/role", "[]"), ("/record", "[]")];
-    seen = vec![built.add(0, &seen, role("deep", &able, &[]))];
+    let allowed_grants = [("/role", "[]"), ("/record", "[]")];
+    seen = vec![built.add(0, &seen, role("deep", &allowed_grants, &[]))];
     let links = 300;
     for link in (0..links).rev() {
         let next = match link + 1 == links {
@@ -172,30 +173,30 @@ fn nested(builder: &Builder) -> Builder {
     }
     while built.events.len() < SIZE - 1 {
         let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &able, &[]))];
+        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
     }
-    let target = built.text(1);
+    let target = built.did_text(1);
     built.add(1, &[] as &[ContentId], Kind::Revoke { target });
     built
 }
 
-/// Definitions stacked on each other that all hold by one great policy on the body.
+/// A definer chain in which every definition has the same large policy on the body.
 fn policies(builder: &Builder) -> Builder {
-    let mut built = builder.anew();
-    let statements: Vec<String> = (0..20).map(|it| format!(r#"["!=",".","x{it}"]"#)).collect();
+    let mut built = builder.empty_copy();
+    let statements: Vec<String> = (0..20).map(|n| format!(r#"["!=",".","x{n}"]"#)).collect();
     let pol = format!(
         r#"[["all",".body.list",["and",[{}]]]]"#,
         statements.join(",")
     );
-    let able = [("/role", "[]"), ("/record", &*pol)];
-    let mut seen = vec![built.add(0, &[], role("deep", &able, &[]))];
+    let allowed_grants = [("/role", "[]"), ("/record", &*pol)];
+    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
     for account in [ADMINS + 1, ADMINS + 2] {
         let kind = built.assign(account, "deep", true);
         seen = vec![built.add(0, &seen, kind)];
     }
     while built.events.len() < SIZE {
         let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &able, &[]))];
+        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
     }
     built
 }

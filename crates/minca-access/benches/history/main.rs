@@ -1,5 +1,5 @@
-//! The access history: what a replay, one more event and one record judged take,
-//! each against its bar, and the worst a hostile member can make of it.
+//! Benchmarks of the access history: a full replay, adding one event and judging one record, each
+//! compared with a target. Also runs adversarial histories.
 
 #![allow(
     clippy::print_stdout,
@@ -11,7 +11,7 @@
 mod builder;
 mod hostile;
 mod hostile_records;
-mod worse;
+mod uncached;
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -27,52 +27,55 @@ use rustix::time::{ClockId, clock_gettime};
 const ROUNDS: usize = 15;
 
 fn main() {
-    let only = std::env::args().nth(1).filter(|it| !it.starts_with('-'));
-    let is_wanted = |name: &str| {
-        only.as_ref()
-            .is_none_or(|only| name.contains(only.as_str()))
+    let filter = std::env::args().nth(1).filter(|arg| !arg.starts_with('-'));
+    let is_selected = |name: &str| {
+        filter
+            .as_ref()
+            .is_none_or(|filter| name.contains(filter.as_str()))
     };
     let builder = Builder::new();
-    if is_wanted("usual") {
-        println!("usual histories, median of {ROUNDS}");
-        chained(&builder);
-        one_more(&builder);
-        ten_thousand(&builder);
-        never_met(&builder);
+    if is_selected("usual") {
+        println!("typical histories, median of {ROUNDS}");
+        bench_chain(&builder);
+        bench_one_more_event(&builder);
+        bench_large_history(&builder);
+        bench_uncached_view(&builder);
     }
-    if is_wanted("usual") || is_wanted("judged") {
-        judged(&builder);
+    if is_selected("usual") || is_selected("judged") {
+        bench_judge(&builder);
     }
     println!("hostile histories: steps and time by number of events");
-    hostile::measure(&builder, is_wanted);
+    hostile::measure(&builder, is_selected);
     println!("one record judged over hostile histories of 2,000 events");
-    hostile_records::measure(&builder, is_wanted);
-    if is_wanted("memory") {
+    hostile_records::measure(&builder, is_selected);
+    if is_selected("memory") {
         hostile_records::measure_memory(&builder);
     }
 }
 
-/// Time this thread was running, so that what else the machine does is left out.
+/// Measures the current thread's CPU time, which excludes other load on the machine.
 pub struct Stopwatch {
     start: Duration,
 }
 
 impl Stopwatch {
     pub fn start() -> Stopwatch {
-        Stopwatch { start: running() }
+        Stopwatch {
+            start: thread_cpu_time(),
+        }
     }
 
     pub fn elapsed(&self) -> Duration {
-        running() - self.start
+        thread_cpu_time() - self.start
     }
 }
 
-fn running() -> Duration {
+fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap()
 }
 
-/// The history of these events, replayed.
-pub fn replayed(constitution: &Constitution, events: &[Event]) -> History {
+/// Replays `events` to completion.
+pub fn replay(constitution: &Constitution, events: &[Event]) -> History {
     let mut history = History::new(constitution);
     for event in events {
         history.add(event.clone());
@@ -86,14 +89,14 @@ fn median(mut times: Vec<Duration>) -> Duration {
     times[times.len() / 2]
 }
 
-fn report(name: &str, time: Duration, bar: Duration) {
-    let ratio = time.as_secs_f64() / bar.as_secs_f64();
-    println!("  {name:<52} {time:>10.2?}   {ratio:>6.3} of the bar, {bar:?}");
+fn report(name: &str, time: Duration, target_time: Duration) {
+    let ratio = time.as_secs_f64() / target_time.as_secs_f64();
+    println!("  {name:<52} {time:>10.2?}   {ratio:>6.3} of the target, {target_time:?}");
 }
 
-/// A chain of assignments of `member` by the founder and the admins in turn.
+/// A linear chain of `member` assignments, made by the founder and the admins in turn.
 fn chain(builder: &Builder, count: usize) -> Builder {
-    let mut chain = builder.anew();
+    let mut chain = builder.empty_copy();
     let mut seen = Vec::new();
     for number in 0..count {
         let kind = chain.assign(ADMINS + 1 + number % 2_000, "member", true);
@@ -103,29 +106,35 @@ fn chain(builder: &Builder, count: usize) -> Builder {
     chain
 }
 
-fn chained(builder: &Builder) {
+fn bench_chain(builder: &Builder) {
     let chain = chain(builder, 1_600);
     let times = (0..ROUNDS).map(|_| {
         let start = Stopwatch::start();
-        black_box(replayed(&chain.constitution, &chain.events));
+        black_box(replay(&chain.constitution, &chain.events));
         start.elapsed()
     });
-    let bar = Duration::from_millis(20);
-    report("1,600 chained assignments", median(times.collect()), bar);
+    let target_time = Duration::from_millis(20);
+    report(
+        "1,600 chained assignments",
+        median(times.collect()),
+        target_time,
+    );
 }
 
-fn one_more(builder: &Builder) {
+fn bench_one_more_event(builder: &Builder) {
     let mut chain = chain(builder, 1_600);
     let last = chain.events.last().unwrap().id;
     let early = chain.events[700].id;
-    let bar = Duration::from_millis(1);
+    let target_time = Duration::from_millis(1);
     let assign = chain.assign(ADMINS + 1_700, "member", true);
     let unassign = chain.assign(ADMINS + 5, "member", false);
     let removal = Kind::Remove {
-        did: chain.text(ADMINS + 7),
+        did: chain.did_text(ADMINS + 7),
     };
-    let striking = Kind::Remove { did: chain.text(3) };
-    let more = [
+    let striking = Kind::Remove {
+        did: chain.did_text(3),
+    };
+    let cases = [
         ("one more assignment at 1,600 members", vec![last], assign),
         ("one more unassignment", vec![last], unassign),
         ("one more removal", vec![last], removal),
@@ -135,26 +144,26 @@ fn one_more(builder: &Builder) {
             striking,
         ),
     ];
-    for (name, seen, kind) in more {
+    for (name, seen, kind) in cases {
         chain.add(0, &seen, kind);
         let event = chain.events.pop().unwrap();
         let times = (0..ROUNDS).map(|_| {
-            let mut history = replayed(&chain.constitution, &chain.events);
+            let mut history = replay(&chain.constitution, &chain.events);
             let event = event.clone();
             let start = Stopwatch::start();
             history.add(event);
             history.advance(u64::MAX);
             black_box(history.heads());
-            black_box(history.key_is_due());
+            black_box(history.is_key_due());
             start.elapsed()
         });
-        report(name, median(times.collect()), bar);
+        report(name, median(times.collect()), target_time);
     }
 }
 
-/// 10,000 events of which a tenth did not see the one before.
-fn ten_thousand(builder: &Builder) {
-    let mut history = builder.anew();
+/// 10,000 events, of which every tenth is concurrent with its predecessor.
+fn bench_large_history(builder: &Builder) {
+    let mut history = builder.empty_copy();
     let mut ids: Vec<ContentId> = Vec::new();
     let mut heads: Vec<ContentId> = Vec::new();
     for number in 0..10_000_usize {
@@ -163,26 +172,30 @@ fn ten_thousand(builder: &Builder) {
             39 => history.assign(ADMINS + 1 + number % 1_900, "member", false),
             _ => history.assign(ADMINS + 1 + (number * 7) % 1_900, "member", true),
         };
-        let is_apart = number % 10 == 9;
-        let seen = match is_apart {
+        let is_concurrent = number % 10 == 9;
+        let seen = match is_concurrent {
             true => vec![ids[number - 5]],
             false => heads.clone(),
         };
         let id = history.add(by, &seen, kind);
         ids.push(id);
-        match is_apart {
+        match is_concurrent {
             true => heads.push(id),
             false => heads = vec![id],
         }
     }
-    let before = resident();
+    let before = resident_bytes();
     let start = Stopwatch::start();
-    let replayed = replayed(&history.constitution, &history.events);
+    let replayed = replay(&history.constitution, &history.events);
     let time = start.elapsed();
-    let grown = resident().saturating_sub(before);
-    report("10,000 events, a tenth apart", time, Duration::from_secs(1));
+    let grown = resident_bytes().saturating_sub(before);
+    report(
+        "10,000 events, a tenth concurrent",
+        time,
+        Duration::from_secs(1),
+    );
     println!(
-        "  {:<52} {:>8} MB   {:>6.3} of the bar, 200 MB",
+        "  {:<52} {:>8} MB   {:>6.3} of the target, 200 MB",
         "    and memory",
         grown >> 20,
         grown as f64 / (200 << 20) as f64
@@ -190,8 +203,8 @@ fn ten_thousand(builder: &Builder) {
     black_box(replayed);
 }
 
-/// Bytes this process has in memory.
-pub fn resident() -> usize {
+/// The resident set size of this process.
+pub fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status
         .lines()
@@ -202,60 +215,60 @@ pub fn resident() -> usize {
 }
 
 fn body() -> Value {
-    json::read(
+    json::from_slice(
         br#"{"text":"Buy milk","done":false,"tags":["home","food"]}"#,
         100,
     )
     .unwrap()
 }
 
-fn judged(builder: &Builder) {
-    const TIMES: u32 = 50_000;
+fn bench_judge(builder: &Builder) {
+    const ITERATIONS: u32 = 50_000;
     let chain = chain(builder, 1_600);
-    let mut history = replayed(&chain.constitution, &chain.events);
+    let mut history = replay(&chain.constitution, &chain.events);
     let heads = history.heads();
     let member = chain.accounts[ADMINS + 9];
-    let written = body();
+    let record_body = body();
     let times = (0..ROUNDS).map(|_| {
         let start = Stopwatch::start();
-        for place in 0..TIMES {
-            let read = Body::Read(Some(&written));
-            let invocation = RecordInvocation::new("app.todo", false, true, read);
+        for log_position in 0..ITERATIONS {
+            let readable = Body::Readable(Some(&record_body));
+            let invocation = RecordInvocation::new("app.todo", false, true, readable);
             let record = Record {
                 root: &member,
                 author: &member,
                 seen: &heads,
                 collection: "app.todo",
-                place: u64::from(place),
+                log_position: u64::from(log_position),
                 invocation: &invocation,
             };
             let judgement = history.standing(&record, None);
             assert_eq!(judgement.verdict, Verdict::Stands);
         }
-        start.elapsed() / TIMES
+        start.elapsed() / ITERATIONS
     });
-    let bar = Duration::from_micros(2);
+    let target_time = Duration::from_micros(2);
     report(
-        "a record judged, its seen the heads",
+        "judging a record that saw the current heads",
         median(times.collect()),
-        bar,
+        target_time,
     );
 }
 
-/// A record whose `seen` nobody named before, in a history where a revoke strikes:
-/// no `seen` names it, so each is a replay of its own.
-fn never_met(builder: &Builder) {
+/// Judges records with uncached `seen` values. A revoke outside every view strikes into it, so each
+/// view needs its own replay.
+fn bench_uncached_view(builder: &Builder) {
     let mut chain = chain(builder, 2_000);
     let last = chain.events.last().unwrap().id;
-    let target = chain.text(30);
+    let target = chain.did_text(30);
     chain.add(30, &[last], Kind::Revoke { target });
     let member = chain.accounts[ADMINS + 9];
-    let written = body();
-    let read = Body::Read(Some(&written));
-    let invocation = RecordInvocation::new("app.todo", false, true, read);
-    let mut history = replayed(&chain.constitution, &chain.events);
+    let record_body = body();
+    let readable = Body::Readable(Some(&record_body));
+    let invocation = RecordInvocation::new("app.todo", false, true, readable);
+    let mut history = replay(&chain.constitution, &chain.events);
     let mut times = Vec::new();
-    let mut most = 0;
+    let mut max_steps = 0;
     for number in (100..2_000).rev().step_by(7) {
         let seen = [chain.events[number].id];
         let record = Record {
@@ -263,20 +276,20 @@ fn never_met(builder: &Builder) {
             author: &member,
             seen: &seen,
             collection: "app.todo",
-            place: 0,
+            log_position: 0,
             invocation: &invocation,
         };
-        let spent = history.spent();
+        let spent = history.steps_spent();
         let start = Stopwatch::start();
         black_box(history.standing(&record, None));
         times.push(start.elapsed());
-        most = most.max(history.spent() - spent);
+        max_steps = max_steps.max(history.steps_spent() - spent);
     }
     let slowest = *times.iter().max().unwrap();
     println!(
-        "  {:<52} {:>10.2?}   slowest {slowest:.2?}, {most} steps, {} KB remembered",
-        "a seen never met, over 2,000 events and a revoke",
+        "  {:<52} {:>10.2?}   slowest {slowest:.2?}, {max_steps} steps, {} KB cached",
+        "an uncached view, 2,000 events and a revoke",
         median(times),
-        history.remembered_bytes() >> 10
+        history.cache_bytes() >> 10
     );
 }

@@ -1,55 +1,64 @@
-//! Where what a replay came to isn't what a case expects.
+//! Compares the outcome of a replay with a case's `expect` object.
 
 use std::fmt;
 
 use minca_record::json::{Object, Value};
 
-/// Members of an event's status that only inform people.
-const INFORMING: [&str; 3] = ["why", "by", "rests"];
+/// Informational members of an event's status, which the comparison ignores.
+const INFORMATIONAL_MEMBERS: [&str; 3] = ["why", "by", "rests"];
 
-/// A place in `expect` at which something else came.
+/// A mismatch between `expect` and the actual outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
-    /// The place, as `/status/<id>/status`.
-    pub at: String,
-    /// What was expected there; `None` for nothing.
+    /// The path of the value, such as `/status/<id>/status`.
+    pub path: String,
+    /// The expected value, or `None` if none was expected.
     pub expected: Option<Value>,
-    /// What came.
-    pub came: Option<Value>,
+    /// The actual value, or `None` if it is missing.
+    pub actual: Option<Value>,
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Difference { at, expected, came } = self;
-        write!(f, "{at}: expected {}, got {}", words(expected), words(came))
+        let Difference {
+            path,
+            expected,
+            actual,
+        } = self;
+        write!(
+            f,
+            "{path}: expected {}, got {}",
+            describe(expected),
+            describe(actual)
+        )
     }
 }
 
-fn words(value: &Option<Value>) -> String {
+fn describe(value: &Option<Value>) -> String {
     match value {
         None => "nothing".to_owned(),
         Some(value) => String::from_utf8_lossy(&value.canonical()).into_owned(),
     }
 }
 
-/// Where `came` differs from `expected`, in order of the places. What in an event's status
-/// only informs people is left out of both.
-pub fn differences(expected: &Object, came: &Object) -> Vec<Difference> {
+/// Returns the differences between `expected` and `actual`, ordered by path. Informational members
+/// of event statuses are ignored on both sides.
+pub fn differences(expected: &Object, actual: &Object) -> Vec<Difference> {
     let mut differences = Vec::new();
-    let expected = without_informing(expected.clone());
-    let came = without_informing(came.clone());
-    compare_objects("", &expected, &came, &mut differences);
+    let expected = strip_informational(expected.clone());
+    let actual = strip_informational(actual.clone());
+    compare_objects("", &expected, &actual, &mut differences);
     differences
 }
 
-fn without_informing(mut expect: Object) -> Object {
+fn strip_informational(mut expect: Object) -> Object {
     let Some(Value::Object(statuses)) = expect.get("status") else {
         return expect;
     };
-    let bare = |status: &Value| match status {
+    let strip = |status: &Value| match status {
         Value::Object(status) => {
             let mut status = status.clone();
-            for name in INFORMING {
+            for name in INFORMATIONAL_MEMBERS {
                 status.remove(name);
             }
             Value::Object(status)
@@ -58,73 +67,78 @@ fn without_informing(mut expect: Object) -> Object {
     };
     let statuses = statuses
         .iter()
-        .map(|(id, status)| (id.clone(), bare(status)));
+        .map(|(id, status)| (id.clone(), strip(status)));
     let statuses: Object = statuses.collect();
     expect.insert("status", statuses);
     expect
 }
 
-/// Cases are read to a stated depth, and so is this recursion.
-fn compare(at: &str, expected: &Value, came: &Value, differences: &mut Vec<Difference>) {
-    match (expected, came) {
-        (Value::Object(expected), Value::Object(came)) => {
-            compare_objects(at, expected, came, differences);
+/// The recursion is bounded by the JSON parser's depth limit.
+fn compare(path: &str, expected: &Value, actual: &Value, differences: &mut Vec<Difference>) {
+    match (expected, actual) {
+        (Value::Object(expected), Value::Object(actual)) => {
+            compare_objects(path, expected, actual, differences);
         }
-        _ if expected == came => {}
+        _ if expected == actual => {}
         _ => differences.push(Difference {
-            at: at.to_owned(),
+            path: path.to_owned(),
             expected: Some(expected.clone()),
-            came: Some(came.clone()),
+            actual: Some(actual.clone()),
         }),
     }
 }
 
-fn compare_objects(at: &str, expected: &Object, came: &Object, differences: &mut Vec<Difference>) {
-    let member = |name: &minca_record::json::Text| {
-        format!("{at}/{}", String::from_utf8_lossy(name.as_wtf8()))
+fn compare_objects(
+    path: &str,
+    expected: &Object,
+    actual: &Object,
+    differences: &mut Vec<Difference>,
+) {
+    let child_path = |name: &minca_record::json::Text| {
+        format!("{path}/{}", String::from_utf8_lossy(name.as_wtf8()))
     };
     for (name, value) in expected.iter() {
-        match came.get_text(name) {
-            Some(came) => compare(&member(name), value, came, differences),
+        match actual.get_text(name) {
+            Some(actual) => compare(&child_path(name), value, actual, differences),
             None => differences.push(Difference {
-                at: member(name),
+                path: child_path(name),
                 expected: Some(value.clone()),
-                came: None,
+                actual: None,
             }),
         }
     }
-    let unexpected = came.iter();
+    let unexpected = actual.iter();
     let unexpected = unexpected.filter(|(name, _)| expected.get_text(name).is_none());
     differences.extend(unexpected.map(|(name, value)| Difference {
-        at: member(name),
+        path: child_path(name),
         expected: None,
-        came: Some(value.clone()),
+        actual: Some(value.clone()),
     }));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_record::json::{MESSAGE_DEPTH, read};
+    use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 
     fn object(text: &str) -> Object {
-        let value = read(text.as_bytes(), MESSAGE_DEPTH).unwrap();
+        let value = from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
         value.into_object().unwrap()
     }
 
-    fn told(expected: &str, came: &str) -> Vec<String> {
-        let differences = differences(&object(expected), &object(came));
+    fn messages(expected: &str, actual: &str) -> Vec<String> {
+        let differences = differences(&object(expected), &object(actual));
         differences.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn what_only_informs_is_no_difference_and_everything_else_is() {
+    fn only_informational_members_are_ignored() {
         let expected = r#"{"status":{"a":{"status":"dropped","class":"struck","by":["x"]}}}"#;
-        let informing = r#"{"status":{"a":{"status":"dropped","class":"struck","rests":"y"}}}"#;
-        assert_eq!(told(expected, informing), Vec::<String>::new());
+        let informational = r#"{"status":{"a":{"status":"dropped","class":"struck","rests":"y"}}}"#;
+        assert_eq!(messages(expected, informational), Vec::<String>::new());
         let other = r#"{"status":{"a":{"status":"applied"}},"by":1}"#;
         assert_eq!(
-            told(expected, other),
+            messages(expected, other),
             [
                 r#"/status/a/class: expected "struck", got nothing"#,
                 r#"/status/a/status: expected "dropped", got "applied""#,
@@ -134,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_is_no_object_differs_and_breaks_nothing() {
+    fn non_object_status_is_reported_as_a_difference() {
         assert_eq!(
-            told(r#"{"status":{"a":1}}"#, r#"{"status":[]}"#),
+            messages(r#"{"status":{"a":1}}"#, r#"{"status":[]}"#),
             [r#"/status: expected {"a":1}, got []"#]
         );
     }

@@ -1,33 +1,33 @@
-//! What is wrong with a case, and where.
+//! Errors from parsing a case, with the path of the offending value.
 
 use std::fmt;
 
 use minca_record::constitution::ConstitutionError;
 use minca_record::json::Value;
 
-/// Why a value is no case.
+/// Why a JSON value is not a valid case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CaseError {
-    /// Something else is at a place than a case has there.
-    #[error("{at}: expected {expected}, found {came}")]
-    Unlike {
-        /// The place, as `events[3].did`.
-        at: String,
-        /// What a case has there.
+    /// A value is missing or does not match the format.
+    #[error("{path}: expected {expected}, found {found}")]
+    Mismatch {
+        /// The path of the value, such as `events[3].did`.
+        path: String,
+        /// A description of the expected value.
         expected: &'static str,
-        /// What is there.
-        came: Came,
+        /// The type of the actual value.
+        found: JsonType,
     },
-    /// The constitution doesn't make the space.
+    /// The constitution is invalid or does not hash to the case's space id.
     #[error("constitution: {0}")]
     Constitution(#[from] ConstitutionError),
 }
 
-/// What is at a place, without saying what is in it.
+/// The type of a JSON value, for error messages that must not reveal its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Came {
+pub enum JsonType {
     /// The member is missing.
-    Nothing,
+    Missing,
     /// `null`.
     Null,
     /// A boolean.
@@ -42,78 +42,78 @@ pub enum Came {
     Object,
 }
 
-impl Came {
-    pub(super) fn of(value: Option<&Value>) -> Came {
+impl JsonType {
+    pub(super) fn of(value: Option<&Value>) -> JsonType {
         match value {
-            None => Came::Nothing,
-            Some(Value::Null) => Came::Null,
-            Some(Value::Bool(_)) => Came::Boolean,
-            Some(Value::Number(_)) => Came::Number,
-            Some(Value::String(_)) => Came::String,
-            Some(Value::Array(_)) => Came::Array,
-            Some(Value::Object(_)) => Came::Object,
+            None => JsonType::Missing,
+            Some(Value::Null) => JsonType::Null,
+            Some(Value::Bool(_)) => JsonType::Boolean,
+            Some(Value::Number(_)) => JsonType::Number,
+            Some(Value::String(_)) => JsonType::String,
+            Some(Value::Array(_)) => JsonType::Array,
+            Some(Value::Object(_)) => JsonType::Object,
         }
     }
 }
 
-/// Reads on after "found". What is expected may be of the same sort.
-impl fmt::Display for Came {
+/// Completes "found …" in an error message.
+impl fmt::Display for JsonType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Came::Nothing => "nothing",
-            Came::Null => "null",
-            Came::Boolean => "a boolean",
-            Came::Number => "a number",
-            Came::String => "a string",
-            Came::Array => "an array",
-            Came::Object => "an object",
+            JsonType::Missing => "nothing",
+            JsonType::Null => "null",
+            JsonType::Boolean => "a boolean",
+            JsonType::Number => "a number",
+            JsonType::String => "a string",
+            JsonType::Array => "an array",
+            JsonType::Object => "an object",
         })
     }
 }
 
-/// A place in a case, put into words only when something is wrong there.
+/// A path into a case, formatted only when an error is reported.
 #[derive(Clone, Debug)]
-pub(super) struct At<'a> {
-    list: Option<(&'a str, usize)>,
-    within: Option<&'a At<'a>>,
+pub(super) struct JsonPath<'a> {
+    element: Option<(&'a str, usize)>,
+    parent: Option<&'a JsonPath<'a>>,
 }
 
-impl<'a> At<'a> {
-    pub(super) fn top() -> At<'static> {
-        At {
-            list: None,
-            within: None,
+impl<'a> JsonPath<'a> {
+    pub(super) fn root() -> JsonPath<'static> {
+        JsonPath {
+            element: None,
+            parent: None,
         }
     }
 
-    /// An element of the list called `name`.
-    pub(super) fn element(&'a self, name: &'a str, index: usize) -> At<'a> {
-        At {
-            list: Some((name, index)),
-            within: Some(self),
+    /// The path of element `index` of the array `name`.
+    pub(super) fn element(&'a self, name: &'a str, index: usize) -> JsonPath<'a> {
+        JsonPath {
+            element: Some((name, index)),
+            parent: Some(self),
         }
     }
 
-    /// The member called `name`, in words.
+    /// Formats the path of the member `name`.
     pub(super) fn member(&self, name: &str) -> String {
-        let own = self.own();
-        match (own.is_empty(), name.is_empty()) {
+        let prefix = self.render();
+        match (prefix.is_empty(), name.is_empty()) {
             (true, true) => "the case".to_owned(),
             (true, false) => name.to_owned(),
-            (false, true) => own,
-            (false, false) => format!("{own}.{name}"),
+            (false, true) => prefix,
+            (false, false) => format!("{prefix}.{name}"),
         }
     }
 
-    fn own(&self) -> String {
-        let Some((name, index)) = self.list else {
+    fn render(&self) -> String {
+        let Some((name, index)) = self.element else {
             return String::new();
         };
-        let within = self.within.map(At::own).unwrap_or_default();
-        if within.is_empty() {
+        let parent = self.parent.map(JsonPath::render).unwrap_or_default();
+        if parent.is_empty() {
             format!("{name}[{index}]")
         } else {
-            format!("{within}.{name}[{index}]")
+            format!("{parent}.{name}[{index}]")
         }
     }
 }

@@ -1,129 +1,129 @@
-//! The events of a case.
+//! Parses the events of a case.
 
 use minca_record::command::is_command;
-use minca_record::constitution::{MAX_GRANTS, are_nests, is_role_name, is_title};
+use minca_record::constitution::{MAX_GRANTS, is_role_name, is_title, parse_nests};
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::policy::Policy;
 
 use super::error::CaseError;
-use super::member::Members;
+use super::reader::ObjectReader;
 use crate::cutoff::Cutoff;
 use crate::event::{Event, Grant, Kind, RoleDefinition};
-use crate::read::MAX_KEY_ID;
-use crate::{keepers, keys, relays};
+use crate::parse::MAX_KEY_ID_LEN;
+use crate::{keepers, record_keys, relays};
 
-/// Reads one event of the space called `space`.
-pub(super) fn read(members: &Members<'_>, space: ContentId) -> Result<Event, CaseError> {
-    let root = members.did("root")?;
-    let kind = kind(members, space)?;
-    let key = members.str("key")?;
-    if key != keys::of(&kind, &root) {
-        return Err(members.unlike("key", "the record key derived from the event's fields"));
+/// Parses one event of `space`.
+pub(super) fn parse_event(reader: &ObjectReader<'_>, space: ContentId) -> Result<Event, CaseError> {
+    let root = reader.did("root")?;
+    let kind = parse_kind(reader, space)?;
+    let key = reader.str("key")?;
+    if key != record_keys::for_change(&kind, &root) {
+        return Err(reader.mismatch("key", "the record key derived from the event's fields"));
     }
     Ok(Event {
-        id: members.id("id")?,
+        id: reader.id("id")?,
         key: key.into(),
         root,
-        author: members.did("author")?,
-        seen: members.ids("seen")?,
-        log_place: members.place("n")?,
-        cutoff: cutoff(members, &kind)?,
+        author: reader.did("author")?,
+        seen: reader.ids("seen")?,
+        log_position: reader.log_position("n")?,
+        cutoff: parse_cutoff(reader, &kind)?,
         kind,
     })
 }
 
-fn kind(members: &Members<'_>, space: ContentId) -> Result<Kind, CaseError> {
-    Ok(match members.str("kind")? {
-        "role" => Kind::Role(role(members)?),
+fn parse_kind(reader: &ObjectReader<'_>, space: ContentId) -> Result<Kind, CaseError> {
+    Ok(match reader.str("kind")? {
+        "role" => Kind::Role(parse_role(reader)?),
         "assign" => Kind::Assign {
-            did: members.did_key("did")?.clone(),
-            role: members.text("role")?.clone(),
-            assigned: members.boolean("assigned")?,
-            via_invite: match members.optional("viaInvite") {
+            did: reader.did_key("did")?.clone(),
+            role: reader.text("role")?.clone(),
+            assigned: reader.boolean("assigned")?,
+            via_invite: match reader.optional("viaInvite") {
                 None => None,
-                Some(_) => Some(members.did("viaInvite")?),
+                Some(_) => Some(reader.did("viaInvite")?),
             },
         },
         "remove" => Kind::Remove {
-            did: members.text("did")?.clone(),
+            did: reader.text("did")?.clone(),
         },
         "invite" => Kind::Invite {
-            invite_key: members.text("inviteKey")?.clone(),
-            role: members.text("role")?.clone(),
-            open: members.boolean("open")?,
+            invite_key: reader.text("inviteKey")?.clone(),
+            role: reader.text("role")?.clone(),
+            open: reader.boolean("open")?,
         },
         "revoke" => Kind::Revoke {
-            target: members.did_key("target")?.clone(),
+            target: reader.did_key("target")?.clone(),
         },
         "definition" => Kind::Definition {
-            name: members.str("name")?.into(),
-            deleted: members.boolean("deleted")?,
+            name: reader.str("name")?.into(),
+            deleted: reader.boolean("deleted")?,
         },
-        "key" => key(members)?,
-        "relays" => relays::read(members.all())
-            .map_err(|_| members.unlike("relays", "an array of at most 8 strings"))?,
-        "keepers" => keepers::read(members.all()).map_err(|_| {
-            members.unlike("keepers", "at most 16 keepers, and copies null or 1 to 16")
+        "key" => parse_key_change(reader)?,
+        "relays" => relays::parse_body(reader.as_object())
+            .map_err(|_| reader.mismatch("relays", "an array of at most 8 strings"))?,
+        "keepers" => keepers::parse_body(reader.as_object()).map_err(|_| {
+            reader.mismatch("keepers", "at most 16 keepers, and copies null or 1 to 16")
         })?,
         "fork" => Kind::Fork {
-            writer: members.did("writer")?,
-            collection: members.str("collection")?.into(),
-            from: members.place("from")?,
+            writer: reader.did("writer")?,
+            collection: reader.str("collection")?.into(),
+            from: reader.log_position("from")?,
         },
         "stepdown" => Kind::StepDown {
-            did: members.text("did")?.clone(),
+            did: reader.text("did")?.clone(),
         },
         "succeed" => Kind::Succeed {
-            space: successor(members, space)?,
+            space: parse_successor(reader, space)?,
         },
-        _ => return Err(members.unlike("kind", "a kind of event (03 §3.1)")),
+        _ => return Err(reader.mismatch("kind", "a kind of event (03 §3.1)")),
     })
 }
 
-/// The kinds without a cutoff have an empty one.
-fn cutoff(members: &Members<'_>, kind: &Kind) -> Result<Cutoff, CaseError> {
+/// Kinds that do not support a cutoff must have an empty one.
+fn parse_cutoff(reader: &ObjectReader<'_>, kind: &Kind) -> Result<Cutoff, CaseError> {
     let malformed = || {
-        members.unlike(
+        reader.mismatch(
             "cutoff",
             "a map of keys to collections to at most 1024 positions",
         )
     };
-    let cutoff = Cutoff::read(members.all()).map_err(|_| malformed())?;
-    let may_have_one = matches!(
+    let cutoff = Cutoff::from_body(reader.as_object()).map_err(|_| malformed())?;
+    let supports_cutoff = matches!(
         kind,
         Kind::Assign { .. } | Kind::Remove { .. } | Kind::Revoke { .. } | Kind::StepDown { .. }
     );
-    if may_have_one || cutoff.is_empty() {
+    if supports_cutoff || cutoff.is_empty() {
         Ok(cutoff)
     } else {
-        Err(members.unlike("cutoff", "an empty object, because this kind has no cutoff"))
+        Err(reader.mismatch("cutoff", "an empty object, because this kind has no cutoff"))
     }
 }
 
-fn role(members: &Members<'_>) -> Result<RoleDefinition, CaseError> {
-    let name = members.str("name")?;
+fn parse_role(reader: &ObjectReader<'_>) -> Result<RoleDefinition, CaseError> {
+    let name = reader.str("name")?;
     if !is_role_name(name) {
-        return Err(members.unlike("name", "the name of a role"));
+        return Err(reader.mismatch("name", "the name of a role"));
     }
-    let title = match members.optional("title") {
+    let title = match reader.optional("title") {
         None => None,
-        Some(_) => Some(members.text("title")?.clone()),
+        Some(_) => Some(reader.text("title")?.clone()),
     };
     if !title.as_ref().is_none_or(is_title) {
-        return Err(members.unlike("title", "a string of at most 80 characters"));
+        return Err(reader.mismatch("title", "a string of at most 80 characters"));
     }
-    let grants: Vec<Grant> = members
+    let grants: Vec<Grant> = reader
         .objects("grants")?
-        .map(|it| grant(&it?))
+        .map(|entry| parse_grant(&entry?))
         .collect::<Result<_, _>>()?;
     if grants.len() > MAX_GRANTS {
-        return Err(members.unlike("grants", "at most 64 grants"));
+        return Err(reader.mismatch("grants", "at most 64 grants"));
     }
-    let nests = match members.optional("nests") {
+    let nests = match reader.optional("nests") {
         None => Vec::new(),
-        Some(nests) => are_nests(nests, name)
-            .ok_or_else(|| members.unlike("nests", "at most 16 names of other roles"))?,
+        Some(nests) => parse_nests(nests, name)
+            .ok_or_else(|| reader.mismatch("nests", "at most 16 names of other roles"))?,
     };
     Ok(RoleDefinition {
         name: name.into(),
@@ -133,36 +133,39 @@ fn role(members: &Members<'_>) -> Result<RoleDefinition, CaseError> {
     })
 }
 
-fn grant(members: &Members<'_>) -> Result<Grant, CaseError> {
-    let cmd = members.text("cmd")?;
+fn parse_grant(reader: &ObjectReader<'_>) -> Result<Grant, CaseError> {
+    let cmd = reader.text("cmd")?;
     if !is_command(cmd) {
-        return Err(members.unlike("cmd", "a command path"));
+        return Err(reader.mismatch("cmd", "a command path"));
     }
-    let malformed = || members.unlike("pol", "a policy");
-    let pol = members.optional("pol").ok_or_else(malformed)?;
-    let compared = Object::from([("cmd", cmd.clone().into()), ("pol", pol.clone())]);
+    let malformed = || reader.mismatch("pol", "a policy");
+    let pol = reader.optional("pol").ok_or_else(malformed)?;
+    let comparable = Object::from([("cmd", cmd.clone().into()), ("pol", pol.clone())]);
     Ok(Grant {
         cmd: cmd.clone(),
-        pol: Policy::read(pol).map_err(|_| malformed())?,
-        canonical: compared.canonical(),
+        pol: Policy::from_json(pol).map_err(|_| malformed())?,
+        canonical: comparable.canonical(),
     })
 }
 
-fn key(members: &Members<'_>) -> Result<Kind, CaseError> {
-    let key_id = members.text("keyId")?;
-    if key_id.utf16_len() > MAX_KEY_ID {
-        return Err(members.unlike("keyId", "a string of at most 64 characters"));
+fn parse_key_change(reader: &ObjectReader<'_>) -> Result<Kind, CaseError> {
+    let key_id = reader.text("keyId")?;
+    if key_id.utf16_len() > MAX_KEY_ID_LEN {
+        return Err(reader.mismatch("keyId", "a string of at most 64 characters"));
     }
     Ok(Kind::Key {
         key_id: key_id.clone(),
-        read_key: members.did_key("readKey")?.clone(),
+        read_key: reader.did_key("readKey")?.clone(),
     })
 }
 
-fn successor(members: &Members<'_>, own: ContentId) -> Result<ContentId, CaseError> {
-    let space = members.id("space")?;
-    if space == own {
-        return Err(members.unlike("space", "the id of another space"));
+fn parse_successor(
+    reader: &ObjectReader<'_>,
+    own_space: ContentId,
+) -> Result<ContentId, CaseError> {
+    let space = reader.id("space")?;
+    if space == own_space {
+        return Err(reader.mismatch("space", "the id of another space"));
     }
     Ok(space)
 }

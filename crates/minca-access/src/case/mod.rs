@@ -1,17 +1,16 @@
-//! Histories written down as cases: a constitution, events, records to judge, and
-//! what is expected of them.
+//! Test cases for the replay: a constitution, events, records to judge and the expected outcome.
 //!
-//! The format is `minca-access-case/1`, described in `tests/vectors/access/README.md`.
-//! A case holds events as the replay takes them, so nothing in it is signed.
+//! The format is `minca-access-case/1`, described in `tests/vectors/access/README.md`. A case
+//! contains parsed events rather than versions, so nothing in it is signed.
 
 mod differences;
 mod error;
 mod event;
-mod member;
 mod outcome;
+mod reader;
 
 pub use differences::{Difference, differences};
-pub use error::{Came, CaseError};
+pub use error::{CaseError, JsonType};
 
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -19,78 +18,77 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
 use crate::event::Event;
-use error::At;
-use member::Members;
+use error::JsonPath;
+use reader::ObjectReader;
 
-/// The only format known.
+/// The only supported case format.
 pub const FORMAT: &str = "minca-access-case/1";
 
-/// One history, and what is asked about it.
+/// An access history and the queries to run against it.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The space's constitution, checked (03 §1.2).
+    /// The space's validated constitution (03 §1.2).
     pub constitution: Constitution,
-    /// The events in the order they arrived. Nothing says each is there once.
+    /// The events in arrival order. May contain duplicates.
     pub events: Vec<Event>,
     /// Records to judge.
     pub probes: Vec<Probe>,
-    /// What a replay should come to, as the case has it; not looked into.
+    /// The expected outcome, as raw JSON.
     pub expect: Option<Object>,
 }
 
-/// What of a record decides whether it stands (03 §5).
+/// The fields of a record that decide whether it stands (03 §5).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Probe {
     /// The version's id.
     pub id: ContentId,
-    /// The account it speaks for.
+    /// The account that the version speaks for.
     pub root: Did,
-    /// What its writer had seen.
+    /// The heads that its writer had seen.
     pub seen: Vec<ContentId>,
     /// The key that signed it.
     pub author: Did,
     /// Its collection.
     pub collection: Box<str>,
-    /// Its place in its author's line for the collection.
-    pub place: u64,
-    /// Whether it deletes.
+    /// Its position in the author's line for the collection (`log.n`).
+    pub log_position: u64,
+    /// Whether the version is a delete.
     pub deletes: bool,
     /// Whether its root is the record's creator.
     pub by_creator: bool,
-    /// Its body; `None` where it has none or none that is known.
+    /// Its body, or `None` if it is absent or unknown.
     pub body: Option<Value>,
-    /// What the version citing it had seen, where one does.
+    /// The `seen` of the version that cites this one, if any.
     pub within: Option<Vec<ContentId>>,
-    /// Whether the peer judging can't open bodies.
+    /// Whether the judging peer lacks the key to decrypt bodies.
     pub blind: bool,
-    /// Whether its body didn't come, to a peer that could read it.
+    /// Whether the version arrived as a stub at a peer that could have read its body.
     pub stub: bool,
 }
 
 impl Case {
-    /// Reads a case. Members it doesn't know are passed over, at every level.
+    /// Parses a case. Unknown members are ignored at every level.
     ///
     /// # Errors
-    /// The first place where something else is than a case has there. An event whose
-    /// record key isn't the one its fields give is such a place: it is no event
-    /// (03 §3.3).
-    pub fn read(value: Value) -> Result<Case, CaseError> {
-        let members = Members::of(&value, At::top())?;
-        if members.optional("format").and_then(Value::as_str) != Some(FORMAT) {
-            return Err(members.unlike("format", "\"minca-access-case/1\""));
+    /// Returns the first value that does not match the format. This includes an event whose record
+    /// key is not the one derived from its fields (03 §3.3).
+    pub fn from_json(value: Value) -> Result<Case, CaseError> {
+        let reader = ObjectReader::new(&value, JsonPath::root())?;
+        if reader.optional("format").and_then(Value::as_str) != Some(FORMAT) {
+            return Err(reader.mismatch("format", "\"minca-access-case/1\""));
         }
-        let constitution = constitution(&members)?;
-        let events = members
+        let constitution = parse_constitution(&reader)?;
+        let events = reader
             .objects("events")?
-            .map(|event| event::read(&event?, constitution.id()))
+            .map(|event| event::parse_event(&event?, constitution.id()))
             .collect::<Result<_, _>>()?;
-        let probes = members
+        let probes = reader
             .objects("probes")?
-            .map(|probe| read_probe(&probe?))
+            .map(|probe| parse_probe(&probe?))
             .collect::<Result<_, _>>()?;
-        let expect = match members.optional("expect") {
+        let expect = match reader.optional("expect") {
             None => None,
-            Some(_) => Some(members.object("expect")?.clone()),
+            Some(_) => Some(reader.object("expect")?.clone()),
         };
         Ok(Case {
             constitution,
@@ -101,36 +99,36 @@ impl Case {
     }
 }
 
-/// The constitution, with the case's `space` as the `id` it is handed around with.
-fn constitution(members: &Members<'_>) -> Result<Constitution, CaseError> {
-    let id = members.id("space")?;
-    let mut handed_around = members.object("constitution")?.clone();
-    handed_around.insert("id", id.to_string());
-    Ok(Constitution::check(handed_around.into())?)
+/// Validates the constitution, using the case's `space` as its `id`.
+fn parse_constitution(reader: &ObjectReader<'_>) -> Result<Constitution, CaseError> {
+    let id = reader.id("space")?;
+    let mut with_id = reader.object("constitution")?.clone();
+    with_id.insert("id", id.to_string());
+    Ok(Constitution::check(with_id.into())?)
 }
 
-fn read_probe(members: &Members<'_>) -> Result<Probe, CaseError> {
-    let deletes = match members.str("op")? {
+fn parse_probe(reader: &ObjectReader<'_>) -> Result<Probe, CaseError> {
+    let deletes = match reader.str("op")? {
         "write" => false,
         "delete" => true,
-        _ => return Err(members.unlike("op", "\"write\" or \"delete\"")),
+        _ => return Err(reader.mismatch("op", "\"write\" or \"delete\"")),
     };
-    let within = match members.optional("within") {
+    let within = match reader.optional("within") {
         None => None,
-        Some(_) => Some(members.ids("within")?),
+        Some(_) => Some(reader.ids("within")?),
     };
     Ok(Probe {
-        id: members.id("id")?,
-        root: members.did("root")?,
-        seen: members.ids("seen")?,
-        author: members.did("author")?,
-        collection: members.str("collection")?.into(),
-        place: members.place("n")?,
+        id: reader.id("id")?,
+        root: reader.did("root")?,
+        seen: reader.ids("seen")?,
+        author: reader.did("author")?,
+        collection: reader.str("collection")?.into(),
+        log_position: reader.log_position("n")?,
         deletes,
-        by_creator: members.boolean("byCreator")?,
-        body: members.optional("body").cloned(),
+        by_creator: reader.boolean("byCreator")?,
+        body: reader.optional("body").cloned(),
         within,
-        blind: members.boolean_or_false("blind")?,
-        stub: members.boolean_or_false("stub")?,
+        blind: reader.boolean_or_false("blind")?,
+        stub: reader.boolean_or_false("stub")?,
     })
 }

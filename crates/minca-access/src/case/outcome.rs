@@ -1,4 +1,4 @@
-//! What a replay of a case comes to, in the form cases have as `expect`.
+//! Replays a case and serializes the outcome in the format of `expect`.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::event::Kind;
 use crate::history::{Body, History, Judgement, Record, RecordInvocation, Status, Step};
 
 impl Case {
-    /// Replays the case and answers everything a case's `expect` says.
+    /// Replays the case and returns every result that `expect` can describe.
     pub fn outcome(&self) -> Object {
         let mut history = History::new(&self.constitution);
         for event in &self.events {
@@ -20,22 +20,21 @@ impl Case {
         self.outcome_in(&mut history)
     }
 
-    /// What a history, holding the case's events, comes to.
+    /// Like [`Case::outcome`], for a history that already contains the case's events.
     pub fn outcome_in(&self, history: &mut History) -> Object {
         let mut status = Object::new();
         for id in history.ids() {
-            if let Some(became) = history.status(&id) {
-                status.insert(id.to_string(), status_value(became));
+            if let Some(event_status) = history.status(&id) {
+                status.insert(id.to_string(), status_to_json(event_status));
             }
         }
         let mut probes = Object::new();
         for probe in &self.probes {
             probes.insert(probe.id.to_string(), self.verdicts(history, probe));
         }
-        let revokes = history
-            .revokes()
-            .into_iter()
-            .map(|(key, account, id)| Value::from(vec![key.into(), account.into(), id_value(&id)]));
+        let revokes = history.revokes().into_iter().map(|(key, account, id)| {
+            Value::from(vec![key.into(), account.into(), id_to_json(&id)])
+        });
         let revokes: Vec<Value> = revokes.collect();
         let forks = history
             .forks()
@@ -45,17 +44,17 @@ impl Case {
                     key.into(),
                     collection.into(),
                     from.into(),
-                    id_value(&id),
+                    id_to_json(&id),
                 ])
             });
         let forks: Vec<Value> = forks.collect();
-        let mutual = history.mutual();
-        let mutual = mutual.iter().map(|ids| ids_value(ids));
+        let mutual = history.strike_cycles();
+        let mutual = mutual.iter().map(|ids| ids_to_json(ids));
         Object::from([
             ("status", Value::Object(status)),
             ("current", Value::Object(history.current().to_json())),
-            ("heads", ids_value(&history.heads())),
-            ("reductions", ids_value(&history.reductions())),
+            ("heads", ids_to_json(&history.heads())),
+            ("reductions", ids_to_json(&history.reductions())),
             ("mutual", mutual.collect::<Vec<Value>>().into()),
             ("revokes", revokes.into()),
             ("forks", forks.into()),
@@ -69,7 +68,7 @@ impl Case {
         let body = match (&probe.body, probe.blind, probe.stub) {
             (_, true, _) => Body::Sealed,
             (_, _, true) => Body::Stub,
-            (body, _, _) => Body::Read(body.as_ref()),
+            (body, _, _) => Body::Readable(body.as_ref()),
         };
         let invocation =
             RecordInvocation::new(&probe.collection, probe.deletes, probe.by_creator, body);
@@ -78,7 +77,7 @@ impl Case {
             author: &probe.author,
             seen: &probe.seen,
             collection: &probe.collection,
-            place: probe.place,
+            log_position: probe.log_position,
             invocation: &invocation,
         };
         let within = probe.within.as_deref();
@@ -89,7 +88,7 @@ impl Case {
         };
         let verdict = |judgement: &Judgement, step: Value| {
             Value::Object(Object::from([
-                ("verdict", Value::from(judgement.verdict.word())),
+                ("verdict", Value::from(judgement.verdict.as_str())),
                 ("step", step),
             ]))
         };
@@ -102,9 +101,10 @@ impl Case {
         ]))
     }
 
-    /// The accounts asked about: those that `expect` has, else all the case speaks of.
+    /// Whether each account is named. Covers the accounts listed in `expect`, or by default every
+    /// account that the case mentions.
     fn named(&self, history: &History) -> Object {
-        let asked = self.asked("named").unwrap_or_else(|| {
+        let queried = self.queried_keys("named").unwrap_or_else(|| {
             let mut accounts: BTreeSet<Text> =
                 self.constitution.founders().iter().cloned().collect();
             let assigned = self.constitution.assigned().iter();
@@ -115,14 +115,18 @@ impl Case {
                     accounts.insert(did.clone());
                 }
             }
-            accounts.extend(self.probes.iter().map(|it| it.root.to_string().into()));
+            accounts.extend(
+                self.probes
+                    .iter()
+                    .map(|probe| probe.root.to_string().into()),
+            );
             accounts
         });
         let is_named = |account: &Text| {
             let did = account.as_str().and_then(|did| Did::parse(did).ok());
-            did.is_some_and(|did| history.names(&did))
+            did.is_some_and(|did| history.is_named(&did))
         };
-        let named = asked.into_iter().map(|account| {
+        let named = queried.into_iter().map(|account| {
             let is_named = is_named(&account);
             (account, Value::from(is_named))
         });
@@ -130,54 +134,54 @@ impl Case {
     }
 
     fn known_invites(&self, history: &History) -> Object {
-        let asked = self.asked("knownInvites").unwrap_or_else(|| {
+        let queried = self.queried_keys("knownInvites").unwrap_or_else(|| {
             let invites = self.events.iter().filter_map(|event| match &event.kind {
                 Kind::Invite { invite_key, .. } => Some(invite_key.clone()),
                 _ => None,
             });
             invites.collect()
         });
-        let known = asked.into_iter().map(|invite| {
+        let known = queried.into_iter().map(|invite| {
             let did = invite.as_str().and_then(|did| Did::parse(did).ok());
-            let is_known = did.is_some_and(|did| history.knows_invite(&did));
+            let is_known = did.is_some_and(|did| history.is_known_invite(&did));
             (invite, Value::from(is_known))
         });
         known.collect()
     }
 
-    fn asked(&self, member: &str) -> Option<BTreeSet<Text>> {
+    fn queried_keys(&self, member: &str) -> Option<BTreeSet<Text>> {
         let members = self.expect.as_ref()?.get(member)?.as_object()?;
         Some(members.iter().map(|(name, _)| name.clone()).collect())
     }
 }
 
-fn status_value(status: Status) -> Value {
-    let of = |members: Vec<(&str, Value)>| Value::Object(members.into_iter().collect());
+fn status_to_json(status: Status) -> Value {
+    let object = |members: Vec<(&str, Value)>| Value::Object(members.into_iter().collect());
     match status {
-        Status::Applied => of(vec![("status", "applied".into())]),
-        Status::Waiting => of(vec![("status", "waiting".into())]),
-        Status::Refused(refusal) => of(vec![
+        Status::Applied => object(vec![("status", "applied".into())]),
+        Status::Waiting => object(vec![("status", "waiting".into())]),
+        Status::Refused(refusal) => object(vec![
             ("status", "dropped".into()),
             ("class", "refused".into()),
-            ("why", refusal.word().into()),
+            ("why", refusal.as_str().into()),
         ]),
-        Status::Struck { by, rests } => {
+        Status::Struck { by, refusal } => {
             let mut members = vec![("status", "dropped".into()), ("class", "struck".into())];
             if !by.is_empty() {
-                members.push(("by", ids_value(&by)));
+                members.push(("by", ids_to_json(&by)));
             }
-            if let Some(rests) = rests {
-                members.push(("rests", rests.word().into()));
+            if let Some(refusal) = refusal {
+                members.push(("rests", refusal.as_str().into()));
             }
-            of(members)
+            object(members)
         }
     }
 }
 
-fn id_value(id: &ContentId) -> Value {
+fn id_to_json(id: &ContentId) -> Value {
     id.to_string().into()
 }
 
-fn ids_value(ids: &[ContentId]) -> Value {
-    ids.iter().map(id_value).collect::<Vec<Value>>().into()
+fn ids_to_json(ids: &[ContentId]) -> Value {
+    ids.iter().map(id_to_json).collect::<Vec<Value>>().into()
 }

@@ -1,5 +1,5 @@
-//! The events placed so far, with what can be said of each without asking whether
-//! it counts: what it saw, and where what it changes is kept.
+//! Append-only storage for placed events, with their ancestor sets and indexes by record key.
+//! Nothing here depends on which events are valid.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,50 +10,49 @@ use minca_record::json::{Object, Text, Value};
 use minca_record::policy::Policy;
 
 use super::bit_set::BitSet;
-use super::names::{ByName, Name, Names};
+use super::interner::{Interner, Name, NameMap};
 use super::refusal::Refusal;
 use super::snapshot::RoleState;
-use super::state::State;
-use super::{Index, Key};
+use super::state::MergedState;
+use super::{EventIndex, KeyIndex};
 use crate::event::{Event, Grant, Kind};
-use crate::keys;
+use crate::record_keys;
 
-/// A grant, told apart by the canonical JSON of its command and policy.
+/// An interned grant. Grants with the same canonical `{ cmd, pol }` share an id.
 pub(super) type GrantId = u32;
 
-/// An event in its place: after all it saw.
+/// An event that has been placed after all of its ancestors.
 #[derive(Debug)]
-pub(super) struct Placed {
+pub(super) struct PlacedEvent {
     pub(super) event: Arc<Event>,
-    pub(super) key: Key,
+    pub(super) key: KeyIndex,
     pub(super) root: Name,
     pub(super) author: Name,
-    /// The collection it is written in, which its line is of.
+    /// The access collection of the event, which identifies its author's line.
     pub(super) collection: Name,
-    /// What it changes.
     pub(super) change: Change,
-    /// What `seen` names, but for the constitution and what another of them saw.
-    pub(super) heads: Box<[Index]>,
-    /// All it saw, directly or through others.
-    pub(super) saw: BitSet,
-    pub(super) saw_count: u32,
+    /// The events in `seen`, excluding the constitution and ancestors of other entries.
+    pub(super) heads: Box<[EventIndex]>,
+    /// Every event that it saw, directly or transitively.
+    pub(super) ancestors: BitSet,
+    pub(super) ancestor_count: u32,
     /// Its own view, `V(e)`.
-    pub(super) own: State,
-    /// Why it is not allowed there.
+    pub(super) own_view: MergedState,
+    /// Why the event is not allowed in its own view.
     pub(super) refusal: Option<Refusal>,
-    /// The events it strikes; those that strike it. Between allowed ones.
+    /// The edges of the strike graph, in both directions. Only allowed events have any.
     pub(super) strikes: BitSet,
     pub(super) struck_by: BitSet,
     /// For a stepdown: the revokes and fork proofs that disarm it.
     pub(super) disarmed_by: BitSet,
 }
 
-/// [`Kind`], with names for strings.
+/// [`Kind`] with interned strings.
 #[derive(Debug)]
 pub(super) enum Change {
     Role {
         role: Name,
-        definition: Definition,
+        definition: RoleGrants,
     },
     Assign {
         did: Name,
@@ -90,244 +89,260 @@ pub(super) enum Change {
     Succeed,
 }
 
-/// What a role's definition grants and nests.
+/// The grants and nested roles of a role definition.
 #[derive(Debug)]
-pub(super) struct Definition {
-    /// Ascending, each once.
+pub(super) struct RoleGrants {
+    /// Sorted and deduplicated.
     pub(super) grants: Box<[GrantId]>,
     pub(super) nests: Box<[Name]>,
 }
 
-/// Where an assignment of a role to an account is kept.
+/// The record key that stores one account's assignment of one role.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AssignmentAt {
+pub(super) struct AssignmentSlot {
     pub(super) role: Name,
-    pub(super) key: Key,
-    /// Whether the constitution makes it.
+    pub(super) key: KeyIndex,
+    /// Whether the constitution makes this assignment.
     pub(super) is_founding: bool,
 }
 
 /// A grant's command and policy.
 #[derive(Debug)]
-pub(super) struct KnownGrant {
+pub(super) struct InternedGrant {
     pub(super) cmd: Text,
     pub(super) pol: Policy,
-    /// What one judging of the policy costs, for each value looked at.
+    /// The cost in steps of evaluating the policy against one value.
     pub(super) weight: u64,
     pub(super) reads_body: bool,
 }
 
-/// See the module's documentation.
+/// The placed events in topological order, and lookup tables over them.
 #[derive(Debug)]
 pub(super) struct Arena {
     pub(super) space: ContentId,
-    pub(super) names: Names,
-    pub(super) events: Vec<Placed>,
-    pub(super) by_id: HashMap<ContentId, Index>,
+    pub(super) names: Interner,
+    pub(super) events: Vec<PlacedEvent>,
+    pub(super) by_id: HashMap<ContentId, EventIndex>,
     pub(super) allowed: BitSet,
 
-    /// At most 16, so that a state has one bit for each.
+    /// At most 16, so that a state can track them in a bitmask.
     pub(super) founders: Vec<Name>,
-    pub(super) founding_roles: ByName<Definition>,
+    pub(super) founding_roles: NameMap<RoleGrants>,
     pub(super) is_private: bool,
     /// The constitution's key id and read key.
     pub(super) first_key: Option<(Text, Text)>,
 
-    keys: HashMap<Box<str>, Key>,
-    /// The events on each record key, in their places' order.
-    pub(super) on_key: Vec<Vec<Index>>,
-    pub(super) role_at: ByName<Key>,
+    key_indexes: HashMap<Box<str>, KeyIndex>,
+    /// The events on each record key, in placement order.
+    pub(super) events_by_key: Vec<Vec<EventIndex>>,
+    pub(super) role_keys: NameMap<KeyIndex>,
     /// By account, sorted by the role's name.
-    pub(super) assignments_at: ByName<Vec<AssignmentAt>>,
-    pub(super) remove_at: ByName<Key>,
-    pub(super) invite_at: ByName<Key>,
-    pub(super) definition_at: ByName<Key>,
-    pub(super) succeed_at: HashMap<ContentId, Key>,
-    pub(super) key_changes_at: Key,
-    pub(super) relays_at: Key,
-    pub(super) keepers_at: Key,
+    pub(super) assignment_slots: NameMap<Vec<AssignmentSlot>>,
+    pub(super) remove_keys: NameMap<KeyIndex>,
+    pub(super) invite_keys: NameMap<KeyIndex>,
+    pub(super) definition_keys: NameMap<KeyIndex>,
+    pub(super) succeed_keys: HashMap<ContentId, KeyIndex>,
+    pub(super) key_change_key: KeyIndex,
+    pub(super) relays_key: KeyIndex,
+    pub(super) keepers_key: KeyIndex,
 
-    /// How many definitions of roles there are, and the weight of all they grant.
-    pub(super) definitions: u64,
-    pub(super) granted: u64,
-    /// The weight of all different grants.
-    pub(super) weighed: u64,
+    /// The number of role definitions, and the total weight of their grants.
+    pub(super) role_definition_count: u64,
+    pub(super) total_grant_weight: u64,
+    /// The total weight of distinct grants.
+    pub(super) distinct_grant_weight: u64,
     grant_ids: HashMap<Vec<u8>, GrantId>,
-    pub(super) grants: Vec<KnownGrant>,
+    pub(super) grants: Vec<InternedGrant>,
 }
 
 impl Arena {
     pub(super) fn new(constitution: &Constitution) -> Arena {
         let mut arena = Arena {
             space: constitution.id(),
-            names: Names::default(),
+            names: Interner::default(),
             events: Vec::new(),
             by_id: HashMap::new(),
             allowed: BitSet::default(),
             founders: Vec::new(),
-            founding_roles: ByName::default(),
+            founding_roles: NameMap::default(),
             is_private: constitution.is_private(),
             first_key: constitution.first_keys().map(|keys| {
                 let key_id = Text::from(&*keys.encryption_key_id);
                 (key_id, Text::from(keys.read_key.to_string()))
             }),
-            keys: HashMap::new(),
-            on_key: Vec::new(),
-            role_at: ByName::default(),
-            assignments_at: ByName::default(),
-            remove_at: ByName::default(),
-            invite_at: ByName::default(),
-            definition_at: ByName::default(),
-            succeed_at: HashMap::new(),
-            key_changes_at: 0,
-            relays_at: 0,
-            keepers_at: 0,
-            definitions: 0,
-            granted: 0,
-            weighed: 0,
+            key_indexes: HashMap::new(),
+            events_by_key: Vec::new(),
+            role_keys: NameMap::default(),
+            assignment_slots: NameMap::default(),
+            remove_keys: NameMap::default(),
+            invite_keys: NameMap::default(),
+            definition_keys: NameMap::default(),
+            succeed_keys: HashMap::new(),
+            key_change_key: 0,
+            relays_key: 0,
+            keepers_key: 0,
+            role_definition_count: 0,
+            total_grant_weight: 0,
+            distinct_grant_weight: 0,
             grant_ids: HashMap::new(),
             grants: Vec::new(),
         };
-        arena.key_changes_at = arena.key(keys::SPACE_KEY);
-        arena.relays_at = arena.key(keys::RELAYS);
-        arena.keepers_at = arena.key(keys::KEEPERS);
+        arena.key_change_key = arena.intern_key(record_keys::SPACE_KEY);
+        arena.relays_key = arena.intern_key(record_keys::RELAYS);
+        arena.keepers_key = arena.intern_key(record_keys::KEEPERS);
         let founders = constitution.founders().iter();
-        arena.founders = founders.map(|did| arena.names.of(did)).collect();
+        arena.founders = founders.map(|did| arena.names.intern(did)).collect();
         for (role, grants) in constitution
             .roles()
             .iter()
             .zip(founding_grants(constitution))
         {
-            let name = arena.names.of_str(&role.name);
-            let definition = arena.definition(&grants, &role.nests);
+            let name = arena.names.intern_str(&role.name);
+            let definition = arena.intern_definition(&grants, &role.nests);
             *arena.founding_roles.entry(name) = Some(definition);
         }
         for assigned in constitution.assigned() {
-            let did = arena.names.of(&assigned.account);
+            let did = arena.names.intern(&assigned.account);
             for role in &assigned.roles {
-                let role_name = arena.names.of_str(role);
-                let key = keys::assign(&assigned.account, &Text::from(&**role));
-                let key = arena.key(&key);
-                arena.keep_assignment(did, role_name, key, true);
+                let role_name = arena.names.intern_str(role);
+                let key = record_keys::assign(&assigned.account, &Text::from(&**role));
+                let key = arena.intern_key(&key);
+                arena.register_assignment(did, role_name, key, true);
             }
         }
         arena
     }
 
-    /// The number of a record key.
-    fn key(&mut self, key: &str) -> Key {
-        if let Some(known) = self.keys.get(key) {
-            return *known;
+    fn intern_key(&mut self, intern_key: &str) -> KeyIndex {
+        if let Some(existing) = self.key_indexes.get(intern_key) {
+            return *existing;
         }
-        let number = self.on_key.len() as Key;
-        self.keys.insert(key.into(), number);
-        self.on_key.push(Vec::new());
-        number
+        let index = self.events_by_key.len() as KeyIndex;
+        self.key_indexes.insert(intern_key.into(), index);
+        self.events_by_key.push(Vec::new());
+        index
     }
 
-    fn keep_assignment(&mut self, did: Name, role: Name, key: Key, is_founding: bool) {
+    fn register_assignment(&mut self, did: Name, role: Name, key: KeyIndex, is_founding: bool) {
         let names = &self.names;
-        let assignments = self.assignments_at.entry(did).get_or_insert_default();
-        let text = names.text(role);
-        let found = assignments.binary_search_by(|other| names.text(other.role).cmp(text));
-        if let Err(place) = found {
-            let assignment = AssignmentAt {
+        let assignments = self.assignment_slots.entry(did).get_or_insert_default();
+        let text = names.resolve(role);
+        let found = assignments.binary_search_by(|other| names.resolve(other.role).cmp(text));
+        if let Err(position) = found {
+            let assignment = AssignmentSlot {
                 role,
                 key,
                 is_founding,
             };
-            assignments.insert(place, assignment);
+            assignments.insert(position, assignment);
         }
     }
 
-    fn definition(&mut self, grants: &[Grant], nests: &[Box<str>]) -> Definition {
-        let mut ids: Vec<GrantId> = grants.iter().map(|grant| self.grant(grant)).collect();
+    fn intern_definition(&mut self, grants: &[Grant], nests: &[Box<str>]) -> RoleGrants {
+        let mut ids: Vec<GrantId> = grants
+            .iter()
+            .map(|grant| self.intern_grant(grant))
+            .collect();
         ids.sort_unstable();
         ids.dedup();
-        self.definitions += 1;
+        self.role_definition_count += 1;
         let weights = ids.iter().map(|id| self.grants[*id as usize].weight + 1);
-        self.granted += weights.sum::<u64>();
-        Definition {
+        self.total_grant_weight += weights.sum::<u64>();
+        RoleGrants {
             grants: ids.into(),
-            nests: nests.iter().map(|nest| self.names.of_str(nest)).collect(),
+            nests: nests
+                .iter()
+                .map(|nest| self.names.intern_str(nest))
+                .collect(),
         }
     }
 
-    fn grant(&mut self, grant: &Grant) -> GrantId {
-        if let Some(known) = self.grant_ids.get(&grant.canonical) {
-            return *known;
+    fn intern_grant(&mut self, intern_grant: &Grant) -> GrantId {
+        if let Some(existing) = self.grant_ids.get(&intern_grant.canonical) {
+            return *existing;
         }
         let id = self.grants.len() as GrantId;
-        self.weighed += grant.pol.weight() as u64 + 1;
-        self.grant_ids.insert(grant.canonical.clone(), id);
-        self.grants.push(KnownGrant {
-            cmd: grant.cmd.clone(),
-            pol: grant.pol.clone(),
-            weight: grant.pol.weight() as u64 + 1,
-            reads_body: grant.pol.reads_unreadable(),
+        self.distinct_grant_weight += intern_grant.pol.weight() as u64 + 1;
+        self.grant_ids.insert(intern_grant.canonical.clone(), id);
+        self.grants.push(InternedGrant {
+            cmd: intern_grant.cmd.clone(),
+            pol: intern_grant.pol.clone(),
+            weight: intern_grant.pol.weight() as u64 + 1,
+            reads_body: intern_grant.pol.reads_body(),
         });
         id
     }
 
-    pub(super) fn event(&self, index: Index) -> &Placed {
+    pub(super) fn event(&self, index: EventIndex) -> &PlacedEvent {
         &self.events[index as usize]
     }
 
-    pub(super) fn id(&self, index: Index) -> &ContentId {
+    pub(super) fn id(&self, index: EventIndex) -> &ContentId {
         &self.event(index).event.id
     }
 
-    pub(super) fn saw(&self, index: Index, other: Index) -> bool {
-        self.event(index).saw.contains(other)
+    /// Whether `other` is an ancestor of `index`.
+    pub(super) fn saw(&self, index: EventIndex, other: EventIndex) -> bool {
+        self.event(index).ancestors.contains(other)
     }
 
-    /// Whether an event gives the account the role or takes it; `None` where it does neither.
-    /// Its record key doesn't say: it is a hash of both joined, and `a|b` of `c` reads as `a`
-    /// of `b|c`.
-    pub(super) fn assigns(&self, index: Index, account: Name, to: Name) -> Option<bool> {
+    /// Returns the event's `assigned` flag if it assigns or unassigns `target_role` for `account`.
+    ///
+    /// The record key is not enough to tell. It hashes the account and role joined by `|`, so
+    /// (`a|b`, `c`) collides with (`a`, `b|c`).
+    pub(super) fn assigns(
+        &self,
+        index: EventIndex,
+        account: Name,
+        target_role: Name,
+    ) -> Option<bool> {
         match self.event(index).change {
             Change::Assign {
                 did,
                 role,
                 assigned,
                 ..
-            } if did == account && role == to => Some(assigned),
+            } if did == account && role == target_role => Some(assigned),
             _ => None,
         }
     }
 
-    /// The one with the lowest id.
-    pub(super) fn lowest(&self, events: impl IntoIterator<Item = Index>) -> Option<Index> {
+    pub(super) fn min_by_id(
+        &self,
+        events: impl IntoIterator<Item = EventIndex>,
+    ) -> Option<EventIndex> {
         let events = events.into_iter();
         events.min_by(|a, b| self.id(*a).cmp(self.id(*b)))
     }
 
-    /// Begins an event's place: registers what it speaks of, and gives it with an
-    /// empty own view, not yet judged and not yet among `events`.
-    pub(super) fn prepare(&mut self, event: Arc<Event>, heads: Vec<Index>) -> Placed {
-        let key = self.key(&event.key);
-        let change = self.change(&event.kind, key);
-        let mut saw = BitSet::default();
-        let widest = heads.iter().max_by_key(|head| self.event(**head).saw_count);
-        if let Some(widest) = widest {
-            saw = self.event(*widest).saw.clone();
+    /// Interns an event's names and computes its ancestors. The caller must fill in its own view
+    /// and refusal, then call [`Arena::push`].
+    pub(super) fn prepare(&mut self, event: Arc<Event>, heads: Vec<EventIndex>) -> PlacedEvent {
+        let key = self.intern_key(&event.key);
+        let change = self.intern_change(&event.kind, key);
+        let mut ancestors = BitSet::default();
+        let largest = heads
+            .iter()
+            .max_by_key(|head| self.event(**head).ancestor_count);
+        if let Some(largest) = largest {
+            ancestors = self.event(*largest).ancestors.clone();
         }
         for head in &heads {
-            if Some(head) != widest {
-                saw.unite(&self.event(*head).saw);
+            if Some(head) != largest {
+                ancestors.union_with(&self.event(*head).ancestors);
             }
-            saw.insert(*head);
+            ancestors.insert(*head);
         }
-        Placed {
+        PlacedEvent {
             key,
-            root: self.names.of_did(&event.root),
-            author: self.names.of_did(&event.author),
-            collection: self.names.of_str(event.kind.collection()),
+            root: self.names.intern_did(&event.root),
+            author: self.names.intern_did(&event.author),
+            collection: self.names.intern_str(event.kind.collection()),
             change,
             heads: heads.into(),
-            saw_count: saw.len() as u32,
-            saw,
-            own: State::start(self.founders.len()),
+            ancestor_count: ancestors.len() as u32,
+            ancestors,
+            own_view: MergedState::start(self.founders.len()),
             refusal: None,
             strikes: BitSet::default(),
             struck_by: BitSet::default(),
@@ -336,11 +351,11 @@ impl Arena {
         }
     }
 
-    /// Puts a prepared and judged event in the next place.
-    pub(super) fn put(&mut self, placed: Placed) -> Index {
-        let index = self.events.len() as Index;
+    /// Appends a prepared event and returns its index.
+    pub(super) fn push(&mut self, placed: PlacedEvent) -> EventIndex {
+        let index = self.events.len() as EventIndex;
         self.by_id.insert(placed.event.id, index);
-        self.on_key[placed.key as usize].push(index);
+        self.events_by_key[placed.key as usize].push(index);
         if placed.refusal.is_none() {
             self.allowed.insert(index);
         }
@@ -348,12 +363,12 @@ impl Arena {
         index
     }
 
-    fn change(&mut self, kind: &Kind, key: Key) -> Change {
+    fn intern_change(&mut self, kind: &Kind, key: KeyIndex) -> Change {
         match kind {
             Kind::Role(role) => {
-                let definition = self.definition(&role.grants, &role.nests);
-                let role = self.names.of_str(&role.name);
-                *self.role_at.entry(role) = Some(key);
+                let definition = self.intern_definition(&role.grants, &role.nests);
+                let role = self.names.intern_str(&role.name);
+                *self.role_keys.entry(role) = Some(key);
                 Change::Role { role, definition }
             }
             Kind::Assign {
@@ -362,18 +377,18 @@ impl Arena {
                 assigned,
                 via_invite,
             } => {
-                let (did, role) = (self.names.of(did), self.names.of(role));
-                self.keep_assignment(did, role, key, false);
+                let (did, role) = (self.names.intern(did), self.names.intern(role));
+                self.register_assignment(did, role, key, false);
                 Change::Assign {
                     did,
                     role,
                     assigned: *assigned,
-                    via_invite: via_invite.map(|invite| self.names.of_did(&invite)),
+                    via_invite: via_invite.map(|invite| self.names.intern_did(&invite)),
                 }
             }
             Kind::Remove { did } => {
-                let did = self.names.of(did);
-                *self.remove_at.entry(did) = Some(key);
+                let did = self.names.intern(did);
+                *self.remove_keys.entry(did) = Some(key);
                 Change::Remove { did }
             }
             Kind::Invite {
@@ -381,20 +396,20 @@ impl Arena {
                 role,
                 open,
             } => {
-                let invite = self.names.of(invite_key);
-                *self.invite_at.entry(invite) = Some(key);
+                let invite = self.names.intern(invite_key);
+                *self.invite_keys.entry(invite) = Some(key);
                 Change::Invite {
                     invite,
-                    role: self.names.of(role),
+                    role: self.names.intern(role),
                     open: *open,
                 }
             }
             Kind::Revoke { target } => Change::Revoke {
-                target: self.names.of(target),
+                target: self.names.intern(target),
             },
             Kind::Definition { name, deleted } => {
-                let name = self.names.of_str(name);
-                *self.definition_at.entry(name) = Some(key);
+                let name = self.names.intern_str(name);
+                *self.definition_keys.entry(name) = Some(key);
                 Change::Definition {
                     name,
                     deleted: *deleted,
@@ -408,22 +423,22 @@ impl Arena {
                 collection,
                 from,
             } => Change::Fork {
-                writer: self.names.of_did(writer),
-                collection: self.names.of_str(collection),
+                writer: self.names.intern_did(writer),
+                collection: self.names.intern_str(collection),
                 from: *from,
             },
             Kind::StepDown { did } => Change::StepDown {
-                did: self.names.of(did),
+                did: self.names.intern(did),
             },
             Kind::Succeed { space } => {
-                self.succeed_at.insert(*space, key);
+                self.succeed_keys.insert(*space, key);
                 Change::Succeed
             }
         }
     }
 }
 
-/// The founding roles as definitions, with their names.
+/// The constitution's roles as named definitions.
 pub(super) fn founding_definitions(constitution: &Constitution) -> Vec<(Text, RoleState)> {
     let roles = constitution
         .roles()
@@ -442,24 +457,20 @@ pub(super) fn founding_definitions(constitution: &Constitution) -> Vec<(Text, Ro
     roles.collect()
 }
 
-/// Each founding role's grants, as definitions have them: their canonical JSON is
-/// the constitution's own.
+/// The grants of each founding role. Their canonical JSON comes from the constitution as written.
 fn founding_grants(constitution: &Constitution) -> Vec<Vec<Grant>> {
-    let written = constitution.object().get("roles").and_then(Value::as_array);
-    let written = written.into_iter().flatten().map(|role| {
+    let raw = constitution.object().get("roles").and_then(Value::as_array);
+    let raw = raw.into_iter().flatten().map(|role| {
         let grants = role.as_object().and_then(|role| role.get("grants"));
         grants.and_then(Value::as_array).unwrap_or_default()
     });
-    let roles = constitution.roles().iter().zip(written);
-    let with_canonical = roles.map(|(role, written)| {
-        let grants = role.grants.iter().zip(written);
-        let grants = grants.map(|(grant, written)| Grant {
+    let roles = constitution.roles().iter().zip(raw);
+    let with_canonical = roles.map(|(role, raw)| {
+        let grants = role.grants.iter().zip(raw);
+        let grants = grants.map(|(grant, raw)| Grant {
             cmd: grant.cmd.clone(),
             pol: grant.pol.clone(),
-            canonical: written
-                .as_object()
-                .map(Object::canonical)
-                .unwrap_or_default(),
+            canonical: raw.as_object().map(Object::canonical).unwrap_or_default(),
         });
         grants.collect()
     });

@@ -1,51 +1,55 @@
-//! Sets of events, by their index, that share what they have in common.
+//! A copy-on-write bit set of event indexes.
 //!
-//! A set is a list of chunks behind reference counts. A copy costs a pointer per
-//! 2,048 events, and a copy that then grows by one copies one chunk: in a history
-//! that is one line, what each event saw costs 256 bytes beside those pointers.
+//! A set is a list of reference-counted chunks of 2,048 bits. Cloning copies one pointer per chunk,
+//! and inserting into a clone copies one chunk. In a linear history, each event's ancestor set
+//! therefore costs 256 bytes plus those pointers.
 
 use std::sync::Arc;
 
-use super::Index;
+use super::EventIndex;
 
-const WORD: usize = 64;
-const WORDS: usize = 32;
-/// Events per chunk.
-const CHUNK: usize = WORD * WORDS;
+const WORD_BITS: usize = 64;
+const CHUNK_WORDS: usize = 32;
+const CHUNK_BITS: usize = WORD_BITS * CHUNK_WORDS;
 
-type Chunk = [u64; WORDS];
+type Chunk = [u64; CHUNK_WORDS];
 
-/// A set of events.
+/// A set of event indexes whose clones share unchanged chunks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BitSet {
     /// `None` where a whole chunk is empty.
     chunks: Vec<Option<Arc<Chunk>>>,
 }
 
-fn place(index: Index) -> (usize, usize, u64) {
+/// Returns the chunk number, word number and bit mask of an index.
+fn locate(index: EventIndex) -> (usize, usize, u64) {
     let index = index as usize;
-    (index / CHUNK, index % CHUNK / WORD, 1 << (index % WORD))
+    (
+        index / CHUNK_BITS,
+        index % CHUNK_BITS / WORD_BITS,
+        1 << (index % WORD_BITS),
+    )
 }
 
 impl BitSet {
-    pub(super) fn contains(&self, index: Index) -> bool {
-        let (chunk, word, bit) = place(index);
+    pub(super) fn contains(&self, index: EventIndex) -> bool {
+        let (chunk, word, bit) = locate(index);
         matches!(self.chunks.get(chunk), Some(Some(words)) if words[word] & bit != 0)
     }
 
-    pub(super) fn insert(&mut self, index: Index) {
-        let (chunk, word, bit) = place(index);
+    pub(super) fn insert(&mut self, index: EventIndex) {
+        let (chunk, word, bit) = locate(index);
         if self.chunks.len() <= chunk {
             self.chunks.resize(chunk + 1, None);
         }
-        let words = self.chunks[chunk].get_or_insert_with(|| Arc::new([0; WORDS]));
+        let words = self.chunks[chunk].get_or_insert_with(|| Arc::new([0; CHUNK_WORDS]));
         if words[word] & bit == 0 {
             Arc::make_mut(words)[word] |= bit;
         }
     }
 
-    pub(super) fn remove(&mut self, index: Index) {
-        let (chunk, word, bit) = place(index);
+    pub(super) fn remove(&mut self, index: EventIndex) {
+        let (chunk, word, bit) = locate(index);
         if let Some(Some(words)) = self.chunks.get_mut(chunk)
             && words[word] & bit != 0
         {
@@ -53,8 +57,7 @@ impl BitSet {
         }
     }
 
-    /// Adds every member of another set.
-    pub(super) fn unite(&mut self, other: &BitSet) {
+    pub(super) fn union_with(&mut self, other: &BitSet) {
         if self.chunks.len() < other.chunks.len() {
             self.chunks.resize(other.chunks.len(), None);
         }
@@ -64,7 +67,7 @@ impl BitSet {
                 None => *own = Some(Arc::clone(theirs)),
                 Some(ours) if Arc::ptr_eq(ours, theirs) => {}
                 Some(ours) => {
-                    if !is_within(theirs, ours) {
+                    if !is_chunk_subset(theirs, ours) {
                         let words = Arc::make_mut(ours);
                         words.iter_mut().zip(&**theirs).for_each(|(a, b)| *a |= b);
                     }
@@ -73,7 +76,6 @@ impl BitSet {
         }
     }
 
-    /// The members that are in `other` too.
     pub(super) fn intersection(&self, other: &BitSet) -> BitSet {
         let chunks = self.chunks.iter().zip(&other.chunks);
         let chunks = chunks.map(|pair| match pair {
@@ -90,8 +92,7 @@ impl BitSet {
         }
     }
 
-    /// Whether the two have a member in common.
-    pub(super) fn meets(&self, other: &BitSet) -> bool {
+    pub(super) fn intersects(&self, other: &BitSet) -> bool {
         let mut chunks = self.chunks.iter().zip(&other.chunks);
         chunks.any(|pair| match pair {
             (Some(a), Some(b)) => a.iter().zip(&**b).any(|(a, b)| a & b != 0),
@@ -99,51 +100,58 @@ impl BitSet {
         })
     }
 
-    /// Whether every member is in `other`.
-    pub(super) fn is_within(&self, other: &BitSet) -> bool {
+    pub(super) fn is_subset(&self, other: &BitSet) -> bool {
         self.difference(other).next().is_none()
     }
 
-    /// The members, ascending.
-    pub(super) fn iter(&self) -> impl Iterator<Item = Index> + '_ {
-        self.chunks.iter().enumerate().flat_map(|(number, chunk)| {
-            let words = chunk.iter().flat_map(|words| words.iter().enumerate());
-            words.flat_map(move |(word, bits)| ones(number * CHUNK + word * WORD, *bits))
-        })
-    }
-
-    /// The members that aren't in `other`, ascending.
-    pub(super) fn difference<'a>(&'a self, other: &'a BitSet) -> impl Iterator<Item = Index> + 'a {
+    /// Iterates in ascending order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = EventIndex> + '_ {
         self.chunks
             .iter()
             .enumerate()
-            .filter_map(move |(number, chunk)| {
-                let ours = chunk.as_ref()?;
-                let theirs = other.chunks.get(number).and_then(Option::as_ref);
-                if theirs.is_some_and(|theirs| Arc::ptr_eq(ours, theirs)) {
-                    return None;
-                }
-                Some((number, ours, theirs))
-            })
-            .flat_map(|(number, ours, theirs)| {
-                (0..WORDS).flat_map(move |word| {
-                    let bits = ours[word] & !theirs.map_or(0, |theirs| theirs[word]);
-                    ones(number * CHUNK + word * WORD, bits)
+            .flat_map(|(chunk_index, chunk)| {
+                let words = chunk.iter().flat_map(|words| words.iter().enumerate());
+                words.flat_map(move |(word, bits)| {
+                    set_bits(chunk_index * CHUNK_BITS + word * WORD_BITS, *bits)
                 })
             })
     }
 
-    /// The greatest member that is in `other` too and not in `except`.
-    pub(super) fn last_common(&self, other: &BitSet, except: &BitSet) -> Option<Index> {
+    /// Iterates over the members that are not in `other`, in ascending order.
+    pub(super) fn difference<'a>(
+        &'a self,
+        other: &'a BitSet,
+    ) -> impl Iterator<Item = EventIndex> + 'a {
+        self.chunks
+            .iter()
+            .enumerate()
+            .filter_map(move |(chunk_index, chunk)| {
+                let ours = chunk.as_ref()?;
+                let theirs = other.chunks.get(chunk_index).and_then(Option::as_ref);
+                if theirs.is_some_and(|theirs| Arc::ptr_eq(ours, theirs)) {
+                    return None;
+                }
+                Some((chunk_index, ours, theirs))
+            })
+            .flat_map(|(chunk_index, ours, theirs)| {
+                (0..CHUNK_WORDS).flat_map(move |word| {
+                    let bits = ours[word] & !theirs.map_or(0, |theirs| theirs[word]);
+                    set_bits(chunk_index * CHUNK_BITS + word * WORD_BITS, bits)
+                })
+            })
+    }
+
+    /// The largest member that is also in `other` and not in `except`.
+    pub(super) fn last_common(&self, other: &BitSet, except: &BitSet) -> Option<EventIndex> {
         let chunks = self.chunks.iter().zip(&other.chunks).enumerate().rev();
-        for (number, pair) in chunks {
+        for (chunk_index, pair) in chunks {
             let (Some(a), Some(b)) = pair else { continue };
-            let except = except.chunks.get(number).and_then(Option::as_ref);
-            for word in (0..WORDS).rev() {
+            let except = except.chunks.get(chunk_index).and_then(Option::as_ref);
+            for word in (0..CHUNK_WORDS).rev() {
                 let bits = a[word] & b[word] & !except.map_or(0, |except| except[word]);
                 if bits != 0 {
-                    let bit = WORD - 1 - bits.leading_zeros() as usize;
-                    return Some((number * CHUNK + word * WORD + bit) as Index);
+                    let bit = WORD_BITS - 1 - bits.leading_zeros() as usize;
+                    return Some((chunk_index * CHUNK_BITS + word * WORD_BITS + bit) as EventIndex);
                 }
             }
         }
@@ -154,42 +162,42 @@ impl BitSet {
         self.iter().next().is_none()
     }
 
-    /// How many members there are.
     pub(super) fn len(&self) -> usize {
         let words = self.chunks.iter().flatten().flat_map(|words| words.iter());
         words.map(|word| word.count_ones() as usize).sum()
     }
 
-    /// How many words an operation on the whole set looks at.
+    /// The number of words scanned by an operation on the whole set.
     pub(super) fn words(&self) -> u64 {
-        (self.chunks.len() * WORDS) as u64
+        (self.chunks.len() * CHUNK_WORDS) as u64
     }
 
-    /// About how many bytes the set takes if it shares nothing.
+    /// The approximate size in bytes, assuming that no chunk is shared.
     pub(super) fn bytes(&self) -> usize {
-        let full = self.chunks.iter().flatten().count();
-        self.chunks.len() * size_of::<usize>() + full * (size_of::<Chunk>() + 16)
+        let allocated = self.chunks.iter().flatten().count();
+        self.chunks.len() * size_of::<usize>() + allocated * (size_of::<Chunk>() + 16)
     }
 }
 
-fn is_within(part: &Chunk, whole: &Chunk) -> bool {
-    part.iter()
-        .zip(whole)
-        .all(|(part, whole)| part & !whole == 0)
+fn is_chunk_subset(subset: &Chunk, superset: &Chunk) -> bool {
+    subset
+        .iter()
+        .zip(superset)
+        .all(|(subset, superset)| subset & !superset == 0)
 }
 
-fn ones(base: usize, mut bits: u64) -> impl Iterator<Item = Index> {
+fn set_bits(base: usize, mut bits: u64) -> impl Iterator<Item = EventIndex> {
     std::iter::from_fn(move || {
         (bits != 0).then(|| {
             let bit = bits.trailing_zeros() as usize;
             bits &= bits - 1;
-            (base + bit) as Index
+            (base + bit) as EventIndex
         })
     })
 }
 
-impl FromIterator<Index> for BitSet {
-    fn from_iter<I: IntoIterator<Item = Index>>(members: I) -> BitSet {
+impl FromIterator<EventIndex> for BitSet {
+    fn from_iter<I: IntoIterator<Item = EventIndex>>(members: I) -> BitSet {
         let mut set = BitSet::default();
         members.into_iter().for_each(|member| set.insert(member));
         set
@@ -204,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    fn members() -> impl Strategy<Value = Vec<Index>> {
+    fn members() -> impl Strategy<Value = Vec<EventIndex>> {
         prop::collection::vec(
             prop_oneof![0..200_u32, 1_900..2_200_u32, 6_000..6_200_u32],
             0..60,
@@ -213,33 +221,33 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_is_as_a_sorted_set_of_numbers(
-            ours in members(), theirs in members(), gone in members(),
+        fn bit_set_matches_btree_set(
+            ours in members(), theirs in members(), removed in members(),
         ) {
             let mut own: BitSet = ours.iter().copied().collect();
             let mut other: BitSet = theirs.iter().copied().collect();
-            let mut own_model: BTreeSet<Index> = ours.into_iter().collect();
-            let other_model: BTreeSet<Index> = theirs.into_iter().collect();
-            for index in &gone {
+            let mut own_model: BTreeSet<EventIndex> = ours.into_iter().collect();
+            let other_model: BTreeSet<EventIndex> = theirs.into_iter().collect();
+            for index in &removed {
                 own.remove(*index);
                 own_model.remove(index);
             }
-            let gone: BitSet = gone.into_iter().collect();
+            let removed: BitSet = removed.into_iter().collect();
             prop_assert_eq!(own.len(), own_model.len());
             prop_assert_eq!(own.is_empty(), own_model.is_empty());
             prop_assert!(own.iter().eq(own_model.iter().copied()));
             prop_assert!(other_model.iter().all(|index| other.contains(*index)));
-            let both: Vec<Index> = own_model.intersection(&other_model).copied().collect();
+            let both: Vec<EventIndex> = own_model.intersection(&other_model).copied().collect();
             prop_assert!(own.intersection(&other).iter().eq(both.iter().copied()));
-            prop_assert_eq!(own.meets(&other), !both.is_empty());
+            prop_assert_eq!(own.intersects(&other), !both.is_empty());
             let last = other_model.iter().copied().rfind(|index| own_model.contains(index));
             prop_assert_eq!(own.last_common(&other, &BitSet::default()), last);
-            let open = both.iter().copied().rfind(|index| !gone.contains(*index));
-            prop_assert_eq!(own.last_common(&other, &gone), open);
+            let open = both.iter().copied().rfind(|index| !removed.contains(*index));
+            prop_assert_eq!(own.last_common(&other, &removed), open);
             prop_assert!(own.difference(&other).eq(own_model.difference(&other_model).copied()));
-            prop_assert_eq!(own.is_within(&other), own_model.is_subset(&other_model));
-            other.unite(&own);
-            prop_assert!(own.is_within(&other));
+            prop_assert_eq!(own.is_subset(&other), own_model.is_subset(&other_model));
+            other.union_with(&own);
+            prop_assert!(own.is_subset(&other));
             prop_assert!(other.iter().eq(own_model.union(&other_model).copied()));
         }
     }

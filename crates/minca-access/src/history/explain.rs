@@ -1,195 +1,196 @@
-//! What of a replay explains its answers: what an author was where its event was
-//! judged, what it asked for, what strikes it and what it strikes.
+//! Diagnostics for a replay: an author's roles when its event was judged, the permission that the
+//! event required, and the strikes that involve it.
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text};
-use minca_record::required::COLLECTION_DEFINE;
+use minca_record::requirement::COLLECTION_DEFINE;
 
-use super::arena::{Change, Placed};
-use super::names::Name;
+use super::arena::{Change, PlacedEvent};
+use super::interner::Name;
 use super::refusal::{
     KEY_CHANGE, MEMBER_REMOVE, ROLE_ASSIGN, ROLE_DEFINE, ROLE_UNASSIGN, SPACE_KEEPERS,
     SPACE_RELAYS, SPACE_SUCCEED, target_arguments,
 };
-use super::seen::{closure, heads_of};
+use super::seen::{closure, resolve_heads};
 use super::strikes::is_step_down;
-use super::validity::Lens;
+use super::validity::ViewMode;
 use super::view::View;
 use super::work::Work;
-use super::{History, Index};
+use super::{EventIndex, History};
 
-/// What an account is in a state.
+/// An account's founder status and roles in one state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
-    /// A founder may do everything.
+pub struct MemberStatus {
+    /// Whether the account is a founder, and so holds every command.
     pub is_founder: bool,
-    /// The roles it is assigned, sorted by name.
-    pub roles: Vec<HeldRole>,
+    /// The account's roles, sorted by name.
+    pub roles: Vec<AssignedRole>,
 }
 
-impl Place {
-    /// Whether it is a member (03 §4.1).
+impl MemberStatus {
+    /// Whether the account is a member (03 §4.1).
     pub fn is_member(&self) -> bool {
         self.is_founder || !self.roles.is_empty()
     }
 }
 
-/// A role an account is assigned.
+/// A role assigned to an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldRole {
-    /// Its name.
+pub struct AssignedRole {
+    /// The role's name.
     pub role: Text,
-    /// The event that assigns it; the space's id for the constitution.
-    pub by: ContentId,
+    /// The assigning event, or the space id if the constitution assigns the role.
+    pub assigned_by: ContentId,
 }
 
-/// What a change needs of who makes it (03 §4.5).
+/// The permission that a change requires (03 §4.5).
 #[derive(Clone, Debug, PartialEq)]
-pub enum Asked {
-    /// A command its author's roles must hold, with the arguments a policy reads
-    /// (03 §2.3).
+pub enum Requirement {
+    /// The author's roles must hold a command with these arguments (03 §2.3).
     Command {
         /// The command.
         command: &'static str,
         /// Its arguments.
         arguments: Object,
     },
-    /// A join: each account that opened the invite must have been able to assign the
-    /// role, and this is what it is asked for. Empty where there is no such invite.
-    OfOpeners {
+    /// For a join: every account that opened the invite must be allowed to assign the role.
+    OpenerCommand {
         /// The command.
         command: &'static str,
-        /// The accounts, and the arguments for each.
+        /// Each opener with its arguments. Empty if the invite does not exist.
         openers: Vec<(Text, Object)>,
     },
-    /// Only that its author is a member: a revoke, a fork proof.
+    /// The author only has to be a member. Applies to revokes and fork proofs.
     Membership,
-    /// What an account may always do to itself: leave, leave a role, step down.
-    OwnChoice,
+    /// An action that an account may always take on itself: leaving, leaving a role or stepping
+    /// down.
+    SelfAction,
 }
 
-/// What an event's author was as it was judged, and what the event asked for.
+/// The inputs from which an event was allowed or refused.
 #[derive(Clone, Debug, PartialEq)]
-pub struct JudgedIn {
-    /// In its own view, among all allowed events it saw.
-    pub author: Place,
-    /// Among the valid events it saw, where that is another view.
-    pub author_among_valid: Option<Place>,
-    /// What it asked for, in its own view.
-    pub asked: Asked,
+pub struct EventExplanation {
+    /// The author's status in the event's own view, which merges its allowed ancestors.
+    pub author: MemberStatus,
+    /// The author's status among the valid ancestors, if some allowed ancestor is not valid.
+    pub author_among_valid: Option<MemberStatus>,
+    /// The permission required in the event's own view.
+    pub requirement: Requirement,
 }
 
-/// One event that strikes another (03 §4.3 step 3).
+/// An edge of the strike graph (03 §4.3 step 3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strike {
-    /// The other event.
+    /// The event at the other end of the edge.
     pub event: ContentId,
-    /// Whether both are in a circle of reductions that strike each other, which counts
-    /// for nothing (03 §4.3 step 4).
+    /// Whether both events are in a cycle of reductions. Strikes within a cycle have no effect (03
+    /// §4.3 step 4).
     pub is_mutual: bool,
-    /// Whether it takes effect: the striker isn't struck itself, and they aren't mutual.
+    /// Whether the strike takes effect: it is not mutual, and the striker is not itself struck.
     pub takes_effect: bool,
 }
 
 impl History {
-    /// How an event was judged; `None` if it isn't held, or waits.
-    pub fn judged_in(&mut self, id: &ContentId) -> Option<JudgedIn> {
+    /// Explains how an event was judged. Returns `None` if it is unknown or waiting.
+    pub fn explain_event(&mut self, id: &ContentId) -> Option<EventExplanation> {
         self.settle();
         let index = *self.arena.by_id.get(id)?;
         let event = self.arena.event(index);
-        let view = |lens: Lens<'_>, work: &mut Work| {
+        let author_status = |mode: ViewMode<'_>, work: &mut Work| {
             let view = View {
                 arena: &self.arena,
-                lens,
-                state: lens.before(&self.arena, index),
-                scope: Some(&event.saw),
+                mode,
+                state: mode.state_before(&self.arena, index),
+                scope: Some(&event.ancestors),
             };
-            place_of(view, event.root, work)
+            member_status(view, event.root, work)
         };
         let work = &mut self.work;
-        let author_among_valid = match self.whole.states.contains_key(&index) {
-            true => Some(view(Lens::Among(&self.whole), work)),
+        let author_among_valid = match self.validity.states.contains_key(&index) {
+            true => Some(author_status(ViewMode::Valid(&self.validity), work)),
             false => None,
         };
         let own = View {
             arena: &self.arena,
-            lens: Lens::Own,
-            state: &event.own,
-            scope: Some(&event.saw),
+            mode: ViewMode::Own,
+            state: &event.own_view,
+            scope: Some(&event.ancestors),
         };
-        Some(JudgedIn {
-            author: place_of(own, event.root, work),
+        Some(EventExplanation {
+            author: member_status(own, event.root, work),
             author_among_valid,
-            asked: asked(own, event, work),
+            requirement: requirement(own, event, work),
         })
     }
 
-    /// What an account was as a writer that named `seen` saw it, and counting only what
-    /// stands of that: `seenAs(seen)` and `at(seen)` (03 §4.6).
+    /// Returns an account's status in `seenAs(seen)` and in `at(seen)`, in that order (03 §4.6).
     ///
     /// # Errors
-    /// The ids named that are missing or wait.
-    pub fn places_as_of(
+    /// The ids in `seen` that are missing or waiting.
+    pub fn member_status_at(
         &mut self,
         account: &Did,
         seen: &[ContentId],
-    ) -> Result<(Place, Place), Vec<ContentId>> {
+    ) -> Result<(MemberStatus, MemberStatus), Vec<ContentId>> {
         self.settle();
-        let heads = heads_of(&self.arena, seen)?;
-        let seen = self.seen(&heads);
-        let Some(account) = self.arena.names.known_did(account) else {
-            return Ok((Place::default(), Place::default()));
+        let heads = resolve_heads(&self.arena, seen)?;
+        let seen = self.seen_view(&heads);
+        let Some(account) = self.arena.names.get_did(account) else {
+            return Ok((MemberStatus::default(), MemberStatus::default()));
         };
         let work = &mut self.work;
-        let as_seen = place_of(seen.seen_as(&self.arena, &self.whole), account, work);
-        let at = place_of(seen.at(&self.arena, &self.whole), account, work);
+        let as_seen = member_status(seen.seen_as(&self.arena, &self.validity), account, work);
+        let at = member_status(seen.at(&self.arena, &self.validity), account, work);
         Ok((as_seen, at))
     }
 
-    /// The allowed events that don't count, struck or resting on what is, among what
-    /// `seen` names and all that saw; sorted. What isn't placed is passed over.
-    pub fn struck_among(&mut self, seen: &[ContentId]) -> Vec<ContentId> {
+    /// The allowed but invalid events among `seen` and its ancestors, sorted. Each is struck or
+    /// depends on a struck event. Ids that are not placed are ignored.
+    pub fn struck_in_view(&mut self, seen: &[ContentId]) -> Vec<ContentId> {
         self.settle();
         let placed = seen.iter().filter_map(|id| self.arena.by_id.get(id));
-        let heads: Vec<Index> = placed.copied().collect();
-        let saw = closure(&self.arena, &heads);
-        let allowed = saw.intersection(&self.arena.allowed);
-        self.sorted_ids(allowed.difference(&self.whole.valid))
+        let heads: Vec<EventIndex> = placed.copied().collect();
+        let ancestors = closure(&self.arena, &heads);
+        let allowed = ancestors.intersection(&self.arena.allowed);
+        self.sorted_ids(allowed.difference(&self.validity.valid))
     }
 
-    /// The events that reach an event as reductions do, sorted by id.
+    /// The strikes on an event, sorted by the striker's id.
     pub fn struck_by(&mut self, id: &ContentId) -> Vec<Strike> {
         self.settle();
         let Some(index) = self.arena.by_id.get(id).copied() else {
             return Vec::new();
         };
         let strikers = self.arena.event(index).struck_by.iter();
-        self.strikes_of(strikers.map(|striker| (striker, striker, index)))
+        self.collect_strikes(strikers.map(|striker| (striker, striker, index)))
     }
 
-    /// The events an event reaches as a reduction does, sorted by id.
+    /// The strikes made by an event, sorted by the target's id.
     pub fn strikes(&mut self, id: &ContentId) -> Vec<Strike> {
         self.settle();
         let Some(index) = self.arena.by_id.get(id).copied() else {
             return Vec::new();
         };
         let reached = self.arena.event(index).strikes.iter();
-        self.strikes_of(reached.map(|event| (event, index, event)))
+        self.collect_strikes(reached.map(|event| (event, index, event)))
     }
 
-    /// Of each, which to name, which strikes and which is struck.
-    fn strikes_of(&self, pairs: impl Iterator<Item = (Index, Index, Index)>) -> Vec<Strike> {
+    /// Converts `(reported event, striker, target)` triples into sorted [`Strike`]s.
+    fn collect_strikes(
+        &self,
+        edges: impl Iterator<Item = (EventIndex, EventIndex, EventIndex)>,
+    ) -> Vec<Strike> {
         // A strike on a stepdown matters only as part of a cycle.
-        let pairs = pairs.filter(|(_, striker, event)| {
+        let edges = edges.filter(|(_, striker, event)| {
             !is_step_down(&self.arena, *event) || self.are_mutual(*striker, *event)
         });
-        let strikes = pairs.map(|(named, striker, event)| {
+        let strikes = edges.map(|(reported, striker, event)| {
             let is_mutual = self.are_mutual(striker, event);
             Strike {
-                event: *self.arena.id(named),
+                event: *self.arena.id(reported),
                 is_mutual,
-                takes_effect: !is_mutual && self.whole.struck.strikers.contains(striker),
+                takes_effect: !is_mutual && self.validity.struck.strikers.contains(striker),
             }
         });
         let mut strikes: Vec<Strike> = strikes.collect();
@@ -197,8 +198,8 @@ impl History {
         strikes
     }
 
-    /// The revokes and fork proofs that disarm a stepdown: it ends its account's
-    /// founder status and does nothing more (03 §4.3). Sorted; none for any other event.
+    /// The revokes and fork proofs that disarm a stepdown, sorted. A disarmed stepdown only ends
+    /// founder status (03 §4.3). Empty for other events.
     pub fn disarmed_by(&mut self, id: &ContentId) -> Vec<ContentId> {
         self.settle();
         let Some(index) = self.arena.by_id.get(id) else {
@@ -208,25 +209,27 @@ impl History {
     }
 }
 
-fn place_of(view: View<'_>, account: Name, work: &mut Work) -> Place {
+fn member_status(view: View<'_>, account: Name, work: &mut Work) -> MemberStatus {
     let arena = view.arena;
-    let held = view.assignments(account, work).map(|(at, by)| HeldRole {
-        role: view.text(at.role).clone(),
-        by: by.map_or(arena.space, |index| *arena.id(index)),
-    });
-    Place {
-        roles: held.collect(),
+    let roles = view
+        .assignments(account, work)
+        .map(|(slot, by)| AssignedRole {
+            role: view.text(slot.role).clone(),
+            assigned_by: by.map_or(arena.space, |index| *arena.id(index)),
+        });
+    MemberStatus {
+        roles: roles.collect(),
         is_founder: view.is_founder(account),
     }
 }
 
-/// What [`refusal`](super::refusal::refusal) asks for.
-fn asked(view: View<'_>, event: &Placed, work: &mut Work) -> Asked {
-    let of = |command, arguments| Asked::Command { command, arguments };
+/// The permission that [`refusal`](super::refusal::refusal) checks for this event.
+fn requirement(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Requirement {
+    let requires = |command, arguments| Requirement::Command { command, arguments };
     match &event.change {
         Change::Role { role, .. } => {
             let role = view.text(*role).clone();
-            of(ROLE_DEFINE, Object::from([("role", role)]))
+            requires(ROLE_DEFINE, Object::from([("role", role)]))
         }
         Change::Assign {
             did,
@@ -237,41 +240,41 @@ fn asked(view: View<'_>, event: &Placed, work: &mut Work) -> Asked {
             let roles = view.roles_of(*did, work);
             let arguments = |by: Name| target_arguments(view, Some(*role), by == *did, &roles);
             match via_invite {
-                Some(invite) => Asked::OfOpeners {
+                Some(invite) => Requirement::OpenerCommand {
                     command: ROLE_ASSIGN,
                     openers: openers(view, *invite, arguments),
                 },
-                None if *assigned => of(ROLE_ASSIGN, arguments(event.root)),
-                None if event.root == *did => Asked::OwnChoice,
-                None => of(ROLE_UNASSIGN, arguments(event.root)),
+                None if *assigned => requires(ROLE_ASSIGN, arguments(event.root)),
+                None if event.root == *did => Requirement::SelfAction,
+                None => requires(ROLE_UNASSIGN, arguments(event.root)),
             }
         }
-        Change::Remove { did } if *did == event.root => Asked::OwnChoice,
+        Change::Remove { did } if *did == event.root => Requirement::SelfAction,
         Change::Remove { did } => {
             let roles = view.roles_of(*did, work);
-            of(MEMBER_REMOVE, target_arguments(view, None, false, &roles))
+            requires(MEMBER_REMOVE, target_arguments(view, None, false, &roles))
         }
-        Change::StepDown { .. } => Asked::OwnChoice,
-        Change::Succeed => of(SPACE_SUCCEED, Object::new()),
+        Change::StepDown { .. } => Requirement::SelfAction,
+        Change::Succeed => requires(SPACE_SUCCEED, Object::new()),
         Change::Invite { invite, role, open } => {
             let existing = view.invite(*invite).map(|invite| invite.role);
             let role = match open {
                 true => *role,
                 false => existing.unwrap_or(*role),
             };
-            of(ROLE_ASSIGN, target_arguments(view, Some(role), false, &[]))
+            requires(ROLE_ASSIGN, target_arguments(view, Some(role), false, &[]))
         }
-        Change::Revoke { .. } | Change::Fork { .. } => Asked::Membership,
+        Change::Revoke { .. } | Change::Fork { .. } => Requirement::Membership,
         Change::Definition { name, .. } => {
             let collection = view.text(*name).clone();
-            of(
+            requires(
                 COLLECTION_DEFINE,
                 Object::from([("collection", collection)]),
             )
         }
-        Change::Key => of(KEY_CHANGE, Object::new()),
-        Change::Relays => of(SPACE_RELAYS, Object::new()),
-        Change::Keepers => of(SPACE_KEEPERS, Object::new()),
+        Change::Key => requires(KEY_CHANGE, Object::new()),
+        Change::Relays => requires(SPACE_RELAYS, Object::new()),
+        Change::Keepers => requires(SPACE_KEEPERS, Object::new()),
     }
 }
 
@@ -281,7 +284,7 @@ fn openers(
     arguments: impl Fn(Name) -> Object,
 ) -> Vec<(Text, Object)> {
     let invite = view.invite(invite);
-    let by = invite.iter().flat_map(|invite| &invite.by);
+    let by = invite.iter().flat_map(|invite| &invite.latest_events);
     let mut openers: Vec<Name> = by.map(|opening| view.arena.event(*opening).root).collect();
     openers.sort_unstable();
     openers.dedup();

@@ -1,80 +1,81 @@
-//! Whether a private space's key is due for a change (03 §4.4, §9.2).
+//! Decides whether a private space's key is due for a change (03 §4.4, §9.2).
 
 use std::collections::HashSet;
 
 use super::arena::Change;
-use super::names::Name;
-use super::state::State;
-use super::validity::Lens;
+use super::interner::Name;
+use super::state::MergedState;
+use super::validity::ViewMode;
 use super::view::View;
-use super::{History, Index};
+use super::{EventIndex, History};
 
 impl History {
-    /// `keyDue` of the current state: someone who held the current key reads no more,
-    /// or lost reading by a change the key hadn't seen.
-    pub fn key_is_due(&mut self) -> bool {
+    /// `keyDue` of the current state. True if a holder of the current key is no longer a reader, or
+    /// if an account lost read access through an event that the key change had not seen.
+    pub fn is_key_due(&mut self) -> bool {
         self.settle();
-        if let Some(known) = self.key_due {
-            return known;
+        if let Some(cached) = self.key_due {
+            return cached;
         }
-        let is_due = self.arena.is_private && self.work_out_key_due();
+        let is_due = self.arena.is_private && self.compute_key_due();
         self.key_due = Some(is_due);
         is_due
     }
 
-    fn work_out_key_due(&mut self) -> bool {
-        let key = self.current_view().lowest_latest(self.arena.key_changes_at);
-        self.someone_lost_reading_unseen(key) || self.some_holder_reads_no_more(key)
+    fn compute_key_due(&mut self) -> bool {
+        let key_change = self.current_view().lowest_latest(self.arena.key_change_key);
+        self.has_unseen_reader_removal(key_change) || self.has_former_key_holder(key_change)
     }
 
-    fn had_seen(&self, key: Option<Index>, event: Index) -> bool {
-        key.is_some_and(|key| self.arena.saw(key, event))
+    fn key_change_saw(&self, key_change: Option<EventIndex>, event: EventIndex) -> bool {
+        key_change.is_some_and(|key_change| self.arena.saw(key_change, event))
     }
 
-    /// Whether some valid event the key had not seen took reading from someone: a
-    /// reader in its own view, before and not after.
-    fn someone_lost_reading_unseen(&mut self, key: Option<Index>) -> bool {
-        let takers: Vec<(Name, Index)> = self
-            .reach
-            .takers
+    /// Whether a valid event that the key change had not seen removed a reader, as judged in that
+    /// event's own view.
+    fn has_unseen_reader_removal(&mut self, key_change: Option<EventIndex>) -> bool {
+        let reductions: Vec<(Name, EventIndex)> = self
+            .strike_index
+            .account_reductions
             .iter()
-            .flat_map(|(did, takers)| takers.iter().map(|taker| (*did, *taker)))
+            .flat_map(|(did, reductions)| reductions.iter().map(|reduction| (*did, *reduction)))
             .collect();
-        takers.into_iter().any(|(did, taker)| {
-            self.whole.valid.contains(taker)
-                && !self.had_seen(key, taker)
-                && !self.is_member_after(did, taker)
+        reductions.into_iter().any(|(did, reduction)| {
+            self.validity.valid.contains(reduction)
+                && !self.key_change_saw(key_change, reduction)
+                && !self.is_member_after(did, reduction)
         })
     }
 
     /// Whether `account` is a member in the own view of `event`, with `event` applied.
-    fn is_member_after(&mut self, account: Name, event: Index) -> bool {
+    fn is_member_after(&mut self, account: Name, event: EventIndex) -> bool {
         let (arena, work) = (&self.arena, &mut self.work);
-        let mut after = arena.event(event).own.clone();
-        after.take_in(arena, vec![event], work);
-        View::bare(arena, Lens::Own, &after).is_member(account, work)
+        let mut after = arena.event(event).own_view.clone();
+        after.apply(arena, vec![event], work);
+        View::unscoped(arena, ViewMode::Own, &after).is_member(account, work)
     }
 
     /// Whether a holder of the key is no longer a reader. The holders are the members in the
     /// key change's own view, and the target of each valid assignment or unassignment that the
     /// key change had not seen, if that event left it a member.
-    fn some_holder_reads_no_more(&mut self, key: Option<Index>) -> bool {
+    fn has_former_key_holder(&mut self, key_change: Option<EventIndex>) -> bool {
         let (arena, work) = (&self.arena, &mut self.work);
-        let now = View::bare(arena, Lens::Among(&self.whole), &self.current);
-        let readers: HashSet<Name> = now.members(work).into_iter().collect();
-        let start = State::start(arena.founders.len());
-        let at_key = key.map_or(&start, |key| &arena.event(key).own);
-        let holders = View::bare(arena, Lens::Own, at_key).members(work);
+        let current = View::unscoped(arena, ViewMode::Valid(&self.validity), &self.current);
+        let readers: HashSet<Name> = current.members(work).into_iter().collect();
+        let start = MergedState::start(arena.founders.len());
+        let key_change_view =
+            key_change.map_or(&start, |key_change| &arena.event(key_change).own_view);
+        let holders = View::unscoped(arena, ViewMode::Own, key_change_view).members(work);
         if holders.iter().any(|holder| !readers.contains(holder)) {
             return true;
         }
-        let valid = self.whole.valid.clone();
+        let valid = self.validity.valid.clone();
         valid
             .iter()
             .any(|index| match self.arena.event(index).change {
                 Change::Assign { did, .. } => {
                     !readers.contains(&did)
-                        && !self.had_seen(key, index)
+                        && !self.key_change_saw(key_change, index)
                         && self.is_member_after(did, index)
                 }
                 _ => false,

@@ -1,31 +1,29 @@
-//! Which events are latest on each record key, as a map whose versions share what
-//! they have in common.
+//! A persistent map from each record key to its latest events.
 //!
-//! Keys are small dense numbers, so the map is a tree of 16-way nodes by the
-//! number's digits; a change copies the nodes on its way and no others.
+//! Keys are small dense integers, so the map is a 16-way radix tree with path copying. Clones share
+//! all unchanged nodes.
 
 use std::sync::Arc;
 
-use super::{Index, Key};
+use super::{EventIndex, KeyIndex};
 
-const BITS: u32 = 4;
-const WAYS: usize = 1 << BITS;
+const DIGIT_BITS: u32 = 4;
+const FANOUT: usize = 1 << DIGIT_BITS;
 
-/// The events latest on one record key: none of them saw another.
+/// The latest events on one record key. They are mutually concurrent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Latest {
-    /// Nothing was written there.
+    /// The key has no events.
     #[default]
     None,
-    /// One, as is usual.
-    One(Index),
-    /// At least two, ascending.
-    Several(Arc<Vec<Index>>),
+    /// The common case, stored without an allocation.
+    One(EventIndex),
+    /// At least two events, in ascending order.
+    Several(Arc<Vec<EventIndex>>),
 }
 
 impl Latest {
-    /// Of events in ascending order.
-    pub(super) fn of(events: Vec<Index>) -> Latest {
+    pub(super) fn from_sorted(events: Vec<EventIndex>) -> Latest {
         match events[..] {
             [] => Latest::None,
             [one] => Latest::One(one),
@@ -33,7 +31,7 @@ impl Latest {
         }
     }
 
-    pub(super) fn as_slice(&self) -> &[Index] {
+    pub(super) fn as_slice(&self) -> &[EventIndex] {
         match self {
             Latest::None => &[],
             Latest::One(one) => std::slice::from_ref(one),
@@ -44,11 +42,11 @@ impl Latest {
 
 #[derive(Clone, Debug)]
 enum Node {
-    Inner([Option<Arc<Node>>; WAYS]),
-    Leaf([Latest; WAYS]),
+    Inner([Option<Arc<Node>>; FANOUT]),
+    Leaf([Latest; FANOUT]),
 }
 
-/// See the module's documentation.
+/// A persistent radix tree from record key to [`Latest`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct LatestByKey {
     root: Option<Arc<Node>>,
@@ -57,9 +55,9 @@ pub(super) struct LatestByKey {
 }
 
 impl LatestByKey {
-    pub(super) fn get(&self, key: Key) -> &Latest {
+    pub(super) fn get(&self, key: KeyIndex) -> &Latest {
         static NONE: Latest = Latest::None;
-        if key >> BITS >> (BITS * self.height) != 0 {
+        if key >> DIGIT_BITS >> (DIGIT_BITS * self.height) != 0 {
             return &NONE;
         }
         let mut node = &self.root;
@@ -74,10 +72,10 @@ impl LatestByKey {
         }
     }
 
-    pub(super) fn set(&mut self, key: Key, latest: Latest) {
-        while key >> BITS >> (BITS * self.height) != 0 {
+    pub(super) fn set(&mut self, key: KeyIndex, latest: Latest) {
+        while key >> DIGIT_BITS >> (DIGIT_BITS * self.height) != 0 {
             if let Some(root) = self.root.take() {
-                let mut children = [const { None }; WAYS];
+                let mut children = [const { None }; FANOUT];
                 children[0] = Some(root);
                 self.root = Some(Arc::new(Node::Inner(children)));
             }
@@ -88,8 +86,8 @@ impl LatestByKey {
         loop {
             let node = slot.get_or_insert_with(|| {
                 Arc::new(match level {
-                    0 => Node::Leaf([const { Latest::None }; WAYS]),
-                    _ => Node::Inner([const { None }; WAYS]),
+                    0 => Node::Leaf([const { Latest::None }; FANOUT]),
+                    _ => Node::Inner([const { None }; FANOUT]),
                 })
             });
             match Arc::make_mut(node) {
@@ -103,24 +101,24 @@ impl LatestByKey {
         }
     }
 
-    /// Whether a change of both keys copies one leaf.
-    pub(super) fn are_together(one: Key, other: Key) -> bool {
-        one >> BITS == other >> BITS
+    /// Whether two keys are stored in the same leaf.
+    pub(super) fn share_leaf(one: KeyIndex, other: KeyIndex) -> bool {
+        one >> DIGIT_BITS == other >> DIGIT_BITS
     }
 
-    /// About how many bytes so many copied leaves take, with the nodes above them.
-    pub(super) fn bytes_of(&self, leaves: usize) -> usize {
-        size_of::<Node>() * (leaves + leaves / WAYS + self.height as usize)
+    /// The approximate size of `leaves` copied leaves and the nodes above them.
+    pub(super) fn bytes_for_leaves(&self, leaves: usize) -> usize {
+        size_of::<Node>() * (leaves + leaves / FANOUT + self.height as usize)
     }
 
-    /// About how many bytes a change of one key copies.
+    /// The approximate number of bytes copied by one [`LatestByKey::set`].
     pub(super) fn bytes_per_change(&self) -> usize {
         size_of::<Node>() * (self.height as usize + 1)
     }
 }
 
-fn digit(key: Key, level: u32) -> usize {
-    (key >> (BITS * level)) as usize % WAYS
+fn digit(key: KeyIndex, level: u32) -> usize {
+    (key >> (DIGIT_BITS * level)) as usize % FANOUT
 }
 
 #[cfg(test)]
@@ -133,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_version_of_the_map_is_as_a_plain_map(
+        fn every_snapshot_matches_a_hash_map(
             changes in prop::collection::vec((prop_oneof![0..40_u32, 4_000..4_100_u32], 0..9_u32), 0..80),
         ) {
             let mut map = LatestByKey::default();

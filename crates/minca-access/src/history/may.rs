@@ -1,8 +1,8 @@
-//! `may`: whether an account may run a command in a state (03 §4.1).
+//! The permission check `may`: whether an account may invoke a command in a state (03 §4.1).
 //!
-//! A definition holds only what its author could do as of the definition's own
-//! view, and so on into ever older views, as deep as somebody cares to stack them.
-//! So this keeps its own stack, and asks about each definition once per invocation.
+//! A role definition grants only what its author could do in the definition's own view. That check
+//! recurses into older views, to a depth that an attacker controls. The search therefore uses an
+//! explicit stack and memoizes its result for each definition.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -11,42 +11,42 @@ use minca_record::command::covers;
 use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 
-use super::Index;
-use super::arena::{Arena, Change, Definition, GrantId, KnownGrant};
-use super::names::{Name, NameSet};
-use super::state::State;
-use super::validity::Lens;
+use super::EventIndex;
+use super::arena::{Arena, Change, GrantId, InternedGrant, RoleGrants};
+use super::interner::{Name, NameSet};
+use super::state::MergedState;
+use super::validity::ViewMode;
 use super::view::View;
-use super::work::{Answers, Known, Work};
+use super::work::{CachedInvocation, DefinerResults, Work};
 
-/// Arguments with more canonical bytes than this are nobody's to remember.
-const LONGEST_REMEMBERED: usize = 1_024;
+/// Results with a longer cache key, in bytes, are not cached.
+const MAX_CACHE_KEY_BYTES: usize = 1_024;
 
-/// A command an account would run.
+/// A command with its arguments.
 #[derive(Clone, Copy)]
 pub(super) struct Invocation<'a> {
     pub(super) cmd: &'a str,
     pub(super) arguments: &'a dyn Arguments,
-    pub(super) body: BodyIs,
+    pub(super) body: BodyMode,
 }
 
-/// What a policy on a record's body makes of it (03 §2.2).
+/// How policy statements about a record's body are evaluated (03 §2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BodyIs {
-    /// It is here, or there is none.
-    Read,
-    /// It can't be read here: a statement on it is taken as holding.
-    TakenOnTrust,
-    /// It isn't here yet: a statement on it doesn't hold.
-    Lacking,
+pub(super) enum BodyMode {
+    /// The body is available, or there is none.
+    Readable,
+    /// The body is unreadable here, so statements about it are assumed to hold.
+    Trusted,
+    /// The body has not arrived yet, so statements about it fail.
+    Missing,
 }
 
 /// A command's arguments.
 pub(super) trait Arguments {
-    /// For a policy that doesn't read the body.
+    /// The arguments for a policy that does not read the body.
     fn without_body(&self) -> &Object;
 
-    /// For one that does, and how many values it may have to look at.
+    /// The arguments including the body, and the number of values that a policy may visit.
     fn with_body(&self) -> (&Object, u64) {
         (self.without_body(), 1)
     }
@@ -63,47 +63,47 @@ impl<'a> Invocation<'a> {
         Invocation {
             cmd,
             arguments,
-            body: BodyIs::Read,
+            body: BodyMode::Readable,
         }
     }
 }
 
-/// The most grants there are, and their greatest weight together, up to which every grant
-/// is looked at to tell invocations apart.
-const MOST_GRANTS: usize = 1_024;
-const MOST_WEIGHED: u64 = 8_192;
+/// Limits on the number and total weight of distinct grants. Within them, [`cache_key`] evaluates
+/// every grant.
+const MAX_SCANNED_GRANTS: usize = 1_024;
+const MAX_SCANNED_WEIGHT: u64 = 8_192;
 
 /// The definitions of one role in a state.
 #[derive(Clone, Copy)]
 enum Definitions<'a> {
-    Founding(&'a Definition),
-    Written(&'a [Index]),
+    Founding(&'a RoleGrants),
+    Events(&'a [EventIndex]),
 }
 
-/// One question under way: whether some role of an account holds the invocation.
-struct Asked<'a> {
-    /// The definition whose author is asked about; `None` for the question itself.
-    definition: Option<Index>,
-    lens: Lens<'a>,
-    state: &'a State,
-    to_ask: Vec<Name>,
-    /// Roles asked about hold nothing more, so nestings that loop end.
-    asked: NameSet,
-    role: Option<RoleAsked<'a>>,
+/// A stack frame of the search: does any role of one account hold the invocation?
+struct Frame<'a> {
+    /// The definition whose author this frame checks, or `None` in the root frame.
+    definition: Option<EventIndex>,
+    mode: ViewMode<'a>,
+    state: &'a MergedState,
+    pending_roles: Vec<Name>,
+    /// Each role is visited once, so nesting cycles terminate.
+    visited: NameSet,
+    candidate: Option<Candidate<'a>>,
 }
 
-/// One role that would hold it, if its definers could do it themselves.
-struct RoleAsked<'a> {
+/// A role that may hold the invocation, provided that its definers could make it themselves.
+struct Candidate<'a> {
     definitions: Definitions<'a>,
-    /// Whether it holds it by its own grants; otherwise by what it nests.
+    /// Whether one of its own grants fits. Otherwise its nested roles are tried.
     fits: bool,
     nests: Cow<'a, [Name]>,
-    /// How many of its definers are known to have been able.
-    able: usize,
+    /// The number of definers confirmed so far.
+    confirmed_definers: usize,
 }
 
 impl View<'_> {
-    /// Whether the account may run the command here.
+    /// Whether `account` may make the invocation in this view.
     pub(super) fn may(&self, account: Name, invocation: Invocation<'_>, work: &mut Work) -> bool {
         if self.is_founder(account) {
             return true;
@@ -112,252 +112,263 @@ impl View<'_> {
         self.any_role_holds(roles, invocation, work)
     }
 
-    /// Whether some of these roles holds it here.
+    /// Whether any of `roles` holds the invocation in this view.
     pub(super) fn any_role_holds(
         &self,
         roles: Vec<Name>,
         invocation: Invocation<'_>,
         work: &mut Work,
     ) -> bool {
-        // What the constitution grants needs nobody's having been able, and is the most
-        // of it as a rule.
-        let mut left = Vec::new();
-        let mut fitting = Fitting::default();
+        // Fast path: the constitution's grants need no definer check, and usually decide the
+        // result.
+        let mut remaining = Vec::new();
+        let mut matcher = GrantMatcher::default();
         for role in roles {
             work.spent += 1;
-            let Some(definitions) = definitions_of(self.arena, self.state, role) else {
+            let Some(definitions) = role_definitions(self.arena, self.state, role) else {
                 continue;
             };
             match definitions {
                 Definitions::Founding(_)
-                    if fitting.fits(self.arena, definitions, invocation, work) =>
+                    if matcher.fits(self.arena, definitions, invocation, work) =>
                 {
                     return true;
                 }
                 Definitions::Founding(founding) if founding.nests.is_empty() => {}
-                _ => left.push(role),
+                _ => remaining.push(role),
             }
         }
-        if left.is_empty() {
+        if remaining.is_empty() {
             return false;
         }
-        let first = Asked {
+        let root_frame = Frame {
             definition: None,
-            lens: self.lens,
+            mode: self.mode,
             state: self.state,
-            to_ask: left,
-            asked: NameSet::default(),
-            role: None,
+            pending_roles: remaining,
+            visited: NameSet::default(),
+            candidate: None,
         };
-        Asking {
+        Search {
             arena: self.arena,
             invocation,
-            stack: vec![first],
-            known: None,
-            fitting,
+            stack: vec![root_frame],
+            cached: None,
+            matcher,
         }
-        .answer(work)
+        .run(work)
     }
 }
 
-struct Asking<'a> {
+/// A depth-first search over roles, nested roles and their definers.
+struct Search<'a> {
     arena: &'a Arena,
     invocation: Invocation<'a>,
-    stack: Vec<Asked<'a>>,
-    /// What is known of the invocation already; taken out when the first definer is
-    /// asked about.
-    known: Option<(Vec<u8>, Known)>,
-    fitting: Fitting,
+    stack: Vec<Frame<'a>>,
+    /// The cache key and cached results for this invocation. Loaded on the first definer check.
+    cached: Option<(Vec<u8>, CachedInvocation)>,
+    matcher: GrantMatcher,
 }
 
-/// Which grants fit the invocation, of those that take long to judge: many definitions have
-/// the same ones as a rule.
+/// Matches grants against one invocation. Results of expensive policies are cached, because
+/// definitions usually share grants.
 #[derive(Default)]
-struct Fitting {
-    long: HashMap<GrantId, bool>,
+struct GrantMatcher {
+    cache: HashMap<GrantId, bool>,
 }
 
-/// A policy that weighs more than this takes longer than to look up what came of it.
-const LONG_POLICY: u64 = 8;
+/// Policies up to this weight are cheaper to evaluate than to cache.
+const MAX_UNCACHED_WEIGHT: u64 = 8;
 
-impl<'a> Asking<'a> {
-    fn answer(mut self, work: &mut Work) -> bool {
-        let answer = loop {
-            let Some(answer) = self.step(work) else {
+impl<'a> Search<'a> {
+    fn run(mut self, work: &mut Work) -> bool {
+        let result = loop {
+            let Some(result) = self.step(work) else {
                 continue;
             };
             let Some(done) = self.stack.pop() else {
-                break answer;
+                break result;
             };
             let Some(definition) = done.definition else {
-                break answer;
+                break result;
             };
-            self.answers(done.lens, work).insert(definition, answer);
+            self.definer_results(done.mode, work)
+                .insert(definition, result);
         };
-        if let Some((invocation, known)) = self.known
-            && invocation.len() <= LONGEST_REMEMBERED
+        if let Some((key, cached)) = self.cached
+            && key.len() <= MAX_CACHE_KEY_BYTES
         {
-            work.keep_answers(invocation, known);
+            work.store_results(key, cached);
         }
-        answer
+        result
     }
 
-    /// One step of the question on top; its answer, when this settles it.
+    /// Advances the top frame by one step. Returns its result once it is decided.
     fn step(&mut self, work: &mut Work) -> Option<bool> {
         work.spent += 1;
         let Some(top) = self.stack.last_mut() else {
             return Some(false);
         };
-        let Some(role) = &mut top.role else {
-            let Some(name) = top.to_ask.pop() else {
+        let Some(candidate) = &mut top.candidate else {
+            let Some(name) = top.pending_roles.pop() else {
                 return Some(false);
             };
-            if !top.asked.insert(name) {
+            if !top.visited.insert(name) {
                 return None;
             }
             let state = top.state;
-            if let Some(definitions) = definitions_of(self.arena, state, name) {
+            if let Some(definitions) = role_definitions(self.arena, state, name) {
                 let (arena, invocation) = (self.arena, self.invocation);
-                let fits = self.fitting.fits(arena, definitions, invocation, work);
+                let fits = self.matcher.fits(arena, definitions, invocation, work);
                 let nests = match fits {
                     true => Cow::default(),
                     false => shared_nests(self.arena, definitions, work),
                 };
-                // Who defined a role that can't hold it is not asked about.
+                // Skip the definer checks if the role cannot hold the invocation.
                 if fits || !nests.is_empty() {
-                    top.role = Some(RoleAsked {
+                    top.candidate = Some(Candidate {
                         definitions,
                         fits,
                         nests,
-                        able: 0,
+                        confirmed_definers: 0,
                     });
                 }
             }
             return None;
         };
-        let written = match role.definitions {
+        let events = match candidate.definitions {
             Definitions::Founding(_) => &[],
-            Definitions::Written(written) => written,
+            Definitions::Events(events) => events,
         };
-        if let Some(definition) = written.get(role.able).copied() {
-            let lens = top.lens.of_view(definition);
-            return match self.answer_about(definition, lens, work) {
-                Some(able) => {
-                    self.note(able);
+        if let Some(definition) = events.get(candidate.confirmed_definers).copied() {
+            let mode = top.mode.for_event(definition);
+            return match self.check_definer(definition, mode, work) {
+                Some(is_allowed) => {
+                    self.record_definer_result(is_allowed);
                     None
                 }
                 None => None,
             };
         }
-        if role.fits {
+        if candidate.fits {
             return Some(true);
         }
-        let nests = std::mem::take(&mut role.nests);
-        top.to_ask.extend_from_slice(&nests);
-        top.role = None;
+        let nests = std::mem::take(&mut candidate.nests);
+        top.pending_roles.extend_from_slice(&nests);
+        top.candidate = None;
         None
     }
 
-    /// The definer of the role on top was able, or wasn't.
-    fn note(&mut self, able: bool) {
+    /// Records the result of a definer check for the top frame's candidate.
+    fn record_definer_result(&mut self, is_allowed: bool) {
         let Some(top) = self.stack.last_mut() else {
             return;
         };
-        match &mut top.role {
-            Some(role) if able => role.able += 1,
-            _ => top.role = None,
+        match &mut top.candidate {
+            Some(candidate) if is_allowed => candidate.confirmed_definers += 1,
+            _ => top.candidate = None,
         }
     }
 
-    /// Whether a definition's author could do it itself; asks, when that isn't known.
-    fn answer_about(&mut self, definition: Index, lens: Lens<'a>, work: &mut Work) -> Option<bool> {
+    /// Whether a definition's author could make the invocation. If that is not known yet, pushes a
+    /// frame and returns `None`.
+    fn check_definer(
+        &mut self,
+        definition: EventIndex,
+        mode: ViewMode<'a>,
+        work: &mut Work,
+    ) -> Option<bool> {
         let author = self.arena.event(definition).root;
-        let state = lens.before(self.arena, definition);
-        let view = View::bare(self.arena, lens, state);
+        let state = mode.state_before(self.arena, definition);
+        let view = View::unscoped(self.arena, mode, state);
         if view.is_founder(author) {
             return Some(true);
         }
-        if let Some(known) = self.answers(lens, work).get(&definition) {
-            return Some(*known);
+        if let Some(cached) = self.definer_results(mode, work).get(&definition) {
+            return Some(*cached);
         }
-        let to_ask = view.roles_of(author, work);
-        self.stack.push(Asked {
+        let pending_roles = view.roles_of(author, work);
+        self.stack.push(Frame {
             definition: Some(definition),
-            lens,
+            mode,
             state,
-            to_ask,
-            asked: NameSet::default(),
-            role: None,
+            pending_roles,
+            visited: NameSet::default(),
+            candidate: None,
         });
         None
     }
 
-    /// The answers in such views.
-    fn answers(&mut self, lens: Lens<'_>, work: &mut Work) -> &mut Answers {
+    /// The cached definer results for views of this mode.
+    fn definer_results(&mut self, mode: ViewMode<'_>, work: &mut Work) -> &mut DefinerResults {
         let invocation = self.invocation;
-        let asked_in = self.stack.first();
-        let generation = asked_in.and_then(|asked_in| asked_in.lens.generation());
-        let (arena, fitting) = (self.arena, &mut self.fitting);
-        let (_, known) = self.known.get_or_insert_with(|| {
-            let question = question(arena, invocation, fitting, work);
-            let known = work.take_answers(&question, generation);
-            (question, known)
+        let root_frame = self.stack.first();
+        let generation = root_frame.and_then(|root_frame| root_frame.mode.generation());
+        let (arena, matcher) = (self.arena, &mut self.matcher);
+        let (_, cached) = self.cached.get_or_insert_with(|| {
+            let key = cache_key(arena, invocation, matcher, work);
+            let cached = work.take_results(&key, generation);
+            (key, cached)
         });
-        match lens {
-            Lens::Own => &mut known.own,
-            Lens::Among(_) => &mut known.among,
+        match mode {
+            ViewMode::Own => &mut cached.own,
+            ViewMode::Valid(_) => &mut cached.valid,
         }
     }
 }
 
-/// What two invocations have in common that have the same answers everywhere: the grants
-/// that fit them. Where there are too many to look at each, the invocation itself.
+/// The cache key of an invocation. Invocations that fit the same grants have the same result in
+/// every view, so the key is a hash of those grants. If there are too many grants to scan, it is
+/// the invocation itself.
 ///
-/// A grant that is made later changes no answer that is remembered: if it fits, the
-/// question is another one.
-fn question(
+/// New grants cannot make an entry stale, because one that fits changes the key.
+fn cache_key(
     arena: &Arena,
     invocation: Invocation<'_>,
-    fitting: &mut Fitting,
+    matcher: &mut GrantMatcher,
     work: &mut Work,
 ) -> Vec<u8> {
     const BY_GRANTS: u8 = 0;
     const BY_ARGUMENTS: u8 = 1;
-    if arena.grants.len() > MOST_GRANTS || arena.weighed > MOST_WEIGHED {
-        let mut question = vec![BY_ARGUMENTS, invocation.body as u8];
-        question.extend(invocation.cmd.as_bytes());
-        question.push(0);
-        question.extend(invocation.arguments.with_body().0.canonical());
-        return question;
+    if arena.grants.len() > MAX_SCANNED_GRANTS || arena.distinct_grant_weight > MAX_SCANNED_WEIGHT {
+        let mut key = vec![BY_ARGUMENTS, invocation.body as u8];
+        key.extend(invocation.cmd.as_bytes());
+        key.push(0);
+        key.extend(invocation.arguments.with_body().0.canonical());
+        return key;
     }
-    let mut fit = Vec::new();
+    let mut fitting_grants = Vec::new();
     for grant in 0..arena.grants.len() as GrantId {
-        if fitting.grant_fits(arena, grant, invocation, work) {
-            fit.extend(grant.to_be_bytes());
+        if matcher.grant_fits(arena, grant, invocation, work) {
+            fitting_grants.extend(grant.to_be_bytes());
         }
     }
-    let mut question = vec![BY_GRANTS];
-    question.extend(sha256(&fit));
-    question
+    let mut key = vec![BY_GRANTS];
+    key.extend(sha256(&fitting_grants));
+    key
 }
 
-fn definitions_of<'a>(arena: &'a Arena, state: &'a State, role: Name) -> Option<Definitions<'a>> {
-    let written = arena.role_at.get(role).map(|key| state.latest.get(*key));
-    match written.map_or(&[][..], |latest| latest.as_slice()) {
+fn role_definitions<'a>(
+    arena: &'a Arena,
+    state: &'a MergedState,
+    role: Name,
+) -> Option<Definitions<'a>> {
+    let events = arena.role_keys.get(role).map(|key| state.latest.get(*key));
+    match events.map_or(&[][..], |latest| latest.as_slice()) {
         [] => arena.founding_roles.get(role).map(Definitions::Founding),
-        written => Some(Definitions::Written(written)),
+        events => Some(Definitions::Events(events)),
     }
 }
 
-fn definition_in(arena: &Arena, index: Index) -> Option<&Definition> {
+fn role_grants(arena: &Arena, index: EventIndex) -> Option<&RoleGrants> {
     match &arena.event(index).change {
         Change::Role { definition, .. } => Some(definition),
         _ => None,
     }
 }
 
-impl Fitting {
-    /// Whether a grant that every one of the definitions has fits the invocation.
+impl GrantMatcher {
+    /// Whether a grant shared by all definitions fits the invocation.
     fn fits(
         &mut self,
         arena: &Arena,
@@ -377,36 +388,34 @@ impl Fitting {
         invocation: Invocation<'_>,
         work: &mut Work,
     ) -> bool {
-        let known = &arena.grants[grant as usize];
+        let interned = &arena.grants[grant as usize];
         work.spent += 1;
-        if !covers(&known.cmd, invocation.cmd) {
+        if !covers(&interned.cmd, invocation.cmd) {
             return false;
         }
-        if known.weight <= LONG_POLICY && !known.reads_body {
-            return grant_fits(known, invocation, work);
+        if interned.weight <= MAX_UNCACHED_WEIGHT && !interned.reads_body {
+            return policy_holds(interned, invocation, work);
         }
-        let fits = self.long.entry(grant);
-        *fits.or_insert_with(|| grant_fits(known, invocation, work))
+        let fits = self.cache.entry(grant);
+        *fits.or_insert_with(|| policy_holds(interned, invocation, work))
     }
 }
 
-/// The grants that every one of the definitions has.
+/// The intersection of the definitions' grants.
 fn shared_grants<'a>(
     arena: &'a Arena,
     definitions: Definitions<'a>,
     work: &mut Work,
 ) -> Cow<'a, [GrantId]> {
-    let written = match definitions {
+    let events = match definitions {
         Definitions::Founding(founding) => return Cow::Borrowed(&founding.grants),
-        Definitions::Written(written) => written,
+        Definitions::Events(events) => events,
     };
-    let mut all = written
-        .iter()
-        .filter_map(|index| definition_in(arena, *index));
-    let mut grants = all.next().map_or(Cow::default(), |first| {
+    let mut rivals = events.iter().filter_map(|index| role_grants(arena, *index));
+    let mut grants = rivals.next().map_or(Cow::default(), |first| {
         Cow::Borrowed::<[GrantId]>(&first.grants)
     });
-    for other in all {
+    for other in rivals {
         if grants.is_empty() {
             break;
         }
@@ -418,23 +427,23 @@ fn shared_grants<'a>(
     grants
 }
 
-/// Whether a grant of the command fits.
-fn grant_fits(grant: &KnownGrant, invocation: Invocation<'_>, work: &mut Work) -> bool {
-    let unread = invocation.arguments.without_body();
+/// Evaluates the policy of a grant whose command covers the invocation.
+fn policy_holds(grant: &InternedGrant, invocation: Invocation<'_>, work: &mut Work) -> bool {
+    let without_body = invocation.arguments.without_body();
     match invocation.body {
-        BodyIs::Read => {}
-        BodyIs::TakenOnTrust => {
+        BodyMode::Readable => {}
+        BodyMode::Trusted => {
             work.spent += grant.weight;
-            return grant.pol.holds_unread(unread);
+            return grant.pol.holds_without_body(without_body);
         }
-        BodyIs::Lacking => {
+        BodyMode::Missing => {
             work.spent += grant.weight;
-            return grant.pol.holds_unread_for_certain(unread);
+            return grant.pol.holds_for_any_body(without_body);
         }
     }
     let (arguments, values) = match grant.reads_body {
         true => invocation.arguments.with_body(),
-        false => (unread, 1),
+        false => (without_body, 1),
     };
     let elements = arguments.iter().map(|(_, value)| match value {
         Value::Array(elements) => elements.len() as u64,
@@ -444,23 +453,21 @@ fn grant_fits(grant: &KnownGrant, invocation: Invocation<'_>, work: &mut Work) -
     grant.pol.holds(arguments)
 }
 
-/// The roles that every one of the definitions nests.
+/// The intersection of the definitions' nested roles.
 fn shared_nests<'a>(
     arena: &'a Arena,
     definitions: Definitions<'a>,
     work: &mut Work,
 ) -> Cow<'a, [Name]> {
-    let written = match definitions {
+    let events = match definitions {
         Definitions::Founding(founding) => return Cow::Borrowed(&founding.nests),
-        Definitions::Written(written) => written,
+        Definitions::Events(events) => events,
     };
-    let mut all = written
-        .iter()
-        .filter_map(|index| definition_in(arena, *index));
-    let mut nests = all.next().map_or(Cow::default(), |first| {
+    let mut rivals = events.iter().filter_map(|index| role_grants(arena, *index));
+    let mut nests = rivals.next().map_or(Cow::default(), |first| {
         Cow::Borrowed::<[Name]>(&first.nests)
     });
-    for other in all {
+    for other in rivals {
         if nests.is_empty() {
             break;
         }

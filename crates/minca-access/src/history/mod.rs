@@ -1,49 +1,46 @@
-//! The replay of a space's access history, `strong-remove/1` (03 §4), and the
-//! judgement of records against it (03 §5).
+//! Replays a space's access history with `strong-remove/1` (03 §4) and judges records against it
+//! (03 §5).
 //!
-//! [`History`] takes events in whatever order they come and answers as if it had
-//! replayed them whole. How it gets there without doing so:
+//! [`History`] accepts events in any order and gives the same results as a full replay, but
+//! computes them incrementally:
 //!
-//! - **What an event saw** is a set of earlier events, `bit_set`, whose copies
-//!   share their chunks. "Saw" is a bit test, the closure of a `seen` a union.
-//! - **A state** is what is latest on each record key, `latest`, a map whose
-//!   versions share all but the path that changed. An event's own view is its widest
-//!   head's with what it lacks taken in: for a change made on top of the last, one
-//!   key. Roles, assignments, invites, definitions and keys are read off that map
-//!   by a `view`.
-//! - **Own views** depend on what an event saw alone, so they are worked out once, as
-//!   it is placed, and so is whether it is allowed.
-//! - **Strikes** are bit sets from each reduction, and back, between allowed events.
-//!   Which events are unstruck comes of the strongly connected components, found by
-//!   two searches that look for what isn't reached word by word (`strikes`): the
-//!   cost is that of the sets, however many strikes there are.
-//! - **Valid** events are worked out in `validity`. An event all of whose allowed
-//!   ancestors are valid sees the same state among the valid ones as on its own, so it
-//!   is valid unless struck, and nothing is kept for it twice. One that strikes nothing
-//!   placed before changes nothing placed before. When something struck before does
-//!   change, only what saw it is looked at again.
-//! - **`seenAs(seen)`** is a replay of its own, among what `seen` leads to. Nothing
-//!   outside strikes into it as a rule, and then it is `at(seen)`; else it starts from
-//!   what is known of the whole history, or of the last such set, and goes through
-//!   what differs (`seen`). Views are remembered up to a budget of bytes.
-//! - **`may`** asks about each role definition's author once for a question, with a
-//!   stack of its own (`may`). Invocations that the same grants fit are one question.
-//!   The answers are remembered: in own views they never change, among valid events
-//!   until what is valid does.
+//! - **Ancestors** are copy-on-write bit sets (`bit_set`). "Saw" is a bit test, and the closure of
+//!   a `seen` is a union.
+//! - **A state** is a persistent map from each record key to its latest events (`latest`). An
+//!   event's own view starts from the view of its head with the most ancestors and merges the
+//!   missing events. In a linear history that updates one key. A `view` derives roles, assignments,
+//!   invites, definitions and keys from the map.
+//! - **Own views** depend only on an event's ancestors. An event's own view, and whether it is
+//!   allowed there, are computed once when it is placed.
+//! - **Strikes** form a graph over the allowed events, stored as bit sets in both directions.
+//!   Kosaraju's algorithm finds its strongly connected components, which determine the unstruck
+//!   events (`strikes`). It scans a word at a time, so its cost does not depend on the number of
+//!   edges.
+//! - **Validity** is tracked in `validity`. If all allowed ancestors of an event are valid, the
+//!   event reuses its own view and is valid unless struck. A new event that strikes nothing cannot
+//!   affect earlier events. When the set of struck events changes, only the affected descendants
+//!   are re-evaluated.
+//! - **`seenAs(seen)`** is a separate replay over the closure of `seen`. Usually nothing outside
+//!   the closure strikes into it, and the result equals `at(seen)`. Otherwise the replay starts
+//!   from the whole history's validity or the previous such result, and re-evaluates the
+//!   differences (`seen`). Views are kept in an LRU cache with a byte budget.
+//! - **`may`** checks the author of each role definition once per invocation, using an explicit
+//!   stack (`may`). Invocations that fit the same grants share cached results. Results in own views
+//!   never change, and the others last until validity changes.
 //!
-//! Everything is metered ([`History::spent`]), and a replay can be left off when it has
-//! spent enough and gone on with later ([`History::advance`]).
+//! All work is metered ([`History::steps_spent`]), so a replay can be paused and resumed
+//! ([`History::advance`]).
 
 mod admission;
 mod arena;
-mod ask;
 mod bit_set;
 mod explain;
+mod interner;
 mod judge;
 mod key_due;
 mod latest;
 mod may;
-mod names;
+mod queries;
 mod refusal;
 mod replay;
 mod seen;
@@ -55,13 +52,13 @@ mod validity;
 mod view;
 mod work;
 
-/// An event's place in one replay: after all it saw.
-type Index = u32;
-/// A record key, numbered in one replay.
-type Key = u32;
+/// An event's position in this replay's topological order.
+type EventIndex = u32;
+/// An interned record key, local to this replay.
+type KeyIndex = u32;
 
 pub use admission::Admission;
-pub use explain::{Asked, HeldRole, JudgedIn, Place, Strike};
+pub use explain::{AssignedRole, EventExplanation, MemberStatus, Requirement, Strike};
 pub use judge::{Body, Judgement, Record, RecordInvocation, Step, Verdict};
 pub use refusal::{COMMANDS, Refusal};
 pub use replay::History;

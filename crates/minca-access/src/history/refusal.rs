@@ -1,14 +1,14 @@
-//! Why a change is refused in a state: the grant rule (03 §4.5).
+//! The grant rule: whether an event's root may make its change in a given state (03 §4.5).
 
 use std::collections::HashSet;
 
 use minca_record::json::{Object, Text, Value};
-use minca_record::required::{COLLECTION_DEFINE, RECORD_DELETE, RECORD_WRITE};
+use minca_record::requirement::{COLLECTION_DEFINE, RECORD_DELETE, RECORD_WRITE};
 use thiserror::Error;
 
-use super::arena::{Change, Placed};
+use super::arena::{Change, PlacedEvent};
+use super::interner::Name;
 use super::may::Invocation;
-use super::names::Name;
 use super::view::{DefinitionState, View};
 use super::work::Work;
 use crate::event::Kind;
@@ -23,7 +23,7 @@ pub(super) const SPACE_RELAYS: &str = "/space/relays";
 pub(super) const SPACE_KEEPERS: &str = "/space/keepers";
 pub(super) const SPACE_SUCCEED: &str = "/space/succeed";
 
-/// The commands that peers check (03 §2.3). A grant may name any other, for an app's own use.
+/// The commands that peers check (03 §2.3). Grants may also name application-defined commands.
 pub const COMMANDS: [&str; 11] = [
     RECORD_WRITE,
     RECORD_DELETE,
@@ -38,19 +38,19 @@ pub const COMMANDS: [&str; 11] = [
     SPACE_SUCCEED,
 ];
 
-/// What of 03 §4.5 a change fails.
+/// The rule of 03 §4.5 that a change violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 pub enum Refusal {
-    /// No role of its author's holds the command with these arguments.
+    /// None of the author's roles holds the command with these arguments.
     #[error("no role of the author grants this change")]
     NotGranted,
-    /// `did` is a role.
+    /// The assignee is a role rather than an account.
     #[error("roles can only be assigned to accounts, not to roles")]
     TargetIsRole,
-    /// A join takes the role.
+    /// A join has `assigned: false`.
     #[error("a join cannot unassign a role")]
     JoinUnassigns,
-    /// A join by another than the account that joins.
+    /// A join's author is not the joining account.
     #[error("an account cannot join on behalf of another")]
     JoinForAnother,
     /// There is no such invite.
@@ -59,34 +59,34 @@ pub enum Refusal {
     /// The invite is closed.
     #[error("the invite is closed")]
     InviteClosed,
-    /// The invite is to another role.
+    /// The invite grants a different role.
     #[error("the invite is for a different role")]
-    InviteRole,
-    /// The account has the role already.
+    InviteRoleMismatch,
+    /// The account already has the role.
     #[error("the account already has the role")]
     AlreadyHeld,
-    /// The account doesn't have the role.
+    /// The account does not have the role.
     #[error("the account does not have the role")]
     NotHeld,
     /// There is no such role.
     #[error("there is no such role")]
     RoleUnknown,
-    /// Who opened the invite may not assign its role to who joins.
+    /// An opener of the invite may not assign its role to the joining account.
     #[error("the invite's creator is not allowed to assign the role to this account")]
     OpenerNotGranted,
-    /// Nobody else changes what a founder is.
+    /// Only a founder itself can change its roles or membership.
     #[error("a founder cannot be removed or have its roles changed by another account")]
     TargetIsFounder,
-    /// Who is to be removed is no member.
+    /// The account to remove is not a member.
     #[error("the account is not a member")]
     TargetNotMember,
-    /// Its author is no member.
+    /// The author is not a member.
     #[error("the author is not a member")]
     NotMember,
-    /// Only a founder steps down, and only itself.
+    /// The author of a stepdown is not the founder that it names.
     #[error("only a founder can step down, and only on its own behalf")]
     NotFounder,
-    /// The definition is contested, and its author may not define it.
+    /// The collection's definition is contested, and the author lacks `/collection/define` for it.
     #[error(
         "the collection has conflicting definitions, and no role of the author allows defining it"
     )]
@@ -97,20 +97,20 @@ pub enum Refusal {
     /// A public space has no keys.
     #[error("a public space has no keys")]
     PublicSpace,
-    /// The key's id or its read key was one before.
+    /// The key id or read key has been used before.
     #[error("the space has already used this key or its read key")]
     KeyUsed,
-    /// The list of relays does not check out.
+    /// The relay list is invalid.
     #[error("the list of relays is invalid")]
-    Relays,
-    /// The list of keepers does not check out.
+    InvalidRelays,
+    /// The keeper list is invalid.
     #[error("the list of keepers is invalid")]
-    Keepers,
+    InvalidKeepers,
 }
 
 impl Refusal {
-    /// One word for it, for programs.
-    pub fn word(self) -> &'static str {
+    /// A stable machine-readable name.
+    pub fn as_str(self) -> &'static str {
         match self {
             Refusal::NotGranted => "not-granted",
             Refusal::TargetIsRole => "target-is-role",
@@ -118,7 +118,7 @@ impl Refusal {
             Refusal::JoinForAnother => "join-for-another",
             Refusal::InviteUnknown => "invite-unknown",
             Refusal::InviteClosed => "invite-closed",
-            Refusal::InviteRole => "invite-role",
+            Refusal::InviteRoleMismatch => "invite-role",
             Refusal::AlreadyHeld => "already-held",
             Refusal::NotHeld => "not-held",
             Refusal::RoleUnknown => "role-unknown",
@@ -131,25 +131,24 @@ impl Refusal {
             Refusal::DefinitionUnknown => "definition-unknown",
             Refusal::PublicSpace => "public-space",
             Refusal::KeyUsed => "key-used",
-            Refusal::Relays => "relays",
-            Refusal::Keepers => "keepers",
+            Refusal::InvalidRelays => "relays",
+            Refusal::InvalidKeepers => "keepers",
         }
     }
 }
 
-/// `refusal(e, S)` of 03 §4.5: why the event's root may not make the change in the
-/// state, or `None` if it may.
-pub(super) fn refusal(view: View<'_>, event: &Placed, work: &mut Work) -> Option<Refusal> {
+/// `refusal(e, S)` from 03 §4.5. Returns `None` if the event's root may make the change in `view`.
+pub(super) fn refusal(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Option<Refusal> {
     check(view, event, work).err()
 }
 
-fn check(view: View<'_>, event: &Placed, work: &mut Work) -> Result<(), Refusal> {
+fn check(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Result<(), Refusal> {
     let account = event.root;
     work.spent += 1;
     match &event.change {
         Change::Role { role, .. } => {
             let arguments = Object::from([("role", view.text(*role).clone())]);
-            granted(view, account, ROLE_DEFINE, &arguments, work)
+            check_command(view, account, ROLE_DEFINE, &arguments, work)
         }
         Change::Assign {
             did,
@@ -161,8 +160,8 @@ fn check(view: View<'_>, event: &Placed, work: &mut Work) -> Result<(), Refusal>
                 return Err(Refusal::TargetIsRole);
             }
             let assignment = Assignment {
-                by: account,
-                did: *did,
+                author: account,
+                target: *did,
                 role: *role,
             };
             match via_invite {
@@ -198,18 +197,18 @@ fn check(view: View<'_>, event: &Placed, work: &mut Work) -> Result<(), Refusal>
         }
         Change::Key => check_key(view, event, work),
         Change::Relays => {
-            granted(view, account, SPACE_RELAYS, &Object::new(), work)?;
+            check_command(view, account, SPACE_RELAYS, &Object::new(), work)?;
             match &event.event.kind {
                 Kind::Relays { relays } if check_relays(relays).is_ok() => Ok(()),
-                _ => Err(Refusal::Relays),
+                _ => Err(Refusal::InvalidRelays),
             }
         }
-        // What its list must pass it passed to be an event at all.
-        Change::Keepers => granted(view, account, SPACE_KEEPERS, &Object::new(), work),
+        // The list was validated when the event was parsed.
+        Change::Keepers => check_command(view, account, SPACE_KEEPERS, &Object::new(), work),
     }
 }
 
-fn granted(
+fn check_command(
     view: View<'_>,
     account: Name,
     cmd: &str,
@@ -217,8 +216,8 @@ fn granted(
     work: &mut Work,
 ) -> Result<(), Refusal> {
     let invocation = Invocation::new(cmd, arguments);
-    let may = view.may(account, invocation, work);
-    may.then_some(()).ok_or(Refusal::NotGranted)
+    let is_allowed = view.may(account, invocation, work);
+    is_allowed.then_some(()).ok_or(Refusal::NotGranted)
 }
 
 fn check_member(view: View<'_>, account: Name, work: &mut Work) -> Result<(), Refusal> {
@@ -226,7 +225,7 @@ fn check_member(view: View<'_>, account: Name, work: &mut Work) -> Result<(), Re
     is_member.then_some(()).ok_or(Refusal::NotMember)
 }
 
-/// The arguments of assigning, unassigning and removing (03 §2.3).
+/// Builds the arguments of `/role/assign`, `/role/unassign` or `/member/remove` (03 §2.3).
 pub(super) fn target_arguments(
     view: View<'_>,
     role: Option<Name>,
@@ -244,16 +243,16 @@ pub(super) fn target_arguments(
     arguments
 }
 
-/// An assignment, joining or unassignment.
+/// An assignment, join or unassignment.
 struct Assignment {
-    by: Name,
-    did: Name,
+    author: Name,
+    target: Name,
     role: Name,
 }
 
 impl Assignment {
     fn check_join(&self, view: View<'_>, invite: Name, work: &mut Work) -> Result<(), Refusal> {
-        if self.by != self.did {
+        if self.author != self.target {
             return Err(Refusal::JoinForAnother);
         }
         let invite = view.invite(invite).ok_or(Refusal::InviteUnknown)?;
@@ -261,28 +260,28 @@ impl Assignment {
             return Err(Refusal::InviteClosed);
         }
         if invite.role != self.role {
-            return Err(Refusal::InviteRole);
+            return Err(Refusal::InviteRoleMismatch);
         }
-        if view.holds(self.did, self.role, work) {
+        if view.has_role(self.target, self.role, work) {
             return Err(Refusal::AlreadyHeld);
         }
         if !view.role_exists(self.role) {
             return Err(Refusal::RoleUnknown);
         }
-        let roles = view.roles_of(self.did, work);
+        let roles = view.roles_of(self.target, work);
         let mut openers: Vec<Name> = invite
-            .by
+            .latest_events
             .iter()
             .map(|opening| view.arena.event(*opening).root)
             .collect();
         openers.sort_unstable();
         openers.dedup();
-        // What is asked of an opener is the same for all but who joins, and so is the answer
-        // for all that have the same roles.
-        let mut asked = HashSet::new();
+        // The arguments differ only in `self`, so openers with the same `self` and roles need only
+        // one check.
+        let mut checked = HashSet::new();
         for opener in openers {
-            let is_self = opener == self.did;
-            if !view.is_founder(opener) && !asked.insert((is_self, view.roles_of(opener, work))) {
+            let is_self = opener == self.target;
+            if !view.is_founder(opener) && !checked.insert((is_self, view.roles_of(opener, work))) {
                 continue;
             }
             let arguments = target_arguments(view, Some(self.role), is_self, &roles);
@@ -300,8 +299,8 @@ impl Assignment {
     }
 
     fn check_unassign(&self, view: View<'_>, work: &mut Work) -> Result<(), Refusal> {
-        let is_held = view.holds(self.did, self.role, work);
-        if self.by == self.did {
+        let is_held = view.has_role(self.target, self.role, work);
+        if self.author == self.target {
             return is_held.then_some(()).ok_or(Refusal::NotHeld);
         }
         self.check_target(view)?;
@@ -312,7 +311,7 @@ impl Assignment {
     }
 
     fn check_target(&self, view: View<'_>) -> Result<(), Refusal> {
-        if self.by != self.did && view.is_founder(self.did) {
+        if self.author != self.target && view.is_founder(self.target) {
             return Err(Refusal::TargetIsFounder);
         }
         let exists = view.role_exists(self.role);
@@ -320,14 +319,14 @@ impl Assignment {
     }
 
     fn check_granted(&self, view: View<'_>, cmd: &str, work: &mut Work) -> Result<(), Refusal> {
-        if view.is_founder(self.by) {
+        if view.is_founder(self.author) {
             return Ok(());
         }
-        let roles = view.roles_of(self.did, work);
-        let arguments = target_arguments(view, Some(self.role), self.by == self.did, &roles);
+        let roles = view.roles_of(self.target, work);
+        let arguments = target_arguments(view, Some(self.role), self.author == self.target, &roles);
         let invocation = Invocation::new(cmd, &arguments);
-        let may = view.may(self.by, invocation, work);
-        may.then_some(()).ok_or(Refusal::NotGranted)
+        let is_allowed = view.may(self.author, invocation, work);
+        is_allowed.then_some(()).ok_or(Refusal::NotGranted)
     }
 }
 
@@ -344,11 +343,11 @@ fn check_remove(view: View<'_>, account: Name, did: Name, work: &mut Work) -> Re
     let roles = view.roles_of(did, work);
     let arguments = target_arguments(view, None, false, &roles);
     let invocation = Invocation::new(MEMBER_REMOVE, &arguments);
-    let may = view.may(account, invocation, work);
-    may.then_some(()).ok_or(Refusal::NotGranted)
+    let is_allowed = view.may(account, invocation, work);
+    is_allowed.then_some(()).ok_or(Refusal::NotGranted)
 }
 
-/// Whoever may, and any member where no member may.
+/// Requires `/space/succeed`. If no member holds it, any member may name a successor.
 fn check_succeed(view: View<'_>, account: Name, work: &mut Work) -> Result<(), Refusal> {
     check_member(view, account, work)?;
     let arguments = Object::new();
@@ -359,17 +358,17 @@ fn check_succeed(view: View<'_>, account: Name, work: &mut Work) -> Result<(), R
     if view.founders().next().is_some() {
         return Err(Refusal::NotGranted);
     }
-    // A member may exactly when a role it holds does, so the roles are asked, each once.
+    // A member holds the command exactly if one of its roles does, so check each role once.
     let members = view.members(work);
     let roles = members.iter().map(|member| view.roles_of(*member, work));
     let mut roles: Vec<Name> = roles.collect::<Vec<_>>().concat();
     roles.sort_unstable();
     roles.dedup();
-    let some_may = view.any_role_holds(roles, invocation, work);
-    (!some_may).then_some(()).ok_or(Refusal::NotGranted)
+    let any_member_may = view.any_role_holds(roles, invocation, work);
+    (!any_member_may).then_some(()).ok_or(Refusal::NotGranted)
 }
 
-/// `assigns(x)`: whether the account may open or close invites to a role.
+/// `assigns(x)` from 03 §4.5: whether the account may open or close invites to a role.
 fn check_assigns(
     view: View<'_>,
     account: Name,
@@ -380,7 +379,7 @@ fn check_assigns(
         return Err(Refusal::RoleUnknown);
     }
     let arguments = target_arguments(view, Some(role), false, &[]);
-    granted(view, account, ROLE_ASSIGN, &arguments, work)
+    check_command(view, account, ROLE_ASSIGN, &arguments, work)
 }
 
 fn check_definition(
@@ -390,7 +389,7 @@ fn check_definition(
     work: &mut Work,
 ) -> Result<(), Refusal> {
     let arguments = Object::from([("collection", view.text(name).clone())]);
-    if granted(view, account, COLLECTION_DEFINE, &arguments, work).is_ok() {
+    if check_command(view, account, COLLECTION_DEFINE, &arguments, work).is_ok() {
         return Ok(());
     }
     match view.definition(name, work) {
@@ -403,23 +402,24 @@ fn check_definition(
     }
 }
 
-fn check_key(view: View<'_>, event: &Placed, work: &mut Work) -> Result<(), Refusal> {
+fn check_key(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Result<(), Refusal> {
     let Some(first) = &view.arena.first_key else {
         return Err(Refusal::PublicSpace);
     };
-    granted(view, event.root, KEY_CHANGE, &Object::new(), work)?;
-    let Some(new) = key_of(event) else {
+    check_command(view, event.root, KEY_CHANGE, &Object::new(), work)?;
+    let Some(new) = key_change_fields(event) else {
         return Err(Refusal::KeyUsed);
     };
     let is_new = |(key_id, read_key): (&Text, &Text)| *key_id != *new.0 && *read_key != *new.1;
     let changes = view.key_changes(work);
     let mut changes = changes.into_iter().map(|change| view.arena.event(change));
-    let is_new = is_new((&first.0, &first.1)) && changes.all(|it| key_of(it).is_none_or(is_new));
+    let is_new = is_new((&first.0, &first.1))
+        && changes.all(|change| key_change_fields(change).is_none_or(is_new));
     is_new.then_some(()).ok_or(Refusal::KeyUsed)
 }
 
 /// The key id and read key of a key change.
-pub(super) fn key_of(event: &Placed) -> Option<(&Text, &Text)> {
+pub(super) fn key_change_fields(event: &PlacedEvent) -> Option<(&Text, &Text)> {
     match &event.event.kind {
         Kind::Key { key_id, read_key } => Some((key_id, read_key)),
         _ => None,

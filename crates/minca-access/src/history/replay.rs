@@ -1,4 +1,5 @@
-//! The history itself: taking events in, and working out what they come to.
+//! [`History`]: queues incoming events, places them in topological order and keeps the current
+//! state up to date.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -10,107 +11,111 @@ use minca_record::json::Text;
 
 use super::arena::{Arena, Change, founding_definitions};
 use super::bit_set::BitSet;
-use super::names::{ByName, Name};
+use super::interner::{Name, NameMap};
 use super::refusal::refusal;
-use super::seen::{Of, Remembered, SeenView, closure, heads_of};
+use super::seen::{HistoryRef, SeenView, ViewCache, closure, resolve_heads};
 use super::snapshot::RoleState;
-use super::state::State;
-use super::strikes::{Reach, Struck};
-use super::validity::{Lens, Revalidation, Validity};
+use super::state::MergedState;
+use super::strikes::{StrikeIndex, StruckSet};
+use super::validity::{Revalidation, Validity, ViewMode};
 use super::view::View;
 use super::work::Work;
-use super::{Index, snapshot};
+use super::{EventIndex, snapshot};
 use crate::event::{Event, Kind};
 
-/// Bytes of views remembered, unless said otherwise.
-const REMEMBERED_BYTES: usize = 4 << 20;
+/// The default budget of the view cache.
+const DEFAULT_VIEW_CACHE_BYTES: usize = 4 << 20;
 
-/// A space's access history: its constitution and the events held.
+/// A space's access history: its constitution and all events added so far.
 #[derive(Debug)]
 pub struct History {
     pub(super) arena: Arena,
-    pub(super) reach: Reach,
-    pub(super) founding: Vec<(Text, RoleState)>,
+    pub(super) strike_index: StrikeIndex,
+    pub(super) founding_roles: Vec<(Text, RoleState)>,
 
-    /// Events all of whose `seen` is placed or before them here.
+    /// Events that are ready to be placed, in topological order.
     pub(super) ready: VecDeque<Arc<Event>>,
     ready_ids: HashSet<ContentId>,
-    /// Events whose `seen` names what isn't held, or waits, or themselves.
-    pub(super) waiting: HashMap<ContentId, Waiting>,
-    /// By the id they miss.
+    /// Events whose `seen` names a missing event, a waiting event or the event itself.
+    pub(super) waiting: HashMap<ContentId, WaitingEvent>,
+    /// Maps each missing id to the events that wait for it.
     waiting_for: HashMap<ContentId, Vec<ContentId>>,
-    /// Accounts that any event held assigns a role, and keys that any invite names.
-    pub(super) named: ByName<()>,
-    pub(super) known_invites: ByName<()>,
+    /// The accounts that any added event assigns a role, and the keys of all added invites.
+    pub(super) named: NameMap<()>,
+    pub(super) known_invites: NameMap<()>,
 
-    /// What is valid of the first `settled` events placed.
-    pub(super) whole: Validity,
-    settled: Index,
-    /// Whether an event was placed since that bears on earlier ones.
+    /// The validity of the first `settled_count` placed events.
+    pub(super) validity: Validity,
+    settled_count: EventIndex,
+    /// Whether a newly placed event affects earlier ones, so that `validity` must be recomputed.
     is_stale: bool,
     revalidation: Option<Revalidation>,
     revision: u64,
     /// The heads and the current state.
-    pub(super) heads: Vec<Index>,
-    pub(super) current: State,
+    pub(super) heads: Vec<EventIndex>,
+    pub(super) current: MergedState,
     pub(super) key_due: Option<bool>,
 
-    remembered: Remembered,
+    view_cache: ViewCache,
     pub(super) work: Work,
 }
 
-/// An event that waits.
+/// An event that cannot be placed yet.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingEvent {
     event: Arc<Event>,
-    /// Ids it waits for, each once.
+    /// The number of distinct ids that it still waits for.
     missing: usize,
 }
 
 impl History {
-    /// The history of a space before anything happened.
+    /// Creates an empty history.
     pub fn new(constitution: &Constitution) -> History {
-        History::with_budget(constitution, REMEMBERED_BYTES)
+        History::with_cache_budget(constitution, DEFAULT_VIEW_CACHE_BYTES)
     }
 
-    /// One that remembers views of records' `seen` up to so many bytes.
-    pub fn with_budget(constitution: &Constitution, remembered_bytes: usize) -> History {
+    /// Creates an empty history whose view cache is limited to `cache_bytes`.
+    pub fn with_cache_budget(constitution: &Constitution, cache_bytes: usize) -> History {
         let mut arena = Arena::new(constitution);
         let mut work = Work::default();
-        let mut named = ByName::default();
-        let assigned = constitution.assigned().iter().map(|one| &one.account);
+        let mut named = NameMap::default();
+        let assigned = constitution
+            .assigned()
+            .iter()
+            .map(|assignment| &assignment.account);
         for account in constitution.founders().iter().chain(assigned) {
-            *named.entry(arena.names.of(account)) = Some(());
+            *named.entry(arena.names.intern(account)) = Some(());
         }
         History {
-            current: State::start(arena.founders.len()),
-            founding: founding_definitions(constitution),
+            current: MergedState::start(arena.founders.len()),
+            founding_roles: founding_definitions(constitution),
             named,
             arena,
-            reach: Reach::default(),
+            strike_index: StrikeIndex::default(),
             ready: VecDeque::new(),
             ready_ids: HashSet::new(),
             waiting: HashMap::new(),
             waiting_for: HashMap::new(),
-            known_invites: ByName::default(),
-            whole: Validity::new(&mut work),
-            settled: 0,
+            known_invites: NameMap::default(),
+            validity: Validity::new(&mut work),
+            settled_count: 0,
             is_stale: false,
             revalidation: None,
             revision: 0,
             heads: Vec::new(),
             key_due: None,
-            remembered: Remembered::new(remembered_bytes),
+            view_cache: ViewCache::new(cache_bytes),
             work,
         }
     }
 
-    /// Takes an event in; false if one with its id is held. Cheap: what it comes to is
-    /// worked out by [`History::advance`], or when it is first asked for.
+    /// Queues an event, or returns false if its id is already present.
+    ///
+    /// This is cheap. The event is evaluated by [`History::advance`] or by the next query.
     pub fn add(&mut self, event: impl Into<Arc<Event>>) -> bool {
         let event = event.into();
         let id = event.id;
-        if self.holds(&id) {
+        if self.contains(&id) {
             return false;
         }
         match &event.kind {
@@ -119,10 +124,10 @@ impl History {
                 assigned: true,
                 ..
             } => {
-                *self.named.entry(self.arena.names.of(did)) = Some(());
+                *self.named.entry(self.arena.names.intern(did)) = Some(());
             }
             Kind::Invite { invite_key, .. } => {
-                let invite = self.arena.names.of(invite_key);
+                let invite = self.arena.names.intern(invite_key);
                 *self.known_invites.entry(invite) = Some(());
             }
             _ => {}
@@ -141,23 +146,24 @@ impl History {
             self.waiting_for.entry(*seen).or_default().push(id);
         }
         let missing = missing.len();
-        self.waiting.insert(id, Waiting { event, missing });
+        self.waiting.insert(id, WaitingEvent { event, missing });
         true
     }
 
-    /// Whether an event with this id is held, waiting or not.
-    pub fn holds(&self, id: &ContentId) -> bool {
+    /// Whether an event with this id has been added, even if it is waiting.
+    pub fn contains(&self, id: &ContentId) -> bool {
         self.arena.by_id.contains_key(id)
             || self.ready_ids.contains(id)
             || self.waiting.contains_key(id)
     }
 
-    /// Whether `seen` may name it: it is the space's id, or a held event that doesn't wait.
+    /// Whether a `seen` entry is satisfied: it is the space id, or an added event that is not
+    /// waiting.
     pub(super) fn is_placeable(&self, id: &ContentId) -> bool {
         *id == self.arena.space || self.arena.by_id.contains_key(id) || self.ready_ids.contains(id)
     }
 
-    /// Lines an event up to be placed, and after it those that waited for it alone.
+    /// Queues an event for placement, followed by all events that it unblocks.
     fn make_ready(&mut self, event: Arc<Event>) {
         let mut next = vec![event];
         while let Some(event) = next.pop() {
@@ -178,9 +184,8 @@ impl History {
         }
     }
 
-    /// Works out what the events come to, until about `fuel` steps are spent
-    /// ([`History::spent`]) or there is nothing left to do. True in the second case.
-    /// It oversteps by no more than what one event takes.
+    /// Runs the replay for about `fuel` steps ([`History::steps_spent`]). Returns true if no work
+    /// remains. May exceed `fuel` by the cost of one event.
     pub fn advance(&mut self, fuel: u64) -> bool {
         let limit = self.work.spent.saturating_add(fuel);
         loop {
@@ -194,7 +199,7 @@ impl History {
         }
     }
 
-    /// Whether nothing is left to work out.
+    /// Whether the replay has no pending work.
     pub fn is_settled(&self) -> bool {
         self.ready.is_empty() && !self.is_stale && self.revalidation.is_none()
     }
@@ -203,23 +208,23 @@ impl History {
         self.advance(u64::MAX);
     }
 
-    /// Steps spent so far. A step is a lookup, a word of a set, or a statement of a
-    /// policy judged for one value.
-    pub fn spent(&self) -> u64 {
+    /// The number of steps spent so far. A step is one lookup, one word of a bit set, or one policy
+    /// statement evaluated against one value.
+    pub fn steps_spent(&self) -> u64 {
         self.work.spent
     }
 
-    /// About how many bytes the views remembered take.
-    pub fn remembered_bytes(&self) -> usize {
-        self.remembered.bytes()
+    /// The approximate size of the view cache in bytes.
+    pub fn cache_bytes(&self) -> usize {
+        self.view_cache.bytes()
     }
 
-    /// How many events are held: placed, and waiting.
+    /// The number of events added, including waiting ones.
     pub fn len(&self) -> usize {
         self.arena.events.len() + self.ready.len() + self.waiting.len()
     }
 
-    /// Whether no event is held.
+    /// Whether no events have been added.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -227,7 +232,7 @@ impl History {
     fn step(&mut self) {
         if let Some(revalidation) = &mut self.revalidation {
             if let Some(validity) = revalidation.step(&self.arena, &mut self.work) {
-                self.revalidated(validity);
+                self.finish_revalidation(validity);
             }
             return;
         }
@@ -237,45 +242,47 @@ impl History {
         }
     }
 
-    /// Places an event: works out its own view, whether it is allowed there, and whom
-    /// it strikes.
+    /// Places an event: computes its own view, whether it is allowed there and what it strikes.
     fn place(&mut self, event: Arc<Event>) {
         self.ready_ids.remove(&event.id);
-        let Ok(heads) = heads_of(&self.arena, &event.seen) else {
+        let Ok(heads) = resolve_heads(&self.arena, &event.seen) else {
             return;
         };
         let work = &mut self.work;
         let mut placed = self.arena.prepare(event, heads);
-        work.spent += placed.saw.words() * (1 + placed.heads.len() as u64);
+        work.spent += placed.ancestors.words() * (1 + placed.heads.len() as u64);
         let arena = &self.arena;
-        placed.own = State::merged(arena, Lens::Own, &placed.heads, &placed.saw, work);
+        placed.own_view =
+            MergedState::merge(arena, ViewMode::Own, &placed.heads, &placed.ancestors, work);
         let view = View {
             arena,
-            lens: Lens::Own,
-            state: &placed.own,
-            scope: Some(&placed.saw),
+            mode: ViewMode::Own,
+            state: &placed.own_view,
+            scope: Some(&placed.ancestors),
         };
         placed.refusal = refusal(view, &placed, work);
         let is_allowed = placed.refusal.is_none();
-        let index = self.arena.put(placed);
-        let bears_on_others =
-            is_allowed && self.reach.take_in(&mut self.arena, index, &mut work.spent);
-        self.is_stale |= bears_on_others;
+        let index = self.arena.push(placed);
+        let affects_earlier = is_allowed
+            && self
+                .strike_index
+                .insert(&mut self.arena, index, &mut work.spent);
+        self.is_stale |= affects_earlier;
         if !self.is_stale {
-            self.whole.extend(&self.arena, index, work);
-            self.settled = index + 1;
-            self.came_to_count(index);
+            self.validity.extend(&self.arena, index, work);
+            self.settled_count = index + 1;
+            self.apply_to_current(index);
         }
     }
 
-    /// Notes the last event placed, which changed nothing of the others.
-    fn came_to_count(&mut self, index: Index) {
+    /// Updates the current state and heads for a newly placed event that affects no earlier event.
+    fn apply_to_current(&mut self, index: EventIndex) {
         self.key_due = None;
-        if !self.whole.valid.contains(index) {
+        if !self.validity.valid.contains(index) {
             return;
         }
         let arena = &self.arena;
-        self.current.take_in(arena, vec![index], &mut self.work);
+        self.current.apply(arena, vec![index], &mut self.work);
         if is_head_kind(&arena.event(index).change) {
             self.heads.retain(|head| !arena.saw(index, *head));
             self.heads.push(index);
@@ -284,11 +291,12 @@ impl History {
 
     fn begin_revalidation(&mut self) {
         self.is_stale = false;
-        let all: BitSet = (0..self.arena.events.len() as Index).collect();
-        let known: BitSet = (0..self.settled).collect();
+        let all: BitSet = (0..self.arena.events.len() as EventIndex).collect();
+        let known: BitSet = (0..self.settled_count).collect();
         self.work.spent += all.len() as u64 / 8;
-        let struck = Struck::among(&self.arena, &self.reach, &all, &mut self.work.spent);
-        let validity = std::mem::take(&mut self.whole);
+        let struck =
+            StruckSet::resolve(&self.arena, &self.strike_index, &all, &mut self.work.spent);
+        let validity = std::mem::take(&mut self.validity);
         self.revalidation = Some(Revalidation::new(
             validity,
             known,
@@ -298,124 +306,129 @@ impl History {
         ));
     }
 
-    fn revalidated(&mut self, validity: Validity) {
+    fn finish_revalidation(&mut self, validity: Validity) {
         self.revalidation = None;
-        self.whole = validity;
-        self.settled = self.arena.events.len() as Index;
+        self.validity = validity;
+        self.settled_count = self.arena.events.len() as EventIndex;
         self.revision += 1;
         self.key_due = None;
         let mut covered = BitSet::default();
         let mut heads = Vec::new();
-        let valid: Vec<Index> = self.whole.valid.iter().collect();
+        let valid: Vec<EventIndex> = self.validity.valid.iter().collect();
         for index in valid.into_iter().rev() {
             let event = self.arena.event(index);
             if is_head_kind(&event.change) && !covered.contains(index) {
-                covered.unite(&event.saw);
+                covered.union_with(&event.ancestors);
                 heads.push(index);
             }
         }
-        let saw = closure(&self.arena, &heads);
-        let lens = Lens::Among(&self.whole);
-        self.current = State::merged(&self.arena, lens, &heads, &saw, &mut self.work);
+        let ancestors = closure(&self.arena, &heads);
+        let mode = ViewMode::Valid(&self.validity);
+        self.current = MergedState::merge(&self.arena, mode, &heads, &ancestors, &mut self.work);
         self.heads = heads;
     }
 
-    /// The view of what these heads, none of which saw another, are and saw.
-    pub(super) fn seen(&mut self, heads: &[Index]) -> Arc<SeenView> {
-        let of = Of {
+    /// Returns the cached view of `heads` and their ancestors. The heads must be mutually
+    /// concurrent.
+    pub(super) fn seen_view(&mut self, heads: &[EventIndex]) -> Arc<SeenView> {
+        let history = HistoryRef {
             arena: &self.arena,
-            reach: &self.reach,
-            whole: &self.whole,
+            strike_index: &self.strike_index,
+            validity: &self.validity,
             revision: self.revision,
         };
-        self.remembered.view(of, heads, &mut self.work)
+        self.view_cache.get_or_build(history, heads, &mut self.work)
     }
 
-    /// Asks something of `at(seen, within)`.
+    /// Runs `query` against `at(seen, within)`.
     pub(super) fn at_within<T>(
         &mut self,
-        heads: Vec<Index>,
-        within: Vec<Index>,
-        ask: impl FnOnce(View<'_>, &mut Work) -> T,
+        heads: Vec<EventIndex>,
+        within: Vec<EventIndex>,
+        query: impl FnOnce(View<'_>, &mut Work) -> T,
     ) -> T {
-        let both = super::seen::without_seen(&self.arena, [&heads[..], &within].concat());
-        let both = self.seen(&both);
+        let both = super::seen::minimal_heads(&self.arena, [&heads[..], &within].concat());
+        let both = self.seen_view(&both);
         let scope = closure(&self.arena, &heads);
-        let lens = Lens::Among(both.alone(&self.whole));
-        let state = State::merged(&self.arena, lens, &heads, &scope, &mut self.work);
+        let mode = ViewMode::Valid(both.isolated_validity(&self.validity));
+        let state = MergedState::merge(&self.arena, mode, &heads, &scope, &mut self.work);
         let view = View {
             arena: &self.arena,
-            lens,
+            mode,
             state: &state,
             scope: Some(&scope),
         };
-        ask(view, &mut self.work)
+        query(view, &mut self.work)
     }
 
     pub(super) fn current_view(&self) -> View<'_> {
-        View::bare(&self.arena, Lens::Among(&self.whole), &self.current)
+        View::unscoped(&self.arena, ViewMode::Valid(&self.validity), &self.current)
     }
 
     /// The current state: the merge of the valid events.
     pub fn current(&mut self) -> snapshot::State {
-        let key_due = self.key_is_due();
-        let view = View::bare(&self.arena, Lens::Among(&self.whole), &self.current);
-        snapshot::State::of(view, &self.founding, key_due, &mut self.work)
+        let key_due = self.is_key_due();
+        let view = View::unscoped(&self.arena, ViewMode::Valid(&self.validity), &self.current);
+        snapshot::State::from_view(view, &self.founding_roles, key_due, &mut self.work)
     }
 
-    /// The state a record is judged by (03 §4.6).
+    /// `at(seen, within)`: the state that a record is judged by (03 §4.6).
     ///
     /// # Errors
-    /// The ids named that are missing or wait.
+    /// The given ids that are missing or waiting.
     pub fn at(
         &mut self,
         seen: &[ContentId],
         within: Option<&[ContentId]>,
     ) -> Result<snapshot::State, Vec<ContentId>> {
         self.settle();
-        let heads = heads_of(&self.arena, seen)?;
-        let within = within.map(|within| heads_of(&self.arena, within));
+        let heads = resolve_heads(&self.arena, seen)?;
+        let within = within.map(|within| resolve_heads(&self.arena, within));
         let within = within.transpose()?;
-        let founding = self.founding.clone();
-        // To cite from what saw nothing is still to cite from somewhere.
+        let founding_roles = self.founding_roles.clone();
+        // An empty `within` is not the same as an absent one.
         let Some(within) = within else {
-            let seen = self.seen(&heads);
-            let view = seen.at(&self.arena, &self.whole);
-            return Ok(snapshot::State::of(view, &founding, false, &mut self.work));
+            let seen = self.seen_view(&heads);
+            let view = seen.at(&self.arena, &self.validity);
+            return Ok(snapshot::State::from_view(
+                view,
+                &founding_roles,
+                false,
+                &mut self.work,
+            ));
         };
         Ok(self.at_within(heads, within, |view, work| {
-            snapshot::State::of(view, &founding, false, work)
+            snapshot::State::from_view(view, &founding_roles, false, work)
         }))
     }
 
-    /// The state as a record's writer saw it (03 §4.6).
+    /// `seenAs(seen)`: the state as a record's writer saw it (03 §4.6).
     ///
     /// # Errors
-    /// The ids named that are missing or wait.
+    /// The ids in `seen` that are missing or waiting.
     pub fn seen_as(&mut self, seen: &[ContentId]) -> Result<snapshot::State, Vec<ContentId>> {
         self.settle();
-        let heads = heads_of(&self.arena, seen)?;
-        let seen = self.seen(&heads);
-        let view = seen.seen_as(&self.arena, &self.whole);
-        Ok(snapshot::State::of(
+        let heads = resolve_heads(&self.arena, seen)?;
+        let seen = self.seen_view(&heads);
+        let view = seen.seen_as(&self.arena, &self.validity);
+        Ok(snapshot::State::from_view(
             view,
-            &self.founding,
+            &self.founding_roles,
             false,
             &mut self.work,
         ))
     }
 
-    /// Whether an account is a member, and so a reader, in the current state.
+    /// Whether an account is a member, and therefore a reader, in the current state.
     pub fn is_member(&mut self, account: &Did) -> bool {
         self.settle();
-        let view = View::bare(&self.arena, Lens::Among(&self.whole), &self.current);
-        let account: Option<Name> = self.arena.names.known_did(account);
+        let view = View::unscoped(&self.arena, ViewMode::Valid(&self.validity), &self.current);
+        let account: Option<Name> = self.arena.names.get_did(account);
         account.is_some_and(|account| view.is_member(account, &mut self.work))
     }
 }
 
-/// Whether an event of this kind may be a head: not a revoke nor a fork proof, of
-/// which anyone may make any number.
+/// Revokes and fork proofs are never heads, because any member can create any number of them.
 fn is_head_kind(change: &Change) -> bool {
     !matches!(change, Change::Revoke { .. } | Change::Fork { .. })
 }

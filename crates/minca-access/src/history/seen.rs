@@ -1,90 +1,95 @@
-//! What a record's writer saw, and what of it counts: `seenAs(seen)` and
-//! `at(seen)` (03 §4.6).
+//! Computes and caches the two views that a record is judged in: `seenAs(seen)` and `at(seen)` (03
+//! §4.6).
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 
-use super::Index;
+use super::EventIndex;
 use super::arena::Arena;
 use super::bit_set::BitSet;
-use super::state::State;
-use super::strikes::{Reach, Struck};
-use super::validity::{Lens, Revalidation, Validity};
+use super::state::MergedState;
+use super::strikes::{StrikeIndex, StruckSet};
+use super::validity::{Revalidation, Validity, ViewMode};
 use super::view::View;
 use super::work::Work;
 
-/// What was seen, with the two states a record is judged by.
+/// The closure of one `seen` and the two states derived from it.
 #[derive(Debug)]
 pub(super) struct SeenView {
-    /// What `seen` names and all that saw.
-    pub(super) saw: BitSet,
-    /// The merge of what of it is valid in the whole history.
-    at: State,
-    /// What of it is valid judged among itself alone, and the merge of that; `None`
-    /// where that is the same.
-    alone: Option<(Validity, State)>,
-    /// How many of the stepdowns in `saw` were disarmed when `alone` was computed.
+    /// The events in `seen` and all their ancestors.
+    pub(super) events: BitSet,
+    /// The merge of those events that are valid in the whole history.
+    at: MergedState,
+    /// The validity and merged state when `events` is replayed in isolation, or `None` if that
+    /// gives the same result as `at`.
+    isolated: Option<(Validity, MergedState)>,
+    /// How many stepdowns in `events` were disarmed when `isolated` was computed.
     disarmed: usize,
-    /// The revision of the whole history's validity that `at` is of.
+    /// The history revision that `at` was computed for.
     revision: u64,
 }
 
 impl SeenView {
     /// `at(seen)`.
-    pub(super) fn at<'a>(&'a self, arena: &'a Arena, whole: &'a Validity) -> View<'a> {
+    pub(super) fn at<'a>(&'a self, arena: &'a Arena, global: &'a Validity) -> View<'a> {
         View {
             arena,
-            lens: Lens::Among(whole),
+            mode: ViewMode::Valid(global),
             state: &self.at,
-            scope: Some(&self.saw),
+            scope: Some(&self.events),
         }
     }
 
     /// `seenAs(seen)`.
-    pub(super) fn seen_as<'a>(&'a self, arena: &'a Arena, whole: &'a Validity) -> View<'a> {
-        match &self.alone {
-            None => self.at(arena, whole),
+    pub(super) fn seen_as<'a>(&'a self, arena: &'a Arena, global: &'a Validity) -> View<'a> {
+        match &self.isolated {
+            None => self.at(arena, global),
             Some((validity, state)) => View {
                 arena,
-                lens: Lens::Among(validity),
+                mode: ViewMode::Valid(validity),
                 state,
-                scope: Some(&self.saw),
+                scope: Some(&self.events),
             },
         }
     }
 
-    /// Whether `seenAs(seen)` is `at(seen)`.
-    pub(super) fn is_seen_as_it_is(&self) -> bool {
-        self.alone.is_none()
+    /// Whether `seenAs(seen)` equals `at(seen)`.
+    pub(super) fn views_agree(&self) -> bool {
+        self.isolated.is_none()
     }
 
-    /// What is valid among what was seen, judged alone.
-    pub(super) fn alone<'a>(&'a self, whole: &'a Validity) -> &'a Validity {
-        self.alone.as_ref().map_or(whole, |(validity, _)| validity)
+    /// The validity of `events` when replayed in isolation.
+    pub(super) fn isolated_validity<'a>(&'a self, global: &'a Validity) -> &'a Validity {
+        self.isolated
+            .as_ref()
+            .map_or(global, |(validity, _)| validity)
     }
 
     fn bytes(&self) -> usize {
-        let alone = self.alone.as_ref();
-        let alone = alone.map_or(0, |(validity, state)| validity.bytes() + state.bytes());
-        size_of::<SeenView>() + self.saw.bytes() + self.at.bytes() + alone
+        let isolated = self.isolated.as_ref();
+        let isolated = isolated.map_or(0, |(validity, state)| validity.bytes() + state.bytes());
+        size_of::<SeenView>() + self.events.bytes() + self.at.bytes() + isolated
     }
 }
 
-/// The history as views are made from it.
+/// The parts of a history that are needed to build a view.
 #[derive(Clone, Copy)]
-pub(super) struct Of<'a> {
+pub(super) struct HistoryRef<'a> {
     pub(super) arena: &'a Arena,
-    pub(super) reach: &'a Reach,
-    pub(super) whole: &'a Validity,
-    /// Grows whenever what was valid before is no longer, or the other way round.
+    pub(super) strike_index: &'a StrikeIndex,
+    pub(super) validity: &'a Validity,
+    /// Incremented whenever the validity of existing events may have changed.
     pub(super) revision: u64,
 }
 
-/// The indexes of what `seen` names, but for the constitution and what another of
-/// them saw; or the ids that aren't placed.
-pub(super) fn heads_of(arena: &Arena, seen: &[ContentId]) -> Result<Vec<Index>, Vec<ContentId>> {
+/// Resolves `seen` to event indexes, omitting the constitution and ancestors of other entries.
+/// Fails with the ids that are not placed.
+pub(super) fn resolve_heads(
+    arena: &Arena,
+    seen: &[ContentId],
+) -> Result<Vec<EventIndex>, Vec<ContentId>> {
     let mut heads = Vec::with_capacity(seen.len());
     let mut missing = Vec::new();
     for id in seen.iter().filter(|id| **id != arena.space) {
@@ -96,60 +101,60 @@ pub(super) fn heads_of(arena: &Arena, seen: &[ContentId]) -> Result<Vec<Index>, 
     if !missing.is_empty() {
         return Err(missing);
     }
-    Ok(without_seen(arena, heads))
+    Ok(minimal_heads(arena, heads))
 }
 
-/// Without those that another of them saw; descending.
-pub(super) fn without_seen(arena: &Arena, mut heads: Vec<Index>) -> Vec<Index> {
+/// Removes heads that are ancestors of other heads, and sorts the rest in descending order.
+pub(super) fn minimal_heads(arena: &Arena, mut heads: Vec<EventIndex>) -> Vec<EventIndex> {
     heads.sort_unstable_by(|a, b| b.cmp(a));
     heads.dedup();
-    let mut kept: Vec<Index> = Vec::with_capacity(heads.len());
+    let mut minimal: Vec<EventIndex> = Vec::with_capacity(heads.len());
     for head in heads {
-        if !kept.iter().any(|later| arena.saw(*later, head)) {
-            kept.push(head);
+        if !minimal.iter().any(|later| arena.saw(*later, head)) {
+            minimal.push(head);
         }
     }
-    kept
+    minimal
 }
 
-/// The heads and all they saw.
-pub(super) fn closure(arena: &Arena, heads: &[Index]) -> BitSet {
-    let mut saw = BitSet::default();
+/// The heads and all their ancestors.
+pub(super) fn closure(arena: &Arena, heads: &[EventIndex]) -> BitSet {
+    let mut events = BitSet::default();
     for head in heads {
-        saw.unite(&arena.event(*head).saw);
-        saw.insert(*head);
+        events.union_with(&arena.event(*head).ancestors);
+        events.insert(*head);
     }
-    saw
+    events
 }
 
-/// Views made before, up to a budget of bytes.
+/// An LRU cache of views with a byte budget.
 #[derive(Debug)]
-pub(super) struct Remembered {
-    by_heads: HashMap<Vec<Index>, Kept>,
+pub(super) struct ViewCache {
+    by_heads: HashMap<Vec<EventIndex>, CacheEntry>,
     bytes: usize,
     budget: usize,
-    /// Counts uses, to tell what was used last.
+    /// A logical clock for LRU ordering.
     clock: u64,
-    /// The last view that had a validity of its own: what the next starts from, if
-    /// it saw all that.
-    last_alone: Option<Arc<SeenView>>,
+    /// The most recent view with an isolated validity. A later view that contains all of its events
+    /// can start from it.
+    last_isolated: Option<Arc<SeenView>>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CacheEntry {
     view: Arc<SeenView>,
     bytes: usize,
-    used: u64,
+    last_used: u64,
 }
 
-impl Remembered {
-    pub(super) fn new(budget: usize) -> Remembered {
-        Remembered {
+impl ViewCache {
+    pub(super) fn new(budget: usize) -> ViewCache {
+        ViewCache {
             by_heads: HashMap::new(),
             bytes: 0,
             budget,
             clock: 0,
-            last_alone: None,
+            last_isolated: None,
         }
     }
 
@@ -157,76 +162,98 @@ impl Remembered {
         self.bytes
     }
 
-    /// The view of what `heads` are and saw.
-    pub(super) fn view(&mut self, of: Of<'_>, heads: &[Index], work: &mut Work) -> Arc<SeenView> {
+    /// Returns the view of `heads`, building it if it is missing or stale.
+    pub(super) fn get_or_build(
+        &mut self,
+        history: HistoryRef<'_>,
+        heads: &[EventIndex],
+        work: &mut Work,
+    ) -> Arc<SeenView> {
         self.clock += 1;
         work.spent += 1 + heads.len() as u64;
         let mut stale = None;
-        if let Some(kept) = self.by_heads.get_mut(heads) {
-            kept.used = self.clock;
-            if kept.view.revision == of.revision {
-                return Arc::clone(&kept.view);
+        if let Some(entry) = self.by_heads.get_mut(heads) {
+            entry.last_used = self.clock;
+            if entry.view.revision == history.revision {
+                return Arc::clone(&entry.view);
             }
-            stale = Some(Arc::clone(&kept.view));
+            stale = Some(Arc::clone(&entry.view));
         }
-        let view = Arc::new(self.make(of, heads, stale, work));
-        self.keep(heads.to_vec(), &view);
+        let view = Arc::new(self.build(history, heads, stale, work));
+        self.insert(heads.to_vec(), &view);
         view
     }
 
-    fn make(
+    fn build(
         &mut self,
-        of: Of<'_>,
-        heads: &[Index],
+        history: HistoryRef<'_>,
+        heads: &[EventIndex],
         stale: Option<Arc<SeenView>>,
         work: &mut Work,
     ) -> SeenView {
-        let saw = match &stale {
-            Some(stale) => stale.saw.clone(),
-            None => closure(of.arena, heads),
+        let events = match &stale {
+            Some(stale) => stale.events.clone(),
+            None => closure(history.arena, heads),
         };
-        work.spent += saw.words() * (1 + heads.len() as u64);
-        let at = State::merged(of.arena, Lens::Among(of.whole), heads, &saw, work);
-        let disarmed = of.reach.disarmed.intersection(&saw).len();
-        // Validity within `saw` changes only when one of its stepdowns is disarmed.
+        work.spent += events.words() * (1 + heads.len() as u64);
+        let at = MergedState::merge(
+            history.arena,
+            ViewMode::Valid(history.validity),
+            heads,
+            &events,
+            work,
+        );
+        let disarmed = history.strike_index.disarmed.intersection(&events).len();
+        // Validity within `events` changes only when one of its stepdowns is disarmed.
         let stale = stale.filter(|stale| stale.disarmed == disarmed);
-        let alone = match of.reach.is_self_contained(of.arena, &saw, &mut work.spent) {
-            true => None,
-            false => Some(
-                match stale.as_ref().and_then(|stale| stale.alone.as_ref()) {
-                    Some(alone) => alone.clone(),
-                    None => {
-                        let validity = self.validity_among(of, &saw, work);
-                        let lens = Lens::Among(&validity);
-                        let state = State::merged(of.arena, lens, heads, &saw, work);
-                        (validity, state)
-                    }
-                },
-            ),
-        };
+        let isolated =
+            match history
+                .strike_index
+                .is_self_contained(history.arena, &events, &mut work.spent)
+            {
+                true => None,
+                false => Some(
+                    match stale.as_ref().and_then(|stale| stale.isolated.as_ref()) {
+                        Some(isolated) => isolated.clone(),
+                        None => {
+                            let validity = self.validity_among(history, &events, work);
+                            let mode = ViewMode::Valid(&validity);
+                            let state =
+                                MergedState::merge(history.arena, mode, heads, &events, work);
+                            (validity, state)
+                        }
+                    },
+                ),
+            };
         SeenView {
-            saw,
+            events,
             at,
-            alone,
+            isolated,
             disarmed,
-            revision: of.revision,
+            revision: history.revision,
         }
     }
 
-    /// What is valid among `scope`, from whichever is nearer: the whole history's
-    /// validity, or the last made of a part of this one.
-    fn validity_among(&self, of: Of<'_>, scope: &BitSet, work: &mut Work) -> Validity {
-        let struck = Struck::among(of.arena, of.reach, scope, &mut work.spent);
+    /// Computes the validity within `scope`. Starts from the whole history's validity or from
+    /// `last_isolated`, whichever diverges later.
+    fn validity_among(&self, history: HistoryRef<'_>, scope: &BitSet, work: &mut Work) -> Validity {
+        let struck =
+            StruckSet::resolve(history.arena, history.strike_index, scope, &mut work.spent);
         let first_change = |base: &Validity, known: &BitSet| {
-            let one_way = struck.events.difference(&base.struck.events).next();
-            let gone = base.struck.events.difference(&struck.events);
-            let other_way = gone.into_iter().find(|index| known.contains(*index));
-            let fresh = scope.difference(known).next();
-            [one_way, other_way, fresh].into_iter().flatten().min()
+            let newly_struck = struck.events.difference(&base.struck.events).next();
+            let no_longer_struck = base.struck.events.difference(&struck.events);
+            let newly_unstruck = no_longer_struck
+                .into_iter()
+                .find(|index| known.contains(*index));
+            let first_new = scope.difference(known).next();
+            [newly_struck, newly_unstruck, first_new]
+                .into_iter()
+                .flatten()
+                .min()
         };
-        let mut base = (of.whole, scope);
-        let last = self.last_alone.as_deref();
-        let last = last.and_then(|last| Some((&last.alone.as_ref()?.0, &last.saw)));
+        let mut base = (history.validity, scope);
+        let last = self.last_isolated.as_deref();
+        let last = last.and_then(|last| Some((&last.isolated.as_ref()?.0, &last.events)));
         if let Some(last) = last
             && last.1.difference(scope).next().is_none()
             && first_change(last.0, last.1) > first_change(base.0, base.1)
@@ -236,9 +263,9 @@ impl Remembered {
         work.spent += 8 * scope.words();
         let (validity, known) = base;
         let validity = Validity {
-            struck: Struck {
+            struck: StruckSet {
                 events: validity.struck.events.intersection(scope),
-                ..Struck::default()
+                ..StruckSet::default()
             },
             valid: validity.valid.intersection(scope),
             states: validity
@@ -251,45 +278,45 @@ impl Remembered {
         };
         let mut revalidation = Revalidation::new(validity, known.clone(), scope, struck, work);
         loop {
-            if let Some(validity) = revalidation.step(of.arena, work) {
+            if let Some(validity) = revalidation.step(history.arena, work) {
                 return validity;
             }
         }
     }
 
-    fn keep(&mut self, heads: Vec<Index>, view: &Arc<SeenView>) {
-        if view.alone.is_some() {
-            self.last_alone = Some(Arc::clone(view));
+    fn insert(&mut self, heads: Vec<EventIndex>, view: &Arc<SeenView>) {
+        if view.isolated.is_some() {
+            self.last_isolated = Some(Arc::clone(view));
         }
-        let bytes = view.bytes() + heads.len() * size_of::<Index>() + size_of::<Kept>();
-        let kept = Kept {
+        let bytes = view.bytes() + heads.len() * size_of::<EventIndex>() + size_of::<CacheEntry>();
+        let entry = CacheEntry {
             view: Arc::clone(view),
             bytes,
-            used: self.clock,
+            last_used: self.clock,
         };
-        if let Some(old) = self.by_heads.insert(heads, kept) {
+        if let Some(old) = self.by_heads.insert(heads, entry) {
             self.bytes -= old.bytes;
         }
         self.bytes += bytes;
         if self.bytes > self.budget {
-            self.forget_half();
+            self.evict();
         }
     }
 
-    /// Forgets what was used longest ago, down to half the budget.
-    fn forget_half(&mut self) {
-        let mut by_use: Vec<(u64, Vec<Index>)> = self
+    /// Evicts the least recently used views until the cache is within half its budget.
+    fn evict(&mut self) {
+        let mut by_recency: Vec<(u64, Vec<EventIndex>)> = self
             .by_heads
             .iter()
-            .map(|(heads, kept)| (kept.used, heads.clone()))
+            .map(|(heads, entry)| (entry.last_used, heads.clone()))
             .collect();
-        by_use.sort_unstable();
-        for (_, heads) in by_use {
+        by_recency.sort_unstable();
+        for (_, heads) in by_recency {
             if self.bytes <= self.budget / 2 {
                 return;
             }
-            if let Some(kept) = self.by_heads.remove(&heads) {
-                self.bytes -= kept.bytes;
+            if let Some(entry) = self.by_heads.remove(&heads) {
+                self.bytes -= entry.bytes;
             }
         }
     }

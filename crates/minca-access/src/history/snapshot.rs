@@ -1,4 +1,4 @@
-//! A state written out: plain data, and the JSON the oracle's cases have of it.
+//! An owned snapshot of an access state, and its JSON form as used by the test cases.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Object, Text, Value};
 
-use super::names::Name;
-use super::refusal::key_of;
+use super::interner::Name;
+use super::refusal::key_change_fields;
 use super::view::{DefinitionState, View};
 use super::work::Work;
 use crate::event::{Grant, Keeper, Kind};
@@ -15,85 +15,86 @@ use crate::event::{Grant, Keeper, Kind};
 /// A state of the access history (03 §4.1).
 #[derive(Clone, Debug, PartialEq)]
 pub struct State {
-    /// Who no one else can remove, sorted.
+    /// The remaining founders, sorted. No other account can remove them.
     pub founders: Vec<Text>,
-    /// Each role's definitions, sorted by id; more than one are rivals.
+    /// Each role's definitions, sorted by id. Multiple definitions are rivals.
     pub roles: BTreeMap<Text, Vec<RoleState>>,
-    /// By account and role, what assigns it: an event, or the space's id for the
-    /// constitution. Accounts without roles are left out.
+    /// The assigning event by account and role, or the space id for the constitution's assignments.
+    /// Accounts without roles are omitted.
     pub assigned: BTreeMap<Text, BTreeMap<Text, ContentId>>,
-    /// By the invite's key.
+    /// The invites, by invite key.
     pub invites: BTreeMap<Text, Invite>,
-    /// By collection, the definition in force.
+    /// The definition in force for each collection.
     pub definitions: BTreeMap<Text, DefinitionInForce>,
-    /// By collection, the latest definitions of which none is in force, sorted.
+    /// For each contested collection, the ids of its latest definitions, sorted.
     pub contested: BTreeMap<Text, Vec<ContentId>>,
-    /// The keys of a private space; the last is the current one.
+    /// The keys of a private space, with the current one last.
     pub keys: Vec<SpaceKey>,
-    /// Whether the key is due for a change. Worked out for the current state alone.
+    /// Whether the key is due for a change. Computed only for the current state.
     pub key_due: bool,
-    /// Where members meet.
+    /// The relays through which members connect.
     pub relays: Vec<Text>,
-    /// The nodes that keep the space whole.
+    /// The nodes that keep a full copy of the space.
     pub keepers: Vec<Keeper>,
-    /// How many a write should reach.
+    /// The number of keepers that a write should reach.
     pub copies: Option<u8>,
-    /// By space, the accounts that named it a successor, sorted.
+    /// For each successor space, the accounts that named it, sorted.
     pub successors: BTreeMap<Text, Vec<Text>>,
 }
 
 /// One definition of a role.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RoleState {
-    /// The event; the space's id for the constitution's.
+    /// The defining event, or the space id for a founding role.
     pub event: ContentId,
-    /// Its author's account; `None` for the constitution's.
+    /// The defining account, or `None` for a founding role.
     pub by: Option<Did>,
-    /// What people read.
+    /// The display name.
     pub title: Option<Text>,
-    /// As written.
+    /// The grants, as written.
     pub grants: Vec<Grant>,
-    /// As written.
+    /// The nested roles, as written.
     pub nests: Vec<Box<str>>,
 }
 
-/// An invite.
+/// The merged state of an invite.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invite {
-    /// The role it gives.
+    /// The role that the invite grants.
     pub role: Text,
-    /// Whether it can be joined by.
+    /// Whether the invite accepts joins.
     pub open: bool,
-    /// The lowest of the latest events on it that close it, or of all of them.
+    /// The lowest id among the latest events that close the invite, or among all latest events if
+    /// none does.
     pub event: ContentId,
-    /// The accounts of the latest ones, sorted.
+    /// The roots of the latest events, sorted.
     pub by: Vec<Text>,
 }
 
 /// A collection's definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DefinitionInForce {
-    /// The event.
+    /// The defining event.
     pub event: ContentId,
-    /// Who first defined the collection, if that is one account.
+    /// The collection's first definer, if there is exactly one.
     pub defined_by: Option<Text>,
 }
 
 /// A key of a private space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceKey {
-    /// Its id.
+    /// The key's id.
     pub key_id: Text,
-    /// Its read key.
+    /// The DID of its read key.
     pub read_key: Text,
-    /// The change to it; the space's id for the first.
+    /// The key change that introduced it, or the space id for the first key.
     pub event: ContentId,
 }
 
 impl State {
-    pub(super) fn of(
+    pub(super) fn from_view(
         view: View<'_>,
-        founding: &[(Text, RoleState)],
+        founding_roles: &[(Text, RoleState)],
         key_due: bool,
         work: &mut Work,
     ) -> State {
@@ -103,12 +104,12 @@ impl State {
             .map(|name| view.text(name).clone())
             .collect();
         founders.sort();
-        let keepers_event = view.lowest_latest(arena.keepers_at);
+        let keepers_event = view.lowest_latest(arena.keepers_key);
         let (keepers, copies) = match keepers_event.map(|index| &arena.event(index).event.kind) {
             Some(Kind::Keepers { keepers, copies }) => (keepers.clone(), *copies),
             _ => (Vec::new(), None),
         };
-        let relays_event = view.lowest_latest(arena.relays_at);
+        let relays_event = view.lowest_latest(arena.relays_key);
         let relays = match relays_event.map(|index| &arena.event(index).event.kind) {
             Some(Kind::Relays { relays }) => relays.clone(),
             _ => Vec::new(),
@@ -116,7 +117,7 @@ impl State {
         let (definitions, contested) = definitions(view, work);
         State {
             founders,
-            roles: roles(view, founding),
+            roles: roles(view, founding_roles),
             assigned: assigned(view, work),
             invites: invites(view),
             definitions,
@@ -130,14 +131,16 @@ impl State {
         }
     }
 
-    /// The state as the oracle's cases write it.
+    /// Serializes the state in the format of the test cases.
     pub fn to_json(&self) -> Object {
         let assigned = self.assigned.iter().map(|(did, roles)| {
-            let roles = roles.iter().map(|(role, id)| (role.clone(), id_value(id)));
+            let roles = roles
+                .iter()
+                .map(|(role, id)| (role.clone(), id_to_json(id)));
             (did.clone(), Value::Object(roles.collect()))
         });
         let contested = self.contested.iter().map(|(name, ids)| {
-            let ids: Vec<Value> = ids.iter().map(id_value).collect();
+            let ids: Vec<Value> = ids.iter().map(id_to_json).collect();
             (name.clone(), Value::from(ids))
         });
         let keepers = self.keepers.iter().map(|keeper| {
@@ -148,7 +151,7 @@ impl State {
             Value::Object(Object::from([
                 ("keyId", Value::from(key.key_id.clone())),
                 ("readKey", key.read_key.clone().into()),
-                ("event", id_value(&key.event)),
+                ("event", id_to_json(&key.event)),
             ]))
         });
         let roles = self.roles.iter().map(|(name, definitions)| {
@@ -159,22 +162,22 @@ impl State {
             let invite = Object::from([
                 ("role", Value::from(invite.role.clone())),
                 ("open", invite.open.into()),
-                ("event", id_value(&invite.event)),
-                ("by", texts(&invite.by)),
+                ("event", id_to_json(&invite.event)),
+                ("by", texts_to_json(&invite.by)),
             ]);
             (key.clone(), Value::Object(invite))
         });
         let definitions = self.definitions.iter().map(|(name, definition)| {
             let definition = Object::from([
-                ("event", id_value(&definition.event)),
+                ("event", id_to_json(&definition.event)),
                 ("definedBy", or_null(definition.defined_by.clone())),
             ]);
             (name.clone(), Value::Object(definition))
         });
         let successors = self.successors.iter();
-        let successors = successors.map(|(space, by)| (space.clone(), texts(by)));
+        let successors = successors.map(|(space, by)| (space.clone(), texts_to_json(by)));
         Object::from([
-            ("founders", texts(&self.founders)),
+            ("founders", texts_to_json(&self.founders)),
             ("roles", Value::Object(roles.collect())),
             ("assigned", Value::Object(assigned.collect())),
             ("invites", Value::Object(invites.collect())),
@@ -182,7 +185,7 @@ impl State {
             ("contested", Value::Object(contested.collect())),
             ("keys", keys.collect::<Vec<Value>>().into()),
             ("keyDue", self.key_due.into()),
-            ("relays", texts(&self.relays)),
+            ("relays", texts_to_json(&self.relays)),
             ("keepers", keepers.collect::<Vec<Value>>().into()),
             ("copies", or_null(self.copies.map(u32::from))),
             ("successors", Value::Object(successors.collect())),
@@ -192,13 +195,12 @@ impl State {
 
 impl RoleState {
     fn to_json(&self) -> Value {
-        let grants = self
-            .grants
-            .iter()
-            .map(|grant| json::read(&grant.canonical, json::MESSAGE_DEPTH).unwrap_or(Value::Null));
+        let grants = self.grants.iter().map(|grant| {
+            json::from_slice(&grant.canonical, json::MAX_MESSAGE_DEPTH).unwrap_or(Value::Null)
+        });
         let nests = self.nests.iter().map(|nest| Value::from(&**nest));
         Value::Object(Object::from([
-            ("event", id_value(&self.event)),
+            ("event", id_to_json(&self.event)),
             ("by", or_null(self.by.map(|by| by.to_string()))),
             ("title", or_null(self.title.clone())),
             ("grants", grants.collect::<Vec<Value>>().into()),
@@ -207,7 +209,7 @@ impl RoleState {
     }
 }
 
-fn id_value(id: &ContentId) -> Value {
+fn id_to_json(id: &ContentId) -> Value {
     id.to_string().into()
 }
 
@@ -215,20 +217,20 @@ fn or_null(value: Option<impl Into<Value>>) -> Value {
     value.map_or(Value::Null, Into::into)
 }
 
-fn texts(texts: &[Text]) -> Value {
-    let texts = texts.iter().cloned();
+fn texts_to_json(texts_to_json: &[Text]) -> Value {
+    let texts = texts_to_json.iter().cloned();
     texts.map(Value::from).collect::<Vec<Value>>().into()
 }
 
-fn roles(view: View<'_>, founding: &[(Text, RoleState)]) -> BTreeMap<Text, Vec<RoleState>> {
+fn roles(view: View<'_>, founding_roles: &[(Text, RoleState)]) -> BTreeMap<Text, Vec<RoleState>> {
     let arena = view.arena;
-    let mut roles: BTreeMap<Text, Vec<RoleState>> = founding
+    let mut roles: BTreeMap<Text, Vec<RoleState>> = founding_roles
         .iter()
         .map(|(name, role)| (name.clone(), vec![role.clone()]))
         .collect();
-    for role in arena.role_at.iter().map(|(name, _)| name) {
-        let written = view.role_definitions(role);
-        let written = written.into_iter().filter_map(|index| {
+    for role in arena.role_keys.iter().map(|(name, _)| name) {
+        let defined = view.role_definitions(role);
+        let defined = defined.into_iter().filter_map(|index| {
             let event = &arena.event(index).event;
             let Kind::Role(role) = &event.kind else {
                 return None;
@@ -241,9 +243,9 @@ fn roles(view: View<'_>, founding: &[(Text, RoleState)]) -> BTreeMap<Text, Vec<R
                 nests: role.nests.clone(),
             })
         });
-        let written: Vec<RoleState> = written.collect();
-        if !written.is_empty() {
-            roles.insert(view.text(role).clone(), written);
+        let defined: Vec<RoleState> = defined.collect();
+        if !defined.is_empty() {
+            roles.insert(view.text(role).clone(), defined);
         }
     }
     roles
@@ -252,11 +254,11 @@ fn roles(view: View<'_>, founding: &[(Text, RoleState)]) -> BTreeMap<Text, Vec<R
 fn assigned(view: View<'_>, work: &mut Work) -> BTreeMap<Text, BTreeMap<Text, ContentId>> {
     let arena = view.arena;
     let mut assigned: BTreeMap<Text, BTreeMap<Text, ContentId>> = BTreeMap::new();
-    for (account, _) in arena.assignments_at.iter() {
-        for (at, by) in view.assignments(account, work) {
+    for (account, _) in arena.assignment_slots.iter() {
+        for (slot, by) in view.assignments(account, work) {
             let by = by.map_or(arena.space, |index| *arena.id(index));
             let roles = assigned.entry(view.text(account).clone()).or_default();
-            roles.insert(view.text(at.role).clone(), by);
+            roles.insert(view.text(slot.role).clone(), by);
         }
     }
     assigned
@@ -264,23 +266,26 @@ fn assigned(view: View<'_>, work: &mut Work) -> BTreeMap<Text, BTreeMap<Text, Co
 
 fn invites(view: View<'_>) -> BTreeMap<Text, Invite> {
     let arena = view.arena;
-    let keys = arena.invite_at.iter().map(|(name, _)| name);
+    let keys = arena.invite_keys.iter().map(|(name, _)| name);
     let known = keys.filter_map(|invite| Some((invite, view.invite(invite)?)));
     let invites = known.map(|(key, invite)| {
-        let roots = invite.by.iter().map(|index| arena.event(*index).root);
+        let roots = invite
+            .latest_events
+            .iter()
+            .map(|index| arena.event(*index).root);
         let invite = Invite {
             role: view.text(invite.role).clone(),
             open: invite.is_open,
             event: *arena.id(invite.event),
-            by: sorted(view, roots),
+            by: sorted_accounts(view, roots),
         };
         (view.text(key).clone(), invite)
     });
     invites.collect()
 }
 
-/// The accounts, sorted and each once.
-fn sorted(view: View<'_>, accounts: impl Iterator<Item = Name>) -> Vec<Text> {
+/// The accounts' DIDs, sorted and deduplicated.
+fn sorted_accounts(view: View<'_>, accounts: impl Iterator<Item = Name>) -> Vec<Text> {
     let mut texts: Vec<Text> = accounts.map(|account| view.text(account).clone()).collect();
     texts.sort();
     texts.dedup();
@@ -296,9 +301,9 @@ fn definitions(view: View<'_>, work: &mut Work) -> Definitions {
     let arena = view.arena;
     let mut in_force = BTreeMap::new();
     let mut contested = BTreeMap::new();
-    for (name, key) in arena.definition_at.iter() {
+    for (name, key) in arena.definition_keys.iter() {
         let text = view.text(name).clone();
-        match view.definition_at(*key, work) {
+        match view.definition_by_key(*key, work) {
             DefinitionState::None => {}
             DefinitionState::InForce { event, defined_by } => {
                 let definition = DefinitionInForce {
@@ -328,7 +333,7 @@ fn keys(view: View<'_>, work: &mut Work) -> Vec<SpaceKey> {
     };
     let changes = view.key_changes(work).into_iter().filter_map(|index| {
         let event = arena.event(index);
-        let (key_id, read_key) = key_of(event)?;
+        let (key_id, read_key) = key_change_fields(event)?;
         Some(SpaceKey {
             key_id: key_id.clone(),
             read_key: read_key.clone(),
@@ -341,11 +346,11 @@ fn keys(view: View<'_>, work: &mut Work) -> Vec<SpaceKey> {
 fn successors(view: View<'_>, work: &mut Work) -> BTreeMap<Text, Vec<Text>> {
     let arena = view.arena;
     let mut successors = BTreeMap::new();
-    for (space, key) in &arena.succeed_at {
-        let named_by = view.all_on(*key, work);
+    for (space, key) in &arena.succeed_keys {
+        let named_by = view.events_on(*key, work);
         if !named_by.is_empty() {
             let roots = named_by.iter().map(|index| arena.event(*index).root);
-            successors.insert(Text::from(space.to_string()), sorted(view, roots));
+            successors.insert(Text::from(space.to_string()), sorted_accounts(view, roots));
         }
     }
     successors

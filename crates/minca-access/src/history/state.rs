@@ -1,122 +1,130 @@
-//! The state of a set of events: what is latest on each record key (03 §4.4), and
-//! which founders are left. Everything else is read off these by a [`View`](super::view::View).
+//! The merged state of a set of events: the latest events on each record key (03 §4.4) and the
+//! remaining founders. A [`View`](super::view::View) derives everything else from these.
 
 use super::arena::{Arena, Change};
 use super::bit_set::BitSet;
 use super::latest::{Latest, LatestByKey};
-use super::validity::Lens;
+use super::validity::ViewMode;
 use super::work::Work;
-use super::{Index, Key};
+use super::{EventIndex, KeyIndex};
 
-/// How many of a key's events are compared with each other rather than with the union
-/// of what all of them saw.
-const FEW: usize = 8;
+/// Up to this many new events on one key are compared pairwise. Larger batches use the union of
+/// their ancestors.
+const MAX_PAIRWISE_EVENTS: usize = 8;
 
-/// A merge of events. Copies share what they have in common.
+/// The merge of a set of events. Clones share structure.
 #[derive(Clone, Debug)]
-pub(super) struct State {
+pub(super) struct MergedState {
     pub(super) latest: LatestByKey,
-    /// A bit for each founder of the constitution that is one still.
+    /// Bit `i` is set while the constitution's founder `i` is still a founder.
     pub(super) founders: u16,
-    /// Leaves of `latest` that are copies of this state's own, at most.
-    copied: u32,
+    /// An upper bound on the leaves of `latest` that this state copied, for memory accounting.
+    copied_leaves: u32,
 }
 
-impl State {
-    /// The start state, of a constitution with so many founders.
-    pub(super) fn start(founders: usize) -> State {
-        State {
+impl MergedState {
+    /// The start state of a constitution with `founders` founders.
+    pub(super) fn start(founders: usize) -> MergedState {
+        MergedState {
             latest: LatestByKey::default(),
             founders: ((1_u32 << founders) - 1) as u16,
-            copied: 0,
+            copied_leaves: 0,
         }
     }
 
-    /// The merge of the events that count by `lens` among `heads` and all they saw,
-    /// `saw`: the widest head's state, and what it lacks.
-    pub(super) fn merged(
+    /// Merges the events in `scope`, the closure of `heads`, that `mode` includes. Starts from the
+    /// view of the head with the most ancestors and applies the missing events.
+    pub(super) fn merge(
         arena: &Arena,
-        lens: Lens<'_>,
-        heads: &[Index],
-        saw: &BitSet,
+        mode: ViewMode<'_>,
+        heads: &[EventIndex],
+        scope: &BitSet,
         work: &mut Work,
-    ) -> State {
-        let widest = heads
+    ) -> MergedState {
+        let largest = heads
             .iter()
             .copied()
-            .max_by_key(|head| (arena.event(*head).saw_count, *head));
-        let Some(widest) = widest else {
-            return State::start(arena.founders.len());
+            .max_by_key(|head| (arena.event(*head).ancestor_count, *head));
+        let Some(largest) = largest else {
+            return MergedState::start(arena.founders.len());
         };
-        let mut state = lens.before(arena, widest).clone();
-        state.copied = 0;
-        let lacking = saw.difference(&arena.event(widest).saw);
-        let lacking: Vec<Index> = lacking.filter(|index| lens.counts(arena, *index)).collect();
-        work.spent += saw.words() + lacking.len() as u64;
-        state.take_in(arena, lacking, work);
+        let mut state = mode.state_before(arena, largest).clone();
+        state.copied_leaves = 0;
+        let missing = scope.difference(&arena.event(largest).ancestors);
+        let missing: Vec<EventIndex> = missing
+            .filter(|index| mode.includes(arena, *index))
+            .collect();
+        work.spent += scope.words() + missing.len() as u64;
+        state.apply(arena, missing, work);
         state
     }
 
-    /// Adds events, ascending, that nothing in the state saw.
-    pub(super) fn take_in(&mut self, arena: &Arena, events: Vec<Index>, work: &mut Work) {
+    /// Applies events in ascending order. None may be an ancestor of an event already in the state.
+    pub(super) fn apply(&mut self, arena: &Arena, events: Vec<EventIndex>, work: &mut Work) {
         for index in &events {
-            self.note_founders(arena, *index);
+            self.update_founders(arena, *index);
         }
         if let [one] = events[..] {
-            self.copied += 1;
-            self.take_in_on(arena, arena.event(one).key, &events, work);
+            self.copied_leaves += 1;
+            self.apply_to_key(arena, arena.event(one).key, &events, work);
             return;
         }
-        let mut by_key: Vec<(Key, Index)> = events
+        let mut by_key: Vec<(KeyIndex, EventIndex)> = events
             .iter()
             .map(|index| (arena.event(*index).key, *index))
             .collect();
         by_key.sort_unstable();
-        let leaves = by_key.chunk_by(|a, b| LatestByKey::are_together(a.0, b.0));
-        self.copied += leaves.count() as u32;
+        let leaves = by_key.chunk_by(|a, b| LatestByKey::share_leaf(a.0, b.0));
+        self.copied_leaves += leaves.count() as u32;
         for group in by_key.chunk_by(|a, b| a.0 == b.0) {
-            let events: Vec<Index> = group.iter().map(|(_, index)| *index).collect();
-            self.take_in_on(arena, group[0].0, &events, work);
+            let events: Vec<EventIndex> = group.iter().map(|(_, index)| *index).collect();
+            self.apply_to_key(arena, group[0].0, &events, work);
         }
     }
 
-    /// Adds events on one key, ascending.
-    fn take_in_on(&mut self, arena: &Arena, key: Key, events: &[Index], work: &mut Work) {
-        let held = self.latest.get(key).as_slice();
-        let all = held.iter().chain(events).copied();
-        let mut latest: Vec<Index>;
-        if events.len() <= FEW {
-            work.spent += ((held.len() + events.len()) * events.len()) as u64;
-            let is_seen = |index: &Index| events.iter().any(|event| arena.saw(*event, *index));
+    /// Applies events on one record key, in ascending order.
+    fn apply_to_key(
+        &mut self,
+        arena: &Arena,
+        key: KeyIndex,
+        events: &[EventIndex],
+        work: &mut Work,
+    ) {
+        let existing = self.latest.get(key).as_slice();
+        let all = existing.iter().chain(events).copied();
+        let mut latest: Vec<EventIndex>;
+        if events.len() <= MAX_PAIRWISE_EVENTS {
+            work.spent += ((existing.len() + events.len()) * events.len()) as u64;
+            let is_seen = |index: &EventIndex| events.iter().any(|event| arena.saw(*event, *index));
             latest = all.filter(|index| !is_seen(index)).collect();
         } else {
             let mut seen = BitSet::default();
             for event in events {
-                seen.unite(&arena.event(*event).saw);
+                seen.union_with(&arena.event(*event).ancestors);
             }
-            work.spent += seen.words() * events.len() as u64 + held.len() as u64;
+            work.spent += seen.words() * events.len() as u64 + existing.len() as u64;
             latest = all.filter(|index| !seen.contains(*index)).collect();
         }
         latest.sort_unstable();
         work.spent += self.latest.bytes_per_change() as u64 / 64 + latest.len() as u64 / 8;
-        self.latest.set(key, Latest::of(latest));
+        self.latest.set(key, Latest::from_sorted(latest));
     }
 
-    /// Every stepping down ends a founder, and so does a founder's own leaving.
-    fn note_founders(&mut self, arena: &Arena, index: Index) {
+    /// A stepdown or a self-removal ends founder status.
+    fn update_founders(&mut self, arena: &Arena, index: EventIndex) {
         let event = arena.event(index);
-        let leaving = match event.change {
+        let departing = match event.change {
             Change::StepDown { did } => did,
             Change::Remove { did } if did == event.root => did,
             _ => return,
         };
-        if let Some(founder) = arena.founders.iter().position(|name| *name == leaving) {
+        if let Some(founder) = arena.founders.iter().position(|name| *name == departing) {
             self.founders &= !(1 << founder);
         }
     }
 
-    /// About how many bytes it takes beside what it shares with the state before it.
+    /// The approximate size in bytes, excluding nodes shared with the state it was derived from.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<State>() + self.latest.bytes_of(self.copied as usize)
+        size_of::<MergedState>() + self.latest.bytes_for_leaves(self.copied_leaves as usize)
     }
 }

@@ -1,46 +1,45 @@
-//! Which reductions strike which events, and which events are left unstruck
-//! (03 §4.3 steps 2 to 4).
+//! Builds the strike graph and determines which events are struck (03 §4.3 steps 2 to 4).
 
 use std::collections::HashMap;
 
-use super::Index;
-use super::arena::{Arena, Change, Placed};
+use super::EventIndex;
+use super::arena::{Arena, Change, PlacedEvent};
 use super::bit_set::BitSet;
-use super::names::Name;
+use super::interner::Name;
 
-/// Where to look for what reaches an event, and for what a reduction reaches. Holds
-/// allowed events only.
+/// Indexes allowed events to find the reductions that reach an event, and the events that a
+/// reduction reaches.
 #[derive(Debug, Default)]
-pub(super) struct Reach {
+pub(super) struct StrikeIndex {
     /// Strike targets by account, by signing key and by invite. Stepdowns are targets by
     /// account only, because revokes and fork proofs disarm them instead.
-    by_root: HashMap<Name, Vec<Index>>,
-    by_author: HashMap<Name, Vec<Index>>,
-    joins: HashMap<Name, Vec<Index>>,
-    /// By the key that signed them.
-    step_downs: HashMap<Name, Vec<Index>>,
-    /// Removals, unassignments and stepdowns, by the account they take from.
-    pub(super) takers: HashMap<Name, Vec<Index>>,
-    /// By the key revoked and the account.
-    pub(super) revokes: HashMap<(Name, Name), Vec<Index>>,
-    /// By the key and the collection.
-    pub(super) forks: HashMap<(Name, Name), Vec<Index>>,
-    closings: HashMap<Name, Vec<Index>>,
-    /// The events that strike anything.
+    by_root: HashMap<Name, Vec<EventIndex>>,
+    by_author: HashMap<Name, Vec<EventIndex>>,
+    joins: HashMap<Name, Vec<EventIndex>>,
+    /// Stepdowns, by signing key.
+    step_downs: HashMap<Name, Vec<EventIndex>>,
+    /// Removals, unassignments and stepdowns, by affected account.
+    pub(super) account_reductions: HashMap<Name, Vec<EventIndex>>,
+    /// Revokes, by revoked key and account.
+    pub(super) revokes: HashMap<(Name, Name), Vec<EventIndex>>,
+    /// Fork proofs, by key and collection.
+    pub(super) forks: HashMap<(Name, Name), Vec<EventIndex>>,
+    invite_closings: HashMap<Name, Vec<EventIndex>>,
+    /// The events that strike at least one other event.
     pub(super) strikers: BitSet,
     /// Stepdowns that a revoke or fork proof reaches past its cutoff. They strike and withdraw
     /// nothing, even in views that lack the revoke or proof.
     pub(super) disarmed: BitSet,
 }
 
-/// Whether a change leaves an event standing by its cutoff (03 §6.3).
-fn covers(arena: &Arena, reduction: &Placed, event: &Placed) -> bool {
+/// Whether the reduction's cutoff covers the event (03 §6.3).
+fn covers(arena: &Arena, reduction: &PlacedEvent, event: &PlacedEvent) -> bool {
     let cutoff = &reduction.event.cutoff;
     !cutoff.is_empty()
         && cutoff.covers(
-            arena.names.text(event.author),
-            arena.names.text(event.collection),
-            event.event.log_place,
+            arena.names.resolve(event.author),
+            arena.names.resolve(event.collection),
+            event.event.log_position,
         )
 }
 
@@ -51,17 +50,17 @@ fn is_unreachable(change: &Change) -> bool {
 
 /// A stepdown is never struck, but strikes on it still count when components are found: a
 /// concurrent reduction of the same account can form a cycle with it, and then both stand.
-pub(super) fn is_step_down(arena: &Arena, index: Index) -> bool {
+pub(super) fn is_step_down(arena: &Arena, index: EventIndex) -> bool {
     matches!(arena.event(index).change, Change::StepDown { .. })
 }
 
-impl Reach {
-    /// Takes in an allowed event just placed: who strikes it, and whom it strikes. True
-    /// when that bears on what was placed before.
-    pub(super) fn take_in(&mut self, arena: &mut Arena, index: Index, spent: &mut u64) -> bool {
-        let strikers = self.strikers_of(arena, index, spent);
-        let struck = self.struck_by(arena, index, spent);
-        let disarmed = self.disarmed_by(arena, index);
+impl StrikeIndex {
+    /// Indexes a newly placed, allowed event and adds its strike edges in both directions. Returns
+    /// true if it strikes or disarms an earlier event.
+    pub(super) fn insert(&mut self, arena: &mut Arena, index: EventIndex, spent: &mut u64) -> bool {
+        let strikers = self.find_strikers(arena, index, spent);
+        let struck = self.find_targets(arena, index, spent);
+        let disarmed = self.find_disarmed(arena, index);
         for striker in &strikers {
             arena.events[*striker as usize].strikes.insert(index);
             arena.events[index as usize].struck_by.insert(*striker);
@@ -80,26 +79,37 @@ impl Reach {
         !struck.is_empty() || !disarmed.is_empty()
     }
 
-    /// The earlier events that strike this one. Those that disarm it, if it is a
-    /// stepdown, are noted at once: nothing else comes of them.
-    fn strikers_of(&mut self, arena: &mut Arena, index: Index, spent: &mut u64) -> Vec<Index> {
+    /// Finds the earlier events that strike this one. If it is a stepdown, also records the events
+    /// that disarm it, which has no effect on earlier events.
+    fn find_strikers(
+        &mut self,
+        arena: &mut Arena,
+        index: EventIndex,
+        spent: &mut u64,
+    ) -> Vec<EventIndex> {
         let event = arena.event(index);
         let revokes = self.revokes.get(&(event.author, event.root));
         let revokes = revokes.into_iter().flatten().copied();
         let forks = self.forks.get(&(event.author, event.collection));
         let forks = forks.into_iter().flatten().copied();
-        let forks = forks.filter(|fork| proves_from(arena, *fork) <= event.event.log_place);
+        let forks = forks.filter(|fork| fork_position(arena, *fork) <= event.event.log_position);
         if is_unreachable(&event.change) {
             return Vec::new();
         }
-        let is_unseen = |other: &Index| !event.saw.contains(*other);
-        let is_uncovered = |other: &Index| !covers(arena, arena.event(*other), event);
-        let takers = self.takers.get(&event.root).into_iter().flatten().copied();
-        let closings = via_invite(&event.change).and_then(|invite| self.closings.get(&invite));
+        let is_unseen = |other: &EventIndex| !event.ancestors.contains(*other);
+        let is_uncovered = |other: &EventIndex| !covers(arena, arena.event(*other), event);
+        let reductions = self
+            .account_reductions
+            .get(&event.root)
+            .into_iter()
+            .flatten()
+            .copied();
+        let closings =
+            via_invite(&event.change).and_then(|invite| self.invite_closings.get(&invite));
         let closings = closings.into_iter().flatten().copied();
-        let unseen = takers.chain(closings).filter(is_unseen);
-        let mut strikers: Vec<Index> = unseen.filter(is_uncovered).collect();
-        let by_key: Vec<Index> = revokes.chain(forks).filter(is_uncovered).collect();
+        let unseen = reductions.chain(closings).filter(is_unseen);
+        let mut strikers: Vec<EventIndex> = unseen.filter(is_uncovered).collect();
+        let by_key: Vec<EventIndex> = revokes.chain(forks).filter(is_uncovered).collect();
         *spent += (strikers.len() + by_key.len()) as u64 + 4;
         if !is_step_down(arena, index) {
             strikers.extend(by_key);
@@ -110,10 +120,10 @@ impl Reach {
         strikers
     }
 
-    /// The earlier events that this one strikes.
-    fn struck_by(&self, arena: &Arena, index: Index, spent: &mut u64) -> Vec<Index> {
+    /// Finds the earlier events that this one strikes.
+    fn find_targets(&self, arena: &Arena, index: EventIndex, spent: &mut u64) -> Vec<EventIndex> {
         let event = arena.event(index);
-        let (reached, whatever_it_saw) = match event.change {
+        let (reached, reaches_ancestors) = match event.change {
             Change::Remove { did }
             | Change::StepDown { did }
             | Change::Assign {
@@ -132,16 +142,16 @@ impl Reach {
         };
         let reached = reached.map_or(&[][..], Vec::as_slice);
         *spent += reached.len() as u64;
-        let is_struck = |other: &Index| {
-            (whatever_it_saw || !event.saw.contains(*other))
+        let is_struck = |other: &EventIndex| {
+            (reaches_ancestors || !event.ancestors.contains(*other))
                 && reaches(event, arena.event(*other))
                 && !covers(arena, event, arena.event(*other))
         };
         reached.iter().copied().filter(is_struck).collect()
     }
 
-    /// The earlier stepdowns that this event disarms, if it is a revoke or fork proof.
-    fn disarmed_by(&self, arena: &Arena, index: Index) -> Vec<Index> {
+    /// Finds the earlier stepdowns that this event disarms, if it is a revoke or fork proof.
+    fn find_disarmed(&self, arena: &Arena, index: EventIndex) -> Vec<EventIndex> {
         let event = arena.event(index);
         let key = match event.change {
             Change::Revoke { target } => target,
@@ -149,14 +159,14 @@ impl Reach {
             _ => return Vec::new(),
         };
         let step_downs = self.step_downs.get(&key).into_iter().flatten().copied();
-        let is_disarmed = |other: &Index| {
+        let is_disarmed = |other: &EventIndex| {
             let step_down = arena.event(*other);
             reaches(event, step_down) && !covers(arena, event, step_down)
         };
         step_downs.filter(is_disarmed).collect()
     }
 
-    fn register(&mut self, arena: &Arena, index: Index) {
+    fn register(&mut self, arena: &Arena, index: EventIndex) {
         let event = arena.event(index);
         if !is_unreachable(&event.change) {
             self.by_root.entry(event.root).or_default().push(index);
@@ -176,12 +186,12 @@ impl Reach {
                 did,
                 assigned: false,
                 ..
-            } => self.takers.entry(did).or_default().push(index),
+            } => self.account_reductions.entry(did).or_default().push(index),
             Change::Invite {
                 invite,
                 open: false,
                 ..
-            } => self.closings.entry(invite).or_default().push(index),
+            } => self.invite_closings.entry(invite).or_default().push(index),
             Change::Revoke { target } => self
                 .revokes
                 .entry((target, event.root))
@@ -198,12 +208,12 @@ impl Reach {
         }
     }
 
-    /// Whether what is valid among `scope` is what is valid of it among `all`: nothing
-    /// outside strikes into it.
+    /// Whether no event outside `scope` strikes into it. If so, validity within `scope` matches the
+    /// whole history's.
     pub(super) fn is_self_contained(&self, arena: &Arena, scope: &BitSet, spent: &mut u64) -> bool {
         for striker in self.strikers.difference(scope) {
             *spent += scope.words();
-            if arena.event(striker).strikes.meets(scope) {
+            if arena.event(striker).strikes.intersects(scope) {
                 return false;
             }
         }
@@ -211,19 +221,19 @@ impl Reach {
     }
 }
 
-/// Whether a revoke or fork proof reaches an event of the key it names; what other
-/// reductions reach is by how it is looked up.
-fn reaches(reduction: &Placed, event: &Placed) -> bool {
+/// Whether a revoke or fork proof reaches an event signed by the key that it names. For other
+/// reductions the index lookup is already exact.
+fn reaches(reduction: &PlacedEvent, event: &PlacedEvent) -> bool {
     match reduction.change {
         Change::Revoke { .. } => event.root == reduction.root,
         Change::Fork {
             collection, from, ..
-        } => event.collection == collection && event.event.log_place >= from,
+        } => event.collection == collection && event.event.log_position >= from,
         _ => true,
     }
 }
 
-fn proves_from(arena: &Arena, fork: Index) -> u64 {
+fn fork_position(arena: &Arena, fork: EventIndex) -> u64 {
     match arena.event(fork).change {
         Change::Fork { from, .. } => from,
         _ => u64::MAX,
@@ -237,72 +247,77 @@ fn via_invite(change: &Change) -> Option<Name> {
     }
 }
 
-/// What is struck among a set.
+/// The result of resolving the strikes within a set of events.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Struck {
+pub(super) struct StruckSet {
+    /// The struck events.
     pub(super) events: BitSet,
-    /// The reductions that are not struck, and strike.
+    /// The unstruck reductions that strike at least one event.
     pub(super) strikers: BitSet,
-    /// Reductions that strike each other in a circle, and so all stand as far as each
-    /// other goes; two or more in each.
-    pub(super) mutual: Vec<Vec<Index>>,
+    /// The strongly connected components with two or more reductions. Strikes within one have no
+    /// effect.
+    pub(super) cycles: Vec<Vec<EventIndex>>,
 }
 
-impl Struck {
-    /// What is struck among `scope`, which holds all its events saw.
+impl StruckSet {
+    /// Resolves the strikes within `scope`, which must be closed under ancestors.
     ///
-    /// The strongly connected components come in the order of Kosaraju's algorithm: a
-    /// search forward, then one back from what was left last, so that each comes
-    /// after those that strike into it. Both look for what isn't reached yet word by
-    /// word, so however many strikes there are the cost is that of the sets.
-    pub(super) fn among(arena: &Arena, reach: &Reach, scope: &BitSet, spent: &mut u64) -> Struck {
-        let nodes: BitSet = reach
+    /// Kosaraju's algorithm yields the strongly connected components in topological order, so each
+    /// comes after those that strike into it. Both passes scan for unvisited nodes a word at a
+    /// time, so the cost does not depend on the number of edges.
+    pub(super) fn resolve(
+        arena: &Arena,
+        strike_index: &StrikeIndex,
+        scope: &BitSet,
+        spent: &mut u64,
+    ) -> StruckSet {
+        let nodes: BitSet = strike_index
             .strikers
             .intersection(scope)
-            .difference(&reach.disarmed)
+            .difference(&strike_index.disarmed)
             .collect();
-        let mut struck = Struck::default();
+        let mut struck = StruckSet::default();
         if nodes.is_empty() {
             return struck;
         }
         *spent += 4 * nodes.len() as u64 * nodes.words();
-        for component in components(arena, &nodes) {
+        for component in strongly_connected_components(arena, &nodes) {
             let members: BitSet = component.iter().copied().collect();
-            let standing: Vec<Index> = component
+            let standing: Vec<EventIndex> = component
                 .iter()
                 .copied()
                 .filter(|index| !struck.is_struck(arena, *index))
                 .collect();
             if standing.len() < component.len() {
-                struck.events.unite(&members);
+                struck.events.union_with(&members);
                 standing
                     .iter()
                     .for_each(|index| struck.events.remove(*index));
             }
-            struck.strikers.unite(&standing.into_iter().collect());
+            struck.strikers.union_with(&standing.into_iter().collect());
             if component.len() > 1 {
-                struck.mutual.push(component);
+                struck.cycles.push(component);
             }
         }
         let mut reached = BitSet::default();
         for striker in struck.strikers.iter() {
-            reached.unite(&arena.event(striker).strikes);
+            reached.union_with(&arena.event(striker).strikes);
         }
         let reached = reached.intersection(scope);
         let others = reached.difference(&nodes);
         let others = others.filter(|index| !is_step_down(arena, *index));
-        struck.events.unite(&others.collect());
+        struck.events.union_with(&others.collect());
         struck
     }
 
-    fn is_struck(&self, arena: &Arena, index: Index) -> bool {
-        !is_step_down(arena, index) && arena.event(index).struck_by.meets(&self.strikers)
+    fn is_struck(&self, arena: &Arena, index: EventIndex) -> bool {
+        !is_step_down(arena, index) && arena.event(index).struck_by.intersects(&self.strikers)
     }
 
     /// Adds an event that strikes and disarms nothing.
-    pub(super) fn extend(&mut self, arena: &Arena, index: Index) {
+    pub(super) fn extend(&mut self, arena: &Arena, index: EventIndex) {
         let event = arena.event(index);
-        // Earlier reductions may strike this one alone, and were no strikers before.
+        // An earlier reduction becomes a striker if this event is its first target.
         for striker in event.struck_by.iter() {
             let is_armed = arena.event(striker).disarmed_by.is_empty();
             if is_armed && !self.events.contains(striker) {
@@ -315,26 +330,26 @@ impl Struck {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let mutual: usize = self.mutual.iter().map(Vec::len).sum();
-        self.events.bytes() + self.strikers.bytes() + 4 * mutual
+        let cycle_members: usize = self.cycles.iter().map(Vec::len).sum();
+        self.events.bytes() + self.strikers.bytes() + 4 * cycle_members
     }
 }
 
-/// The strongly connected components of the strikes among `nodes`, each after those
-/// that strike into it; each ascending.
-fn components(arena: &Arena, nodes: &BitSet) -> Vec<Vec<Index>> {
-    let mut reached = BitSet::default();
+/// Kosaraju's algorithm on the strike graph restricted to `nodes`. Returns the components in
+/// topological order, each sorted ascending.
+fn strongly_connected_components(arena: &Arena, nodes: &BitSet) -> Vec<Vec<EventIndex>> {
+    let mut visited = BitSet::default();
     let mut finished = Vec::new();
     for start in nodes.iter() {
-        if reached.contains(start) {
+        if visited.contains(start) {
             continue;
         }
-        reached.insert(start);
+        visited.insert(start);
         let mut path = vec![start];
         while let Some(top) = path.last() {
-            match arena.event(*top).strikes.last_common(nodes, &reached) {
+            match arena.event(*top).strikes.last_common(nodes, &visited) {
                 Some(next) => {
-                    reached.insert(next);
+                    visited.insert(next);
                     path.push(next);
                 }
                 None => {
@@ -344,19 +359,19 @@ fn components(arena: &Arena, nodes: &BitSet) -> Vec<Vec<Index>> {
             }
         }
     }
-    let mut placed = BitSet::default();
+    let mut assigned = BitSet::default();
     let mut components = Vec::new();
     for start in finished.into_iter().rev() {
-        if placed.contains(start) {
+        if assigned.contains(start) {
             continue;
         }
-        placed.insert(start);
+        assigned.insert(start);
         let mut component = vec![start];
         let mut path = vec![start];
         while let Some(top) = path.last() {
-            match arena.event(*top).struck_by.last_common(nodes, &placed) {
+            match arena.event(*top).struck_by.last_common(nodes, &assigned) {
                 Some(next) => {
-                    placed.insert(next);
+                    assigned.insert(next);
                     component.push(next);
                     path.push(next);
                 }

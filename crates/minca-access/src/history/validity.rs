@@ -1,76 +1,77 @@
-//! Which events are valid among a set, and what each saw of the valid ones
-//! (03 §4.3 step 4).
+//! Determines which events of a set are valid, and each event's view of its valid ancestors (03
+//! §4.3 step 4).
 
 use std::collections::HashMap;
 
-use super::Index;
+use super::EventIndex;
 use super::arena::Arena;
 use super::bit_set::BitSet;
 use super::refusal::{Refusal, refusal};
-use super::state::State;
-use super::strikes::Struck;
+use super::state::MergedState;
+use super::strikes::StruckSet;
 use super::view::View;
 use super::work::{Generation, Work};
 
-/// Which events count, and in which views definitions are judged.
+/// Selects the events that a view merges, and the views in which role definitions are judged.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Lens<'a> {
-    /// The allowed ones, and own views `V`.
+pub(super) enum ViewMode<'a> {
+    /// Allowed events, judged in their own views `V`.
     Own,
-    /// The valid ones, and views `W` of valid events.
-    Among(&'a Validity),
+    /// Valid events, judged in their views `W`.
+    Valid(&'a Validity),
 }
 
-impl<'a> Lens<'a> {
-    pub(super) fn counts(self, arena: &Arena, index: Index) -> bool {
+impl<'a> ViewMode<'a> {
+    pub(super) fn includes(self, arena: &Arena, index: EventIndex) -> bool {
         match self {
-            Lens::Own => arena.allowed.contains(index),
-            Lens::Among(validity) => validity.valid.contains(index),
+            ViewMode::Own => arena.allowed.contains(index),
+            ViewMode::Valid(validity) => validity.valid.contains(index),
         }
     }
 
-    /// Which views these are, for what is remembered of them; `None` for own ones.
+    /// The generation that tags cached results, or `None` for own views.
     pub(super) fn generation(self) -> Option<Generation> {
         match self {
-            Lens::Own => None,
-            Lens::Among(validity) => Some(validity.generation),
+            ViewMode::Own => None,
+            ViewMode::Valid(validity) => Some(validity.generation),
         }
     }
 
-    /// The merge of what an event saw: `V(e)` or `W(e)`.
-    pub(super) fn before(self, arena: &'a Arena, index: Index) -> &'a State {
-        let own = &arena.event(index).own;
+    /// The merge of an event's ancestors: `V(e)` or `W(e)`.
+    pub(super) fn state_before(self, arena: &'a Arena, index: EventIndex) -> &'a MergedState {
+        let own = &arena.event(index).own_view;
         match self {
-            Lens::Own => own,
-            Lens::Among(validity) => validity.states.get(&index).unwrap_or(own),
+            ViewMode::Own => own,
+            ViewMode::Valid(validity) => validity.states.get(&index).unwrap_or(own),
         }
     }
 
-    /// The lens in an event's view: where nothing it saw is invalid, its own.
-    pub(super) fn of_view(self, index: Index) -> Lens<'a> {
+    /// The mode to use inside an event's view. If all its allowed ancestors are valid, this is
+    /// [`ViewMode::Own`].
+    pub(super) fn for_event(self, index: EventIndex) -> ViewMode<'a> {
         match self {
-            Lens::Among(validity) if validity.states.contains_key(&index) => self,
-            _ => Lens::Own,
+            ViewMode::Valid(validity) if validity.states.contains_key(&index) => self,
+            _ => ViewMode::Own,
         }
     }
 }
 
-/// The events valid among a set closed under what they saw.
+/// The valid events of a set that is closed under ancestors.
 ///
-/// Where all allowed events that an event saw are valid, its `W` is its `V`, and it
-/// is valid unless struck. Only the others, few as a rule, have a state here.
+/// If all allowed ancestors of an event are valid, its `W` equals its `V` and it is valid unless
+/// struck. Only the remaining events, usually few, have an entry in `states`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Validity {
-    pub(super) struck: Struck,
+    pub(super) struck: StruckSet,
     pub(super) valid: BitSet,
-    /// `W(e)` of the events that saw an allowed one that isn't valid.
-    pub(super) states: HashMap<Index, State>,
-    /// What answers in its views are remembered by ([`Work::answers`]).
+    /// `W(e)` for each event with an ancestor that is allowed but not valid.
+    pub(super) states: HashMap<EventIndex, MergedState>,
+    /// Tags the results cached in [`Work`] for this validity.
     pub(super) generation: Generation,
 }
 
 impl Validity {
-    /// Of no events.
+    /// The validity of an empty set.
     pub(super) fn new(work: &mut Work) -> Validity {
         Validity {
             generation: work.next_generation(),
@@ -78,19 +79,26 @@ impl Validity {
         }
     }
 
-    fn is_unclean(&self, arena: &Arena, index: Index) -> bool {
+    /// Whether the event or one of its ancestors is allowed but not valid.
+    fn is_tainted(&self, arena: &Arena, index: EventIndex) -> bool {
         self.states.contains_key(&index)
             || arena.allowed.contains(index) && !self.valid.contains(index)
     }
 
-    /// Works out whether one event is valid, all it saw being worked out.
-    fn judge(&mut self, arena: &Arena, index: Index, work: &mut Work) {
+    /// Determines whether an event is valid. Its ancestors must already be evaluated.
+    fn evaluate(&mut self, arena: &Arena, index: EventIndex, work: &mut Work) {
         let event = arena.event(index);
-        let is_clean = !event.heads.iter().any(|head| self.is_unclean(arena, *head));
+        let is_clean = !event.heads.iter().any(|head| self.is_tainted(arena, *head));
         if is_clean {
             self.states.remove(&index);
         } else {
-            let state = State::merged(arena, Lens::Among(self), &event.heads, &event.saw, work);
+            let state = MergedState::merge(
+                arena,
+                ViewMode::Valid(self),
+                &event.heads,
+                &event.ancestors,
+                work,
+            );
             self.states.insert(index, state);
         }
         work.spent += 1;
@@ -101,91 +109,95 @@ impl Validity {
         }
     }
 
-    fn is_valid(&self, arena: &Arena, index: Index, is_clean: bool, work: &mut Work) -> bool {
+    fn is_valid(&self, arena: &Arena, index: EventIndex, is_clean: bool, work: &mut Work) -> bool {
         let is_unstruck = arena.allowed.contains(index) && !self.struck.events.contains(index);
         is_unstruck && (is_clean || self.refusal(arena, index, work).is_none())
     }
 
-    /// Why an event is refused among the valid ones it saw.
-    pub(super) fn refusal(&self, arena: &Arena, index: Index, work: &mut Work) -> Option<Refusal> {
+    /// Why an event is refused among its valid ancestors.
+    pub(super) fn refusal(
+        &self,
+        arena: &Arena,
+        index: EventIndex,
+        work: &mut Work,
+    ) -> Option<Refusal> {
         let event = arena.event(index);
-        let lens = Lens::Among(self);
+        let mode = ViewMode::Valid(self);
         let view = View {
             arena,
-            lens,
-            state: lens.before(arena, index),
-            scope: Some(&event.saw),
+            mode,
+            state: mode.state_before(arena, index),
+            scope: Some(&event.ancestors),
         };
         refusal(view, event, work)
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let states: usize = self.states.values().map(State::bytes).sum();
+        let states: usize = self.states.values().map(MergedState::bytes).sum();
         self.valid.bytes() + self.struck.bytes() + states
     }
 
-    /// Takes in an event that strikes and disarms nothing, so nothing placed before
-    /// it is changed by it.
-    pub(super) fn extend(&mut self, arena: &Arena, index: Index, work: &mut Work) {
+    /// Adds an event that strikes and disarms nothing, and so cannot affect earlier events.
+    pub(super) fn extend(&mut self, arena: &Arena, index: EventIndex, work: &mut Work) {
         self.struck.extend(arena, index);
-        self.judge(arena, index, work);
+        self.evaluate(arena, index, work);
     }
 }
 
-/// A validity being brought up to date with what is struck now: event by event, so
-/// that it can be left off and gone on with.
+/// A resumable update of a [`Validity`] to a new set of struck events, one event per step.
 #[derive(Debug)]
 pub(super) struct Revalidation {
     validity: Validity,
-    /// What was struck as `validity` was last up to date, and among which events.
-    before: BitSet,
+    /// The previously struck events, and the events that the previous validity covered.
+    previously_struck: BitSet,
     known: BitSet,
-    /// Events whose view or validity is another than it was.
-    touched: BitSet,
-    /// What is left to be looked at, descending.
-    left: Vec<Index>,
+    /// Events whose view or validity has changed.
+    dirty: BitSet,
+    /// The events still to visit, in descending order.
+    pending: Vec<EventIndex>,
 }
 
 impl Revalidation {
-    /// Of `validity`, right among `known`, for what is struck among `scope`.
+    /// Starts updating `validity`, which is correct for `known`, to the strikes resolved within
+    /// `scope`.
     pub(super) fn new(
         mut validity: Validity,
         known: BitSet,
         scope: &BitSet,
-        struck: Struck,
+        struck: StruckSet,
         work: &mut Work,
     ) -> Revalidation {
-        // The answers in views to come are of this one alone. They are as final as the views
-        // are: what is judged asks only about what it saw, all of which is judged before.
+        // Start a new cache generation. Results cached during the update stay correct, because an
+        // event depends only on its ancestors, which are evaluated first.
         validity.generation = work.next_generation();
-        let mut left: Vec<Index> = scope.iter().collect();
-        left.reverse();
-        let before = std::mem::replace(&mut validity.struck, struck).events;
+        let mut pending: Vec<EventIndex> = scope.iter().collect();
+        pending.reverse();
+        let previously_struck = std::mem::replace(&mut validity.struck, struck).events;
         Revalidation {
             validity,
-            before,
+            previously_struck,
             known,
-            touched: BitSet::default(),
-            left,
+            dirty: BitSet::default(),
+            pending,
         }
     }
 
-    /// Looks at one more event; the validity, when there is none left.
+    /// Visits the next event. Returns the updated validity once none remain.
     pub(super) fn step(&mut self, arena: &Arena, work: &mut Work) -> Option<Validity> {
-        let Some(index) = self.left.pop() else {
+        let Some(index) = self.pending.pop() else {
             return Some(std::mem::take(&mut self.validity));
         };
         work.spent += 1;
         let is_new = !self.known.contains(index);
         let heads = &arena.event(index).heads;
-        let is_touched = is_new || heads.iter().any(|head| self.touched.contains(*head));
+        let is_dirty = is_new || heads.iter().any(|head| self.dirty.contains(*head));
         let is_struck = self.validity.struck.events.contains(index);
-        if is_touched || is_struck != self.before.contains(index) {
+        if is_dirty || is_struck != self.previously_struck.contains(index) {
             let was_valid = self.validity.valid.contains(index);
-            self.validity.judge(arena, index, work);
-            if is_touched || was_valid != self.validity.valid.contains(index) {
-                self.touched.insert(index);
+            self.validity.evaluate(arena, index, work);
+            if is_dirty || was_valid != self.validity.valid.contains(index) {
+                self.dirty.insert(index);
             }
         }
         None

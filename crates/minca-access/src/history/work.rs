@@ -1,126 +1,124 @@
-//! What a replay spends, and what it need not work out twice.
+//! The step meter and memoization caches of a replay.
 
 use std::collections::HashMap;
 
-use super::Index;
+use super::EventIndex;
 use super::view::DefinitionState;
 
-/// The most answers about definers that are remembered. At about 50 bytes each.
-const MOST_ANSWERS: usize = 1 << 16;
+/// The capacity of the definer cache. An entry takes about 50 bytes.
+const MAX_DEFINER_RESULTS: usize = 1 << 16;
 
-/// The most states of rival definitions that are remembered. Each is at least two latest
-/// changes, as a rule no more.
-const MOST_DEFINITIONS: usize = 1 << 8;
+/// The capacity of the cache of rival definitions. An entry lists at least two latest changes, and
+/// usually exactly two.
+const MAX_CACHED_DEFINITIONS: usize = 1 << 8;
 
-/// Whether the definer of each role definition could have run one command itself,
-/// as of the definition's own view.
-pub(super) type Answers = HashMap<Index, bool>;
+/// For one invocation, whether each role definition's author could have made it in the definition's
+/// view.
+pub(super) type DefinerResults = HashMap<EventIndex, bool>;
 
-/// Tells validities apart, for what is remembered of their views.
+/// Identifies a validity, so that results cached for another one are discarded.
 pub(super) type Generation = u64;
 
-/// What is known of one invocation.
+/// The cached results for one invocation.
 #[derive(Debug, Default)]
-pub(super) struct Known {
-    /// In own views: these never change.
-    pub(super) own: Answers,
-    /// In the views of one validity, which must be the one asked in.
-    pub(super) among: Answers,
+pub(super) struct CachedInvocation {
+    /// Results in own views, which never change.
+    pub(super) own: DefinerResults,
+    /// Results in the views of the validity identified by `generation`.
+    pub(super) valid: DefinerResults,
     pub(super) generation: Generation,
 }
 
-impl Known {
+impl CachedInvocation {
     fn len(&self) -> usize {
-        self.own.len() + self.among.len()
+        self.own.len() + self.valid.len()
     }
 
-    /// Forgets the older half: what comes next is asked of the newer ones as a rule, each of
-    /// which stands for all it went down to.
-    fn forget_older(&mut self) {
-        for answers in [&mut self.own, &mut self.among] {
-            let oldest = answers.keys().min().copied().unwrap_or_default();
-            let newest = answers.keys().max().copied().unwrap_or_default();
-            answers.retain(|index, _| *index > oldest + (newest - oldest) / 2);
+    /// Evicts the older half of the index range. Later checks usually hit newer definitions, whose
+    /// results already account for the older ones.
+    fn evict_older_half(&mut self) {
+        for results in [&mut self.own, &mut self.valid] {
+            let oldest = results.keys().min().copied().unwrap_or_default();
+            let newest = results.keys().max().copied().unwrap_or_default();
+            results.retain(|index, _| *index > oldest + (newest - oldest) / 2);
         }
     }
 }
 
-/// The meter, and answers that never change.
+/// The step meter and caches that are passed through every computation.
 #[derive(Debug, Default)]
 pub(super) struct Work {
-    /// Steps spent: a step is a lookup, a word of a set, or a statement of a policy
-    /// judged for one value. On the order of some nanoseconds.
+    /// Steps spent. A step is one lookup, one word of a bit set, or one policy statement evaluated
+    /// against one value, and takes a few nanoseconds.
     pub(super) spent: u64,
-    /// By invocation, in canonical bytes.
-    answers: HashMap<Vec<u8>, Known>,
-    held: usize,
-    generations: Generation,
-    /// What several latest changes of a definition come to, by the generation asked in.
-    definitions: HashMap<Vec<Index>, (Option<Generation>, DefinitionState)>,
+    /// Definer results, by the invocation's cache key.
+    invocations: HashMap<Vec<u8>, CachedInvocation>,
+    result_count: usize,
+    last_generation: Generation,
+    /// Resolved rival definitions by their latest changes, tagged with a generation.
+    definitions: HashMap<Vec<EventIndex>, (Option<Generation>, DefinitionState)>,
 }
 
 impl Work {
-    /// One that no validity has.
+    /// Returns an unused generation.
     pub(super) fn next_generation(&mut self) -> Generation {
-        self.generations += 1;
-        self.generations
+        self.last_generation += 1;
+        self.last_generation
     }
 
-    /// What several latest changes of a definition were found to come to in the views of
-    /// one validity, or in own ones.
-    pub(super) fn known_definition(
+    /// Looks up the resolution of rival definitions. `generation` is `None` for own views.
+    pub(super) fn cached_definition(
         &self,
         generation: Option<Generation>,
-        latest: &[Index],
+        latest: &[EventIndex],
     ) -> Option<&DefinitionState> {
-        let (known_in, state) = self.definitions.get(latest)?;
-        (*known_in == generation).then_some(state)
+        let (cached_generation, state) = self.definitions.get(latest)?;
+        (*cached_generation == generation).then_some(state)
     }
 
-    /// Remembers that.
-    pub(super) fn keep_definition(
+    pub(super) fn cache_definition(
         &mut self,
         generation: Option<Generation>,
-        latest: &[Index],
+        latest: &[EventIndex],
         state: &DefinitionState,
     ) {
-        if self.definitions.len() >= MOST_DEFINITIONS {
+        if self.definitions.len() >= MAX_CACHED_DEFINITIONS {
             self.definitions.clear();
         }
-        let kept = (generation, state.clone());
-        self.definitions.insert(latest.to_vec(), kept);
+        let entry = (generation, state.clone());
+        self.definitions.insert(latest.to_vec(), entry);
     }
 
-    /// Takes out what is known for an invocation: of own views, and of those of one
-    /// validity if it is asked in one.
-    pub(super) fn take_answers(
+    /// Removes and returns the cached results for an invocation. If `generation` is given, results
+    /// from another generation are dropped.
+    pub(super) fn take_results(
         &mut self,
-        invocation: &[u8],
+        cache_key: &[u8],
         generation: Option<Generation>,
-    ) -> Known {
-        let mut known = self.answers.remove(invocation).unwrap_or_default();
-        self.held -= known.len();
+    ) -> CachedInvocation {
+        let mut cached = self.invocations.remove(cache_key).unwrap_or_default();
+        self.result_count -= cached.len();
         if let Some(generation) = generation
-            && known.generation != generation
+            && cached.generation != generation
         {
-            known.among.clear();
-            known.generation = generation;
+            cached.valid.clear();
+            cached.generation = generation;
         }
-        known
+        cached
     }
 
-    /// Puts it back, with what was learnt.
-    pub(super) fn keep_answers(&mut self, invocation: Vec<u8>, mut known: Known) {
-        if known.len() > MOST_ANSWERS {
-            known.forget_older();
+    /// Returns updated results to the cache, evicting entries if it is full.
+    pub(super) fn store_results(&mut self, cache_key: Vec<u8>, mut cached: CachedInvocation) {
+        if cached.len() > MAX_DEFINER_RESULTS {
+            cached.evict_older_half();
         }
-        if self.held + known.len() > MOST_ANSWERS {
-            self.answers.clear();
-            self.held = 0;
+        if self.result_count + cached.len() > MAX_DEFINER_RESULTS {
+            self.invocations.clear();
+            self.result_count = 0;
         }
-        if known.len() <= MOST_ANSWERS {
-            self.held += known.len();
-            self.answers.insert(invocation, known);
+        if cached.len() <= MAX_DEFINER_RESULTS {
+            self.result_count += cached.len();
+            self.invocations.insert(cache_key, cached);
         }
     }
 }

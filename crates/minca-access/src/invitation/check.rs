@@ -1,23 +1,22 @@
-//! Checking an invitation (03 §7.4, §7.6).
+//! Validates an invitation (03 §7.4, §7.6).
 
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Text, Value};
-use minca_record::loose::Loose;
-use minca_record::required::{required_to_invite, required_to_read};
-use minca_record::url::read_nodes;
+use minca_record::loose::LooseVersion;
+use minca_record::requirement::{required_to_invite, required_to_read};
+use minca_record::url::parse_nodes;
 
-use super::{Invitation, Invite, InviteRefusal};
-use crate::relays::read_relays;
+use super::{Invitation, Invite, InviteError};
+use crate::relays::parse_relays;
 
-/// The longest `role` of an invitation, in UTF-16 code units.
-pub const MAX_ROLE_SHOWN: usize = 64;
+/// The maximum length of an invitation's `role`, in UTF-16 code units.
+pub const MAX_INVITE_ROLE_LEN: usize = 64;
 
-/// What the body of an invitation may have.
-const MEMBERS: [&str; 5] = ["space", "key", "role", "relays", "nodes"];
+const ALLOWED_MEMBERS: [&str; 5] = ["space", "key", "role", "relays", "nodes"];
 
-/// The members of a body but its space.
+/// The members of an invitation's body other than `space`.
 struct Body {
     key: Option<SpaceKey>,
     role: Option<Text>,
@@ -25,78 +24,79 @@ struct Body {
     nodes: Vec<Text>,
 }
 
-/// Whether an invite may be joined with: steps 2 to 4 of 03 §7.6, in order. Its
-/// note must have been in time when the invitation was signed. The key is taken
-/// as it is: the history names it, or it opens nothing. `now_seconds` is Unix time.
+/// Validates an invite with steps 2 to 4 of 03 §7.6, in order. `now_seconds` is Unix time.
+///
+/// The note must have been valid when the invitation was signed. The space key is not checked,
+/// because a key that the history does not list decrypts nothing.
 ///
 /// # Errors
 /// The first rule that fails.
-pub fn check_invitation(invite: Invite, now_seconds: u64) -> Result<Invitation, InviteRefusal> {
-    let loose = Loose::check(invite.invitation.clone().into(), now_seconds)?;
-    let object = loose.body().as_object().ok_or(InviteRefusal::NoInvite)?;
-    let body = read_body(object)?;
-    let is_to_a_role = body.role.is_some() || invite.secret.is_some();
+pub fn check_invitation(invite: Invite, now_seconds: u64) -> Result<Invitation, InviteError> {
+    let loose = LooseVersion::check(invite.invitation.clone().into(), now_seconds)?;
+    let object = loose.body().as_object().ok_or(InviteError::Malformed)?;
+    let body = parse_body(object)?;
+    let is_role_invite = body.role.is_some() || invite.secret.is_some();
     if let Some(note) = loose.note() {
         let space = invite.space_id();
-        let required = if is_to_a_role {
+        let required = if is_role_invite {
             required_to_invite(space)
         } else {
             required_to_read(space)
         };
         if !note.grants(&required) {
-            return Err(InviteRefusal::NoteScope);
+            return Err(InviteError::NoteScope);
         }
     }
     let space = object.get("space").cloned().unwrap_or(Value::Null);
     let space = Constitution::check(space)?;
     if body.key.is_some() && !space.is_private() {
-        return Err(InviteRefusal::KeyOfPublic);
+        return Err(InviteError::KeyForPublicSpace);
     }
     let nodes: Option<Vec<&str>> = body.nodes.iter().map(Text::as_str).collect();
     Ok(Invitation {
         space,
         key: body.key,
-        by: loose.root(),
+        inviter: loose.root(),
         role: body.role,
         secret: invite.secret,
-        relays: read_relays(&body.relays).unwrap_or_default(),
-        nodes: nodes.and_then(read_nodes).unwrap_or_default(),
+        relays: parse_relays(&body.relays).unwrap_or_default(),
+        nodes: nodes.and_then(parse_nodes).unwrap_or_default(),
     })
 }
 
-/// Step 2 of an invitation's check (03 §7.4).
-fn read_body(body: &Object) -> Result<Body, InviteRefusal> {
-    let is_known = |name: &Text| MEMBERS.iter().any(|member| name == member);
+/// Step 2 of the check in 03 §7.4.
+fn parse_body(body: &Object) -> Result<Body, InviteError> {
+    let is_known = |name: &Text| ALLOWED_MEMBERS.iter().any(|member| name == member);
     if !body.iter().all(|(name, _)| is_known(name)) {
-        return Err(InviteRefusal::Member);
+        return Err(InviteError::UnknownMember);
     }
     let key = body
         .get("key")
-        .map(|key| space_key(key).ok_or(InviteRefusal::Key));
+        .map(|key| parse_space_key(key).ok_or(InviteError::InvalidKey));
     let key = key.transpose()?;
     let role = body
         .get("role")
-        .map(|role| role_shown(role).ok_or(InviteRefusal::Role));
+        .map(|role| parse_role(role).ok_or(InviteError::InvalidRole));
     Ok(Body {
         key,
         role: role.transpose()?,
-        relays: strings(body, "relays").ok_or(InviteRefusal::Relays)?,
-        nodes: strings(body, "nodes").ok_or(InviteRefusal::Nodes)?,
+        relays: parse_strings(body, "relays").ok_or(InviteError::InvalidRelays)?,
+        nodes: parse_strings(body, "nodes").ok_or(InviteError::InvalidNodes)?,
     })
 }
 
-fn space_key(key: &Value) -> Option<SpaceKey> {
+fn parse_space_key(key: &Value) -> Option<SpaceKey> {
     let bytes = base64url::decode_exact(key.as_str()?).ok()?;
     Some(SpaceKey::new(bytes))
 }
 
-fn role_shown(role: &Value) -> Option<Text> {
+fn parse_role(role: &Value) -> Option<Text> {
     let role = role.as_text()?;
-    (role.utf16_len() <= MAX_ROLE_SHOWN).then(|| role.clone())
+    (role.utf16_len() <= MAX_INVITE_ROLE_LEN).then(|| role.clone())
 }
 
-/// The strings of a list; none where there is no list.
-fn strings(body: &Object, name: &str) -> Option<Vec<Text>> {
+/// Parses an optional array of strings. An absent member gives an empty list.
+fn parse_strings(body: &Object, name: &str) -> Option<Vec<Text>> {
     let Some(list) = body.get(name) else {
         return Some(Vec::new());
     };

@@ -1,117 +1,116 @@
-//! Invitations: what an invite says, signed by who invites (03 §7.4 to §7.6).
+//! Invitations: the signed part of an invite, which identifies the space and the inviter (03 §7.4
+//! to §7.6).
 
 mod check;
-mod text;
-mod write;
+mod draft;
+mod encoding;
 
-pub use check::{MAX_ROLE_SHOWN, check_invitation};
-pub use text::{Invite, encode_invite, invite_in};
-pub use write::InvitationDraft;
+pub use check::{MAX_INVITE_ROLE_LEN, check_invitation};
+pub use draft::InvitationDraft;
+pub use encoding::{Invite, encode_invite, extract_invite};
 
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::Text;
-use minca_record::loose::LooseRefusal;
+use minca_record::loose::LooseVersionError;
 use minca_record::url::{NodeUrl, RelayUrl};
 
-/// An invitation that may be joined with. Whether its invite is open, only the
-/// space's history says.
+/// A validated invitation. Only the space's history can tell whether the invite is still open.
 #[derive(Clone)]
 pub struct Invitation {
     /// The space.
     pub space: Constitution,
-    /// A key of the space; `None` in a public one, and where the inviter gave none.
+    /// A space key, or `None` if the space is public or the inviter omitted it.
     pub key: Option<SpaceKey>,
-    /// Who invited: the account it speaks for.
-    pub by: Did,
-    /// The role it names, for display: the invite's record is what counts.
+    /// The inviting account.
+    pub inviter: Did,
+    /// The role, for display only. The `sys.invite` record is authoritative.
     pub role: Option<Text>,
-    /// The secret beside it, to join with.
+    /// The invite secret, which is needed to join with a role.
     pub secret: Option<[u8; 32]>,
-    /// Where the space's members meet; empty when the list isn't to be used.
+    /// The space's relays. Empty if the list was invalid.
     pub relays: Vec<RelayUrl>,
-    /// Nodes that hold the space, each pinned; empty when the list isn't to be
-    /// used. They are the inviter's word, never to be passed on.
+    /// Pinned nodes that store the space. Empty if the list was invalid. Only the inviter vouches
+    /// for them, so they must not be copied into other invites.
     pub nodes: Vec<NodeUrl>,
 }
 
 impl Invitation {
-    /// Whether it is to a role. A view-only one lets its holder read and write
-    /// nothing (03 §7.5).
-    pub fn is_to_a_role(&self) -> bool {
+    /// Whether the invite grants a role. A view-only invite grants read access only (03 §7.5).
+    pub fn is_role_invite(&self) -> bool {
         self.role.is_some() || self.secret.is_some()
     }
 }
 
-/// Shows the space and who invited: keys and secrets belong in no log.
+/// Omits the key and the secret, which must not be logged.
 impl std::fmt::Debug for Invitation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Invitation")
             .field("space", &self.space)
-            .field("by", &self.by)
+            .field("by", &self.inviter)
             .finish_non_exhaustive()
     }
 }
 
-/// Why nobody may join with an invite: the first rule of 03 §7.6 that fails.
+/// Why an invite is invalid: the first rule of 03 §7.6 that it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InviteRefusal {
-    /// It is no invite at all.
+pub enum InviteError {
+    /// The text cannot be parsed as an invite.
     #[error(
         "expected a base64url-encoded sys.invitation version with `space.id` and `space.name`, \
          optionally followed by `.` and a secret"
     )]
-    NoInvite,
-    /// The secret beside it.
+    Malformed,
+    /// The secret is malformed.
     #[error("the secret must be 32 bytes (43 base64url characters)")]
-    Secret,
-    /// It is no loose version, or not signed as it says.
+    InvalidSecret,
+    /// The invitation is not a valid, correctly signed loose version.
     #[error(transparent)]
-    Signed(#[from] LooseRefusal),
-    /// Its body has something else.
+    InvalidVersion(#[from] LooseVersionError),
+    /// The body has an unknown member.
     #[error("only `space`, `key`, `role`, `relays` and `nodes` are allowed in an invitation")]
-    Member,
-    /// `key`.
+    UnknownMember,
+    /// `key` is malformed.
     #[error("`key` must be 32 bytes in base64url")]
-    Key,
-    /// `role`.
-    #[error("`role` must be a string of at most {MAX_ROLE_SHOWN} characters")]
-    Role,
-    /// `relays`.
+    InvalidKey,
+    /// `role` is malformed.
+    #[error("`role` must be a string of at most {MAX_INVITE_ROLE_LEN} characters")]
+    InvalidRole,
+    /// `relays` is malformed.
     #[error("`relays` must be a list of strings")]
-    Relays,
-    /// `nodes`.
+    InvalidRelays,
+    /// `nodes` is malformed.
     #[error("`nodes` must be a list of strings")]
-    Nodes,
-    /// Its note lets its key do other things.
+    InvalidNodes,
+    /// The note does not authorize the invite.
     #[error("the note does not allow its key to issue this invite")]
     NoteScope,
-    /// The space is no good, or can't be judged.
+    /// The constitution is invalid or unsupported.
     #[error(transparent)]
-    Space(#[from] ConstitutionError),
-    /// A key that a public space can't have.
+    InvalidSpace(#[from] ConstitutionError),
+    /// The invitation has a key although the space is public.
     #[error("an invite to a public space must not have a `key`")]
-    KeyOfPublic,
+    KeyForPublicSpace,
 }
 
-impl InviteRefusal {
-    /// One word for it, or two.
+impl InviteError {
+    /// A short machine-readable reason.
     pub fn reason(&self) -> String {
-        let word = match self {
-            InviteRefusal::NoInvite => "parse",
-            InviteRefusal::Secret => "secret",
-            InviteRefusal::Signed(refusal) => refusal.reason(),
-            InviteRefusal::Member => "member",
-            InviteRefusal::Key => "key",
-            InviteRefusal::Role => "role",
-            InviteRefusal::Relays => "relays",
-            InviteRefusal::Nodes => "nodes",
-            InviteRefusal::NoteScope => "note-scope",
-            InviteRefusal::Space(ConstitutionError::NotJudged(_)) => "space:not-judged",
-            InviteRefusal::Space(error) => return format!("space:{}", error.reason()),
-            InviteRefusal::KeyOfPublic => "key-of-public",
+        let reason = match self {
+            InviteError::Malformed => "parse",
+            InviteError::InvalidSecret => "secret",
+            InviteError::InvalidVersion(error) => error.reason(),
+            InviteError::UnknownMember => "member",
+            InviteError::InvalidKey => "key",
+            InviteError::InvalidRole => "role",
+            InviteError::InvalidRelays => "relays",
+            InviteError::InvalidNodes => "nodes",
+            InviteError::NoteScope => "note-scope",
+            InviteError::InvalidSpace(ConstitutionError::NotJudged(_)) => "space:not-judged",
+            InviteError::InvalidSpace(error) => return format!("space:{}", error.reason()),
+            InviteError::KeyForPublicSpace => "key-of-public",
         };
-        word.to_owned()
+        reason.to_owned()
     }
 }

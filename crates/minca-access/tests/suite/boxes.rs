@@ -1,11 +1,11 @@
-//! Boxes and member keys: what opens, and who is to be given one (03 §9).
+//! Tests for key boxes and member keys (03 §9).
 
-use crate::support::{read, some_space, space, vectors};
+use crate::support::{space, test_space, to_value, vectors};
 use minca_access::{
-    BOXES, BoxRefusal, KeyBox, MEMBER_KEYS, keys, lacking_boxes, member_key_body, member_key_of,
-    seal_box,
+    BOXES, KeyBox, KeyBoxError, MEMBER_KEYS, current_member_key, member_key_body,
+    readers_without_box, record_keys, seal_box,
 };
-use minca_record::agreement::{AgreementKey, AgreementPublic};
+use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, member_key};
@@ -13,9 +13,9 @@ use minca_record::did::Did;
 use minca_record::hash::hex40;
 use minca_record::hex;
 use minca_record::json::{Object, Value};
-use minca_record::required::is_access_collection;
+use minca_record::requirement::is_access_collection;
 use minca_record::signing::SigningKey;
-use minca_record::version::{Checked, Version};
+use minca_record::version::{VerifiedVersion, Version};
 use proptest::prelude::*;
 
 fn text(value: &serde_json::Value) -> &str {
@@ -41,7 +41,7 @@ fn member(number: u8) -> AgreementKey {
 }
 
 #[test]
-fn boxes_open_as_the_vectors_say() {
+fn opening_boxes_matches_the_vectors() {
     let vectors = vectors();
     let space = space(&vectors, "private");
     let boxes = &vectors["boxes"];
@@ -51,44 +51,45 @@ fn boxes_open_as_the_vectors_say() {
         text(&boxes["memberKey"]["public"])
     );
     let account = Did::parse(text(&boxes["memberKey"]["account"])).unwrap();
-    // What the history names: the first two keys.
-    let named = ["K0", "K1"].map(|name| &vectors["spaceKeys"][name]);
-    let names = |id: &str, read_key: &Did| {
+    // The history lists only the first two keys.
+    let known_keys = ["K0", "K1"].map(|name| &vectors["spaceKeys"][name]);
+    let is_known_key = |id: &str, read_key: &Did| {
         let read_key = read_key.to_string();
-        named
+        known_keys
             .iter()
             .any(|key| key["keyId"] == id && key["readKey"] == *read_key)
     };
     let cases = boxes["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 14);
     for case in cases {
-        let body = read(&case["body"]);
-        let opened = KeyBox::read(space, &body)
-            .unwrap()
-            .open(&account, &member_key, names);
+        let body = to_value(&case["body"]);
+        let opened =
+            KeyBox::from_json(space, &body)
+                .unwrap()
+                .open(&account, &member_key, is_known_key);
         let name = text(&case["name"]);
         if case["opens"] == true {
-            let given = opened.unwrap();
-            assert_eq!(base64url::encode(given.bytes()), text(&case["gives"]));
+            let key = opened.unwrap();
+            assert_eq!(base64url::encode(key.bytes()), text(&case["gives"]));
             continue;
         }
-        let why = match opened.unwrap_err() {
-            BoxRefusal::NotTheirs => "not bob's",
-            BoxRefusal::NotOpened => "does not open",
-            BoxRefusal::NoKey => "no key",
-            BoxRefusal::OtherKey => "its id isn't keyId",
-            BoxRefusal::NotNamed => "not taken",
+        let reason = match opened.unwrap_err() {
+            KeyBoxError::WrongRecipient => "not bob's",
+            KeyBoxError::DecryptionFailed => "does not open",
+            KeyBoxError::MalformedPayload => "no key",
+            KeyBoxError::KeyIdMismatch => "its id isn't keyId",
+            KeyBoxError::UnknownKey => "not taken",
         };
-        assert_eq!(why, text(&case["why"]), "{name}");
+        assert_eq!(reason, text(&case["why"]), "{name}");
     }
 }
 
 #[test]
-fn a_box_is_sealed_as_in_the_vectors() {
+fn sealing_a_box_matches_the_vectors() {
     let vectors = vectors();
     let boxes = &vectors["boxes"];
     let account = Did::parse(text(&boxes["memberKey"]["account"])).unwrap();
-    let member_key = AgreementPublic::parse(text(&boxes["memberKey"]["public"])).unwrap();
+    let member_key = AgreementPublicKey::parse(text(&boxes["memberKey"]["public"])).unwrap();
     let sealed = seal_box(
         space(&vectors, "private"),
         &space_key(&vectors, "K1"),
@@ -98,91 +99,95 @@ fn a_box_is_sealed_as_in_the_vectors() {
     );
     assert_eq!(
         Value::from(sealed.unwrap()),
-        read(&boxes["cases"][0]["body"])
+        to_value(&boxes["cases"][0]["body"])
     );
 }
 
 #[test]
-fn a_key_the_history_names_with_another_read_key_is_not_taken() {
-    let (space, to) = (some_space(), account(1));
+fn key_with_a_different_read_key_is_rejected() {
+    let (space, to) = (test_space(), account(1));
     let key = SpaceKey::new([7; 32]);
     let body = seal_box(space, &key, &to, &member(1).public(), &member(9)).unwrap();
     let body = Value::from(body);
-    let sealed = KeyBox::read(space, &body).unwrap();
+    let sealed = KeyBox::from_json(space, &body).unwrap();
     let open = |read_key: Did| {
         sealed.open(&to, &member(1), |id, found| {
             id == key.key_id() && *found == read_key
         })
     };
-    assert_eq!(open(account(2)), Err(BoxRefusal::NotNamed));
+    assert_eq!(open(account(2)), Err(KeyBoxError::UnknownKey));
     assert_eq!(open(key.read_key().did()), Ok(key.clone()));
 }
 
 #[test]
-fn a_body_without_its_three_texts_is_no_box() {
-    let space = some_space();
-    let whole = Object::from([("keyId", "k"), ("to", "t"), ("sealed", "s")]);
-    assert!(KeyBox::read(space, &whole.clone().into()).is_some());
+fn box_body_requires_three_string_members() {
+    let space = test_space();
+    let valid = Object::from([("keyId", "k"), ("to", "t"), ("sealed", "s")]);
+    assert!(KeyBox::from_json(space, &valid.clone().into()).is_some());
     for name in ["keyId", "to", "sealed"] {
-        let mut body = whole.clone();
+        let mut body = valid.clone();
         body.insert(name, 7u32);
         assert!(
-            KeyBox::read(space, &body.clone().into()).is_none(),
+            KeyBox::from_json(space, &body.clone().into()).is_none(),
             "{name}"
         );
         body.remove(name);
-        assert!(KeyBox::read(space, &body.into()).is_none(), "{name}");
+        assert!(KeyBox::from_json(space, &body.into()).is_none(), "{name}");
     }
-    assert!(KeyBox::read(space, &Value::Null).is_none());
+    assert!(KeyBox::from_json(space, &Value::Null).is_none());
 }
 
 #[test]
-fn who_has_no_box_of_a_key_by_one_who_may_change_it_lacks_one() {
+fn only_boxes_from_the_reader_or_a_key_changer_count() {
     let [changer, helper, a, b, c, d] = [1, 2, 3, 4, 5, 6].map(account);
     let readers = || [a, b, c, d].map(|did| (did, member(did.point()[1]).public()));
-    let made = |by: Did, to: Did, key: u8| {
+    let make_box = |by: Did, to: Did, key: u8| {
         let key = SpaceKey::new([key; 32]);
-        let body = seal_box(some_space(), &key, &to, &member(1).public(), &member(9));
+        let body = seal_box(test_space(), &key, &to, &member(1).public(), &member(9));
         (by, Value::from(body.unwrap()))
     };
-    // By one who may, by one who may not, of another key, by the reader itself.
+    // Sealed by a key changer, by an unauthorized account, for another key, and by the reader
+    // itself.
     let boxes = [
-        made(changer, a, 7),
-        made(helper, b, 7),
-        made(changer, c, 8),
-        made(d, d, 7),
+        make_box(changer, a, 7),
+        make_box(helper, b, 7),
+        make_box(changer, c, 8),
+        make_box(d, d, 7),
     ];
     let boxes = boxes
         .iter()
-        .map(|(by, body)| (*by, KeyBox::read(some_space(), body).unwrap()));
+        .map(|(by, body)| (*by, KeyBox::from_json(test_space(), body).unwrap()));
     let key_id = SpaceKey::new([7; 32]).key_id();
-    let lacking = lacking_boxes(readers(), &key_id, boxes, |did| *did == changer);
-    let lacking: Vec<Did> = lacking.iter().map(|(did, _)| *did).collect();
-    assert_eq!(lacking, [b, c]);
+    let missing = readers_without_box(readers(), &key_id, boxes, |did| *did == changer);
+    let missing: Vec<Did> = missing.iter().map(|(did, _)| *did).collect();
+    assert_eq!(missing, [b, c]);
 }
 
 #[test]
-fn boxes_and_member_keys_are_where_the_protocol_has_them() {
+fn box_and_member_key_record_keys_match_the_spec() {
     for case in vectors()["boxes"]["recordKeys"].as_array().unwrap() {
         let [to, by] = ["to", "by"].map(|name| Did::parse(text(&case[name])).unwrap());
-        assert_eq!(keys::box_for(&to, text(&case["keyId"]), &by), case["key"]);
+        assert_eq!(
+            record_keys::key_box(&to, text(&case["keyId"]), &by),
+            case["key"]
+        );
     }
     let to = account(1);
-    let record = keys::member_key(&to);
+    let record = record_keys::member_key(&to);
     assert_eq!(record, format!("memberkey:{}", hex40(&to.to_string())));
     for collection in [BOXES, MEMBER_KEYS] {
         assert!(!is_access_collection(&collection.into()));
     }
 }
 
-/// A version of a member key as if it stood, by `root`, at `of`'s record.
-fn version(root: Did, of: Did, seq: u32, body: Option<Value>) -> Checked {
+/// An unsigned version of `owner`'s member key record, written by `root`.
+fn version(root: Did, owner: Did, seq: u32, body: Option<Value>) -> VerifiedVersion {
     let mut version = Object::from([
         ("author", Value::from(root.to_string())),
         ("collection", MEMBER_KEYS.into()),
-        ("space", some_space().to_string().into()),
+        ("space", test_space().to_string().into()),
         ("createdAt", "2026-01-02T03:04:05.000Z".into()),
-        ("key", keys::member_key(&of).into()),
+        ("key", record_keys::member_key(&owner).into()),
         ("seq", seq.into()),
         ("log", Object::from([("n", Value::from(0u32))]).into()),
         ("signature", "A".repeat(86).into()),
@@ -204,43 +209,51 @@ fn version(root: Did, of: Did, seq: u32, body: Option<Value>) -> Checked {
     }
     let id = ContentId::of(&version.canonical()).to_string();
     version.insert("id", id);
-    Checked {
-        version: Version::shape(version.into()).expect("a well-formed version"),
+    VerifiedVersion {
+        version: Version::from_json(version.into()).expect("a well-formed version"),
         author: root,
         root,
     }
 }
 
 #[test]
-fn the_newest_version_that_counts_is_the_member_key() {
-    let (of, other) = (account(1), account(2));
+fn newest_valid_version_is_the_member_key() {
+    let (owner, other) = (account(1), account(2));
     let key = |number: u8| Some(Value::from(member_key_body(&member(number).public())));
-    let of_version = |versions: &[Checked]| member_key_of(&of, versions);
-    assert_eq!(of_version(&[]), None);
-    let first = version(of, of, 0, key(1));
-    let held = [
+    let owner_key = |versions: &[VerifiedVersion]| current_member_key(&owner, versions);
+    assert_eq!(owner_key(&[]), None);
+    let first = version(owner, owner, 0, key(1));
+    let versions = [
         first.clone(),
-        version(of, of, 1, key(2)),
-        // None of these counts.
-        version(of, of, 2, None),
-        version(of, of, 3, Some(Object::from([("key", "no point")]).into())),
-        version(of, of, 4, Some(Value::from("no object"))),
-        version(other, of, 5, key(5)),
+        version(owner, owner, 1, key(2)),
+        // All of these must be ignored.
+        version(owner, owner, 2, None),
+        version(
+            owner,
+            owner,
+            3,
+            Some(Object::from([("key", "no point")]).into()),
+        ),
+        version(owner, owner, 4, Some(Value::from("no object"))),
+        version(other, owner, 5, key(5)),
         version(other, other, 6, key(6)),
-        version(of, other, 7, key(7)),
+        version(owner, other, 7, key(7)),
     ];
-    assert_eq!(of_version(&held), Some(member(2).public()));
-    assert_eq!(of_version(&held[2..]), None);
-    assert_eq!(member_key_of(&other, &held), Some(member(6).public()));
-    // Of two at one place, the lower id.
-    let [a, b] = [3, 4].map(|number| version(of, of, 1, key(number)));
+    assert_eq!(owner_key(&versions), Some(member(2).public()));
+    assert_eq!(owner_key(&versions[2..]), None);
+    assert_eq!(
+        current_member_key(&other, &versions),
+        Some(member(6).public())
+    );
+    // With equal `seq`, the lower id wins.
+    let [a, b] = [3, 4].map(|number| version(owner, owner, 1, key(number)));
     let lower = if a.version.id() < b.version.id() {
         3
     } else {
         4
     };
     for both in [[a.clone(), b.clone(), first.clone()], [first, b, a]] {
-        assert_eq!(of_version(&both), Some(member(lower).public()));
+        assert_eq!(owner_key(&both), Some(member(lower).public()));
     }
 }
 
@@ -248,21 +261,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_box_opens_for_its_member_in_its_space_alone(
+    fn box_opens_only_with_the_right_key_and_bound(
         key in any::<[u8; 32]>(),
         ephemeral in 1u8..,
         change in 0usize..4,
         byte in any::<prop::sample::Index>(),
     ) {
-        let (space, to) = (some_space(), account(1));
+        let (space, to) = (test_space(), account(1));
         let key = SpaceKey::new(key);
         let body = seal_box(space, &key, &to, &member(1).public(), &member(ephemeral)).unwrap();
         let body = Value::from(body);
-        let sealed = KeyBox::read(space, &body).unwrap();
+        let sealed = KeyBox::from_json(space, &body).unwrap();
         prop_assert_eq!(sealed.open(&to, &member(1), |_, _| true), Ok(key));
         let mut bytes = base64url::decode(sealed.sealed).unwrap();
-        let place = byte.index(bytes.len());
-        bytes[place] ^= 1;
+        let position = byte.index(bytes.len());
+        bytes[position] ^= 1;
         let flipped = base64url::encode(&bytes);
         let (other, other_id) = (account(2), "k".repeat(22));
         let to_other = other.to_string();
@@ -272,6 +285,6 @@ proptest! {
             2 => KeyBox { key_id: &other_id, ..sealed }.open(&to, &member(1), |_, _| true),
             _ => KeyBox { to: &to_other, ..sealed }.open(&other, &member(1), |_, _| true),
         };
-        prop_assert_eq!(opened, Err(BoxRefusal::NotOpened));
+        prop_assert_eq!(opened, Err(KeyBoxError::DecryptionFailed));
     }
 }

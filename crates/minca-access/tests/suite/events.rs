@@ -1,10 +1,10 @@
-//! The vectors of events: a signed version, and exactly the event it yields.
+//! Checks event parsing against the test vectors (03 §3.3).
 
-use crate::support::{as_written, read, space, vectors};
-use minca_access::event_of;
+use crate::support::{event_to_json, space, to_value, vectors};
+use minca_access::parse_event;
 use minca_record::version::check;
 
-/// The kinds and how many cases each has.
+/// The number of vectors for each event kind.
 const KINDS: [(&str, usize); 12] = [
     ("assign", 73),
     ("definition", 31),
@@ -21,68 +21,73 @@ const KINDS: [(&str, usize); 12] = [
 ];
 
 #[test]
-fn a_version_yields_exactly_its_event_or_none() {
+fn parsed_events_match_the_vectors() {
     let vectors = vectors();
     let events = vectors["events"].as_object().unwrap();
-    let counted: Vec<(&str, usize)> = events
+    let counts: Vec<(&str, usize)> = events
         .iter()
         .map(|(kind, cases)| (&**kind, cases.as_array().unwrap().len()))
         .collect();
-    assert_eq!(counted, KINDS);
-    let (mut good, mut bad) = (0, 0);
+    assert_eq!(counts, KINDS);
+    let (mut valid, mut invalid) = (0, 0);
     for (kind, cases) in events {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());
-            let checked = check(read(&case["version"]), space);
-            let came = match &checked {
-                Ok(checked) => event_of(checked, space).map_err(|none| none.reason()),
+            let checked = check(to_value(&case["version"]), space);
+            let result = match &checked {
+                Ok(checked) => parse_event(checked, space).map_err(|error| error.reason()),
                 Err(refusal) => Err(refusal.reason()),
             };
-            let about = format!("{kind}: {}", case["name"]);
-            match came {
+            let context = format!("{kind}: {}", case["name"]);
+            match result {
                 Ok(event) => {
                     let version = checked.unwrap().version;
                     let mut expected = case["yields"].clone();
-                    // A `seen` entry that is no content id becomes an id that matches nothing.
+                    // A `seen` entry that is not a content id becomes an id that matches nothing.
                     if expected["seen"][0] == "x" {
                         expected["seen"][0] = version.seen()[0].to_string().into();
                     }
-                    assert_eq!(as_written(&event), read(&expected), "{about}");
-                    assert_eq!(event.log_place, version.log().n, "{about}");
-                    good += 1;
+                    assert_eq!(event_to_json(&event), to_value(&expected), "{context}");
+                    assert_eq!(event.log_position, version.log().n, "{context}");
+                    valid += 1;
                 }
                 Err(reason) => {
-                    assert!(case["yields"].is_null(), "{about} came out {reason}");
-                    bad += 1;
+                    assert!(case["yields"].is_null(), "{context} failed with {reason}");
+                    invalid += 1;
                 }
             }
         }
     }
-    assert!(good > 100 && bad > 200, "{good} good, {bad} bad");
+    assert!(
+        valid > 100 && invalid > 200,
+        "{valid} valid, {invalid} invalid"
+    );
 }
 
 #[test]
-fn a_version_yields_none_for_the_reason_the_vectors_name() {
+fn parse_errors_match_the_vectors() {
     let vectors = vectors();
     let mut compared = 0;
     for (kind, cases) in vectors["events"].as_object().unwrap() {
         for case in cases.as_array().unwrap() {
-            let Some(why) = case["why"].as_str() else {
+            let Some(expected_reason) = case["why"].as_str() else {
                 continue;
             };
             let space = space(&vectors, case["space"].as_str().unwrap());
-            // What 02 refuses already is the record crate's to name.
-            let Ok(checked) = check(read(&case["version"]), space) else {
+            // Refusals under part 02 are tested in `minca-record`.
+            let Ok(checked) = check(to_value(&case["version"]), space) else {
                 continue;
             };
-            // The vectors say of a missing version that it has a body.
-            if why == "proof:has-body" {
+            // The vectors also use this reason for a missing version.
+            if expected_reason == "proof:has-body" {
                 continue;
             }
-            let none = event_of(&checked, space).unwrap_err();
-            let reason = none.reason();
-            let why = why.strip_prefix("proof:").unwrap_or(why);
-            assert_eq!(reason, why, "{kind}: {}", case["name"]);
+            let error = parse_event(&checked, space).unwrap_err();
+            let reason = error.reason();
+            let expected_reason = expected_reason
+                .strip_prefix("proof:")
+                .unwrap_or(expected_reason);
+            assert_eq!(reason, expected_reason, "{kind}: {}", case["name"]);
             compared += 1;
         }
     }

@@ -1,14 +1,13 @@
-//! The worked examples of part 03, sections 1 to 8, as its text has them. Those of §4.6
-//! are in `readings.rs`.
+//! The worked examples in sections 1 to 8 of part 03. Those of §4.6 are in `scenarios.rs`.
 
-use minca_access::{ShortLink, keys};
+use minca_access::{ShortLink, record_keys};
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, invite_key, invite_link_seal_key};
 use minca_record::did::Did;
 use minca_record::envelope;
-use minca_record::json::{MESSAGE_DEPTH, Object, Text, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
 use minca_record::policy::Policy;
 
 const ACCOUNT: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
@@ -16,20 +15,20 @@ const CHESS_CLUB: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq"
 const ROLES: &str = r#"[{"grants":[{"cmd":"/record","pol":[]},{"cmd":"/collection/define","pol":[]},{"cmd":"/role/assign","pol":[["==",".role","editor"]]}],"name":"editor","title":"Editor"}]"#;
 
 fn object(text: &str) -> Object {
-    let value = read(text.as_bytes(), MESSAGE_DEPTH).unwrap();
+    let value = from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
     value.into_object().unwrap()
 }
 
-/// The space of a constitution, which must have this id.
+/// Parses a constitution and checks that it has the given id.
 fn space(constitution: &str, id: &str) -> Constitution {
-    let mut handed_around = object(constitution);
+    let mut with_id = object(constitution);
     assert_eq!(
-        handed_around.canonical(),
+        with_id.canonical(),
         constitution.as_bytes(),
-        "as the text has it"
+        "the example must be canonical JSON"
     );
-    handed_around.insert("id", id);
-    Constitution::check(handed_around.into()).unwrap()
+    with_id.insert("id", id);
+    Constitution::check(with_id.into()).unwrap()
 }
 
 fn chess_club() -> String {
@@ -40,11 +39,11 @@ fn chess_club() -> String {
 
 /// The key of §8.1: `ff fe fd … e0`.
 fn space_key() -> SpaceKey {
-    SpaceKey::new(std::array::from_fn(|place| 0xff - place as u8))
+    SpaceKey::new(std::array::from_fn(|index| 0xff - index as u8))
 }
 
 #[test]
-fn the_chess_club_of_1_2_has_its_id() {
+fn section_1_2_public_space_id() {
     let space = space(&chess_club(), CHESS_CLUB);
     assert!(!space.is_private());
     let mut other = object(&chess_club());
@@ -57,7 +56,7 @@ fn the_chess_club_of_1_2_has_its_id() {
 }
 
 #[test]
-fn the_private_chess_club_of_1_2_has_its_id() {
+fn section_1_2_private_space_id() {
     let private = format!(
         r#"{{"createdAt":"2026-01-01T00:00:00.000Z","encryptionKeyId":"bgk-m-Kq-gEGgJCOOEYNYw","minca":"constitution/1","name":"Chess club","nonce":"AAECAwQFBgcICQoL","readKey":"did:key:zDnaes7SHHEzJcR4LfXNL8UjSMWQ3VMFfQiv6vZzoxgkaCNqt","resolver":"strong-remove/1","roles":{ROLES},"top":{{"founders":["{ACCOUNT}"]}},"visibility":"private"}}"#
     );
@@ -66,7 +65,7 @@ fn the_private_chess_club_of_1_2_has_its_id() {
 }
 
 #[test]
-fn the_bike_co_op_of_1_2_has_its_id_and_succeeds_the_chess_club() {
+fn section_1_2_successor_space_id() {
     let co_op = format!(
         r#"{{"assigned":{{"{ACCOUNT}":["steward"]}},"createdAt":"2026-01-01T00:00:00.000Z","minca":"constitution/1","name":"Bike co-op","nonce":"AAECAwQFBgcICQoL","resolver":"strong-remove/1","roles":[{{"grants":[{{"cmd":"/","pol":[]}}],"name":"steward"}}],"succeeds":"{CHESS_CLUB}","top":"none","visibility":"public"}}"#
     );
@@ -77,12 +76,14 @@ fn the_bike_co_op_of_1_2_has_its_id_and_succeeds_the_chess_club() {
 }
 
 fn holds(policy: &str, arguments: &str) -> bool {
-    let policy = read(policy.as_bytes(), MESSAGE_DEPTH).unwrap();
-    Policy::read(&policy).unwrap().holds(&object(arguments))
+    let policy = from_slice(policy.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+    Policy::from_json(&policy)
+        .unwrap()
+        .holds(&object(arguments))
 }
 
 #[test]
-fn a_negation_of_2_2_holds_where_there_is_no_such_argument_and_a_choice_does_not() {
+fn section_2_2_missing_argument_satisfies_negation_but_not_equality() {
     let removal = r#"{"self":false,"roles":["admin"]}"#;
     assert!(holds(r#"[["!=",".role","admin"]]"#, removal));
     let choice = r#"[["or",[["==",".role","member"],["==",".role","mod"]]]]"#;
@@ -95,7 +96,7 @@ fn a_negation_of_2_2_holds_where_there_is_no_such_argument_and_a_choice_does_not
 }
 
 #[test]
-fn the_grants_of_2_3_hold_for_what_they_say() {
+fn section_2_3_grant_policies() {
     let own_moves = r#"[["==",".collection","app.chess"],["==",".byCreator",true]]"#;
     assert!(holds(
         own_moves,
@@ -124,30 +125,33 @@ fn the_grants_of_2_3_hold_for_what_they_say() {
 }
 
 #[test]
-fn access_records_are_where_3_1_has_them() {
+fn section_3_1_record_keys() {
     let account = Text::from(ACCOUNT);
     assert_eq!(
-        keys::assign(&account, &"editor".into()),
+        record_keys::assign(&account, &"editor".into()),
         "assign:ccb96616c9f3e392394ad3a7332f2d061a9bedd3"
     );
     let hashed = "6f84748d0060d75ec4767c101275af7b2e7c4ab1";
-    assert_eq!(keys::remove(&account), format!("remove:{hashed}"));
-    assert_eq!(keys::step_down(&account), format!("stepdown:{hashed}"));
+    assert_eq!(record_keys::remove(&account), format!("remove:{hashed}"));
     assert_eq!(
-        keys::succeed(ContentId::parse(CHESS_CLUB).unwrap()),
+        record_keys::step_down(&account),
+        format!("stepdown:{hashed}")
+    );
+    assert_eq!(
+        record_keys::succeed(ContentId::parse(CHESS_CLUB).unwrap()),
         "succeed:e97c86b71857105804aba53feb034af8c419f9bb"
     );
     assert_eq!(
-        keys::invite(&"did:key:zDnaepvP6YSjYyaBgu3v9VSziUgdmpk4t5a4Xw9VVA1e1BEd9".into()),
+        record_keys::invite(&"did:key:zDnaepvP6YSjYyaBgu3v9VSziUgdmpk4t5a4Xw9VVA1e1BEd9".into()),
         "invite:13d55f0d88a0d85e161fee68b002cb9a68e8cb45"
     );
 }
 
 #[test]
-fn the_secret_of_7_1_is_its_invites_key() {
-    let secret: [u8; 32] = std::array::from_fn(|place| place as u8);
-    let written = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
-    assert_eq!(base64url::encode(&secret), written);
+fn section_7_1_invite_key() {
+    let secret: [u8; 32] = std::array::from_fn(|index| index as u8);
+    let encoded = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
+    assert_eq!(base64url::encode(&secret), encoded);
     assert_eq!(
         invite_key(&secret).did().to_string(),
         "did:key:zDnaepvP6YSjYyaBgu3v9VSziUgdmpk4t5a4Xw9VVA1e1BEd9"
@@ -155,7 +159,7 @@ fn the_secret_of_7_1_is_its_invites_key() {
 }
 
 #[test]
-fn the_short_link_of_7_7_gives_its_keys_and_its_places() {
+fn section_7_7_short_link_keys_and_places() {
     let link = "AAECAwQFBgcICQoLDA0OD_Dx8vP09fb3-Pn6-_z9_v8@host.example,relay.example/minca";
     let parsed = ShortLink::parse(link).unwrap();
     assert_eq!(parsed.to_string(), link);
@@ -163,7 +167,7 @@ fn the_short_link_of_7_7_gives_its_keys_and_its_places() {
         base64url::encode(&parsed.invite_secret()),
         "-VeKPkDHj10Sod96XjdaMmYrdj2qD0hAugTgfzBceX4"
     );
-    let secret: [u8; 16] = std::array::from_fn(|place| place as u8);
+    let secret: [u8; 16] = std::array::from_fn(|index| index as u8);
     assert_eq!(
         base64url::encode(&invite_link_seal_key(&secret)),
         "vh2bIf3PYkKDDgSCyeY-s-HPP4xgGk6pTj_YhCd-Gt8"
@@ -177,17 +181,17 @@ fn the_short_link_of_7_7_gives_its_keys_and_its_places() {
 }
 
 #[test]
-fn the_space_key_of_8_1_has_its_id_and_read_key() {
+fn section_8_1_key_id_and_read_key() {
     let key = space_key();
-    let written = "__79_Pv6-fj39vX08_Lx8O_u7ezr6uno5-bl5OPi4eA";
-    assert_eq!(base64url::encode(key.bytes()), written);
+    let encoded = "__79_Pv6-fj39vX08_Lx8O_u7ezr6uno5-bl5OPi4eA";
+    assert_eq!(base64url::encode(key.bytes()), encoded);
     assert_eq!(key.key_id(), "bgk-m-Kq-gEGgJCOOEYNYw");
     let read_key = "did:key:zDnaes7SHHEzJcR4LfXNL8UjSMWQ3VMFfQiv6vZzoxgkaCNqt";
     assert_eq!(key.read_key().did(), Did::parse(read_key).unwrap());
 }
 
 #[test]
-fn the_sealed_body_of_8_3_opens_with_its_bound_and_no_other() {
+fn section_8_3_sealed_body_opens_only_with_its_bound() {
     let sealed = "AaChoqOkpaanqKmqq07DZlJUgYUf0LLiscCoiOZyTpmIYbOrOnd01S8p1FoAP4mxJDJ7";
     let sealed = base64url::decode(sealed).unwrap();
     let bound = |key: &str| {

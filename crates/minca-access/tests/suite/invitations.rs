@@ -1,10 +1,10 @@
-//! Invites: what is read, who may join with one, and what a member writes (03 §7).
+//! Tests for parsing, validating and creating invites (03 §7).
 
-use crate::support::{account, read, says, some_space, vectors};
+use crate::support::{account, parse_kind, test_space, to_value, vectors};
 use data_encoding::BASE32_NOPAD;
 use minca_access::{
-    Invitation, InvitationDraft, Invite, InviteRefusal, Kind, MAX_ROLE_SHOWN, check_invitation,
-    encode_invite, invite_in, join_body, keys,
+    Invitation, InvitationDraft, Invite, InviteError, Kind, MAX_INVITE_ROLE_LEN, check_invitation,
+    encode_invite, extract_invite, join_body, record_keys,
 };
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
@@ -27,7 +27,7 @@ fn secret(vectors: &serde_json::Value) -> [u8; 32] {
 
 fn constitution(vectors: &serde_json::Value, name: &str) -> Constitution {
     let space = &vectors["spaces"][name];
-    let mut object = read(&space["constitution"]).into_object().unwrap();
+    let mut object = to_value(&space["constitution"]).into_object().unwrap();
     object.insert("id", text(&space["id"]));
     Constitution::check(object.into()).unwrap()
 }
@@ -37,12 +37,12 @@ fn first_key(vectors: &serde_json::Value) -> SpaceKey {
     SpaceKey::new(base64url::decode_exact(key).unwrap())
 }
 
-fn check(invite: &str) -> Result<Invitation, InviteRefusal> {
+fn check(invite: &str) -> Result<Invitation, InviteError> {
     Invite::parse(invite).and_then(|invite| check_invitation(invite, u64::MAX))
 }
 
 #[test]
-fn invitations_are_accepted_or_refused_as_the_vectors_say() {
+fn invitation_validation_matches_the_vectors() {
     let vectors = vectors();
     let cases = vectors["invitations"]["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 57);
@@ -50,18 +50,19 @@ fn invitations_are_accepted_or_refused_as_the_vectors_say() {
     let mut accepted = 0;
     for case in cases {
         let name = text(&case["name"]);
-        let checked = Invite::parse(text(&case["invite"])).and_then(|it| check_invitation(it, now));
+        let checked =
+            Invite::parse(text(&case["invite"])).and_then(|invite| check_invitation(invite, now));
         if case["is"] == "refuse" {
             // A loose version with a log is `not-loose` in records.json.
-            let why = match text(&case["why"]) {
+            let expected_reason = match text(&case["why"]) {
                 "bad-log" => "not-loose",
-                why => why,
+                reason => reason,
             };
-            assert_eq!(checked.unwrap_err().reason(), why, "{name}");
+            assert_eq!(checked.unwrap_err().reason(), expected_reason, "{name}");
             continue;
         }
-        let invitation = checked.unwrap_or_else(|why| panic!("{name}: {why}"));
-        let kind = if invitation.is_to_a_role() {
+        let invitation = checked.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let kind = if invitation.is_role_invite() {
             "role"
         } else {
             "view-only"
@@ -71,9 +72,13 @@ fn invitations_are_accepted_or_refused_as_the_vectors_say() {
             .iter()
             .map(|node| format!("{}#{}", node.address(), node.pin().unwrap()))
             .collect();
-        let relays: Vec<&str> = invitation.relays.iter().map(|it| it.address()).collect();
+        let relays: Vec<&str> = invitation
+            .relays
+            .iter()
+            .map(|relay| relay.address())
+            .collect();
         assert_eq!(kind, text(&case["kind"]), "{name}");
-        assert_eq!(invitation.by.to_string(), text(&case["by"]), "{name}");
+        assert_eq!(invitation.inviter.to_string(), text(&case["by"]), "{name}");
         assert_eq!(serde_json::json!(nodes), case["nodes"], "{name}");
         assert_eq!(serde_json::json!(relays), case["relays"], "{name}");
         accepted += 1;
@@ -82,25 +87,25 @@ fn invitations_are_accepted_or_refused_as_the_vectors_say() {
 }
 
 #[test]
-fn an_invite_is_found_in_a_link_as_the_vectors_say() {
+fn extracting_invites_matches_the_vectors() {
     let vectors = vectors();
     let cases = vectors["invitations"]["inLinks"].as_array().unwrap();
     assert_eq!(cases.len(), 6);
     for case in cases {
-        assert_eq!(invite_in(text(&case["text"])), text(&case["invite"]));
+        assert_eq!(extract_invite(text(&case["text"])), text(&case["invite"]));
     }
-    // The first of several, and not what only looks alike.
-    assert_eq!(invite_in("https://a/?invite=A#invite=B"), "A#invite=B");
-    assert_eq!(invite_in("https://a/?x=1&invite=\u{3000}"), "");
-    assert_eq!(invite_in("xinvite=A"), "xinvite=A");
+    // The first marker wins, and a similar substring is not a marker.
+    assert_eq!(extract_invite("https://a/?invite=A#invite=B"), "A#invite=B");
+    assert_eq!(extract_invite("https://a/?x=1&invite=\u{3000}"), "");
+    assert_eq!(extract_invite("xinvite=A"), "xinvite=A");
 }
 
 #[test]
-fn an_invitation_is_written_as_in_the_vectors() {
+fn signed_invitation_matches_the_vectors() {
     let vectors = vectors();
     let secret = secret(&vectors);
-    let given = text(&vectors["invitations"]["cases"][0]["invite"]);
-    let (invitation, _) = given.split_once('.').unwrap();
+    let encoded = text(&vectors["invitations"]["cases"][0]["invite"]);
+    let (invitation, _) = encoded.split_once('.').unwrap();
     let invitation: serde_json::Value =
         serde_json::from_slice(&base64url::decode(invitation).unwrap()).unwrap();
     let scalar = text(&vectors["people"]["aliceLaptop"]["private"]);
@@ -116,45 +121,45 @@ fn an_invitation_is_written_as_in_the_vectors() {
     };
     let signed = draft.sign(
         &SigningKey::from_scalar(&scalar).unwrap(),
-        Some(read(&invitation["proof"])),
+        Some(to_value(&invitation["proof"])),
         text(&invitation["createdAt"]),
         name.try_into().unwrap(),
     );
-    assert_eq!(encode_invite(&signed, Some(&secret)), given);
+    assert_eq!(encode_invite(&signed, Some(&secret)), encoded);
 }
 
 #[test]
-fn an_invites_secret_stands_for_the_key_of_the_vectors_and_joins() {
+fn invite_secret_derives_the_expected_key_and_a_valid_join() {
     let vectors = vectors();
     let secret = secret(&vectors);
     let did = invite_key(&secret).did();
     assert_eq!(did.to_string(), text(&vectors["invite"]["did"]));
     assert_eq!(did.to_string(), text(&vectors["invitations"]["inviteDid"]));
-    let body = join_body(some_space(), &account(), "editor", &secret);
+    let body = join_body(test_space(), &account(), "editor", &secret);
     let joiner = account().to_string().into();
-    let key = keys::assign(&joiner, &"editor".into());
+    let key = record_keys::assign(&joiner, &"editor".into());
     let joined = Kind::Assign {
         did: joiner,
         role: "editor".into(),
         assigned: true,
         via_invite: Some(did),
     };
-    assert_eq!(says("sys.assign", &key, body), Ok(joined));
+    assert_eq!(parse_kind("sys.assign", &key, body), Ok(joined));
 }
 
 #[test]
-fn a_join_of_the_vectors_is_written_alike() {
+fn join_bodies_match_the_vectors() {
     let vectors = vectors();
     let cases = vectors["events"]["assign"].as_array().unwrap();
     let joins = cases
         .iter()
         .filter(|case| case["yields"]["viaInvite"].is_string())
-        // A signature that verifies, and that nobody makes.
+        // This signature verifies, but the signer never produces it.
         .filter(|case| !text(&case["name"]).starts_with("the other s"));
     let mut count = 0;
     for case in joins {
-        let body = read(&case["version"]["body"]);
-        let of = |name: &str| {
+        let body = to_value(&case["version"]["body"]);
+        let field = |name: &str| {
             body.as_object()
                 .unwrap()
                 .get(name)
@@ -163,19 +168,19 @@ fn a_join_of_the_vectors_is_written_alike() {
                 .unwrap()
         };
         let space = ContentId::parse(text(&case["version"]["space"])).unwrap();
-        let account = Did::parse(of("did")).unwrap();
-        let written = join_body(space, &account, of("role"), &secret(&vectors));
-        assert_eq!(Value::from(written), body, "{}", case["name"]);
+        let account = Did::parse(field("did")).unwrap();
+        let actual = join_body(space, &account, field("role"), &secret(&vectors));
+        assert_eq!(Value::from(actual), body, "{}", case["name"]);
         count += 1;
     }
     assert!(count > 0);
 }
 
-/// What a founder's own invitation to the public space comes to, with the body
-/// changed before it is signed.
-fn with_body(change: impl FnOnce(&mut Object), secret: Option<&[u8; 32]>) -> String {
+/// Encodes an invitation to the public space, signed without a note after applying `change` to its
+/// body.
+fn invite_with(change: impl FnOnce(&mut Object), secret: Option<&[u8; 32]>) -> String {
     let space = constitution(&vectors(), "public");
-    let mut body = Object::from([("space", space.as_handed_around())]);
+    let mut body = Object::from([("space", space.to_object_with_id())]);
     change(&mut body);
     let draft = minca_record::loose::LooseDraft {
         collection: minca_record::loose::INVITATIONS,
@@ -189,11 +194,11 @@ fn with_body(change: impl FnOnce(&mut Object), secret: Option<&[u8; 32]>) -> Str
 }
 
 #[test]
-fn a_list_of_nodes_that_breaks_a_rule_is_ignored_whole() {
+fn invalid_node_list_is_ignored_entirely() {
     let pinned = |n: usize| format!("wss://n{n}.example#{}", account());
     let nodes = |urls: Vec<String>| {
         let urls: Vec<Value> = urls.into_iter().map(Value::from).collect();
-        let invite = with_body(|body| drop(body.insert("nodes", urls)), None);
+        let invite = invite_with(|body| drop(body.insert("nodes", urls)), None);
         check(&invite).unwrap().nodes.len()
     };
     assert_eq!(nodes((0..MAX_URLS).map(pinned).collect()), MAX_URLS);
@@ -204,33 +209,36 @@ fn a_list_of_nodes_that_breaks_a_rule_is_ignored_whole() {
 }
 
 #[test]
-fn a_role_makes_a_role_invite_and_so_does_a_secret() {
+fn role_or_secret_makes_a_role_invite() {
     let role = |length: usize| {
         let role = "é".repeat(length);
-        check(&with_body(|body| drop(body.insert("role", role)), None))
+        check(&invite_with(|body| drop(body.insert("role", role)), None))
     };
-    assert!(role(MAX_ROLE_SHOWN).unwrap().is_to_a_role());
-    assert_eq!(role(MAX_ROLE_SHOWN + 1).unwrap_err(), InviteRefusal::Role);
-    assert!(!check(&with_body(|_| (), None)).unwrap().is_to_a_role());
-    let with_secret = check(&with_body(|_| (), Some(&[5; 32]))).unwrap();
-    assert!(with_secret.is_to_a_role());
+    assert!(role(MAX_INVITE_ROLE_LEN).unwrap().is_role_invite());
+    assert_eq!(
+        role(MAX_INVITE_ROLE_LEN + 1).unwrap_err(),
+        InviteError::InvalidRole
+    );
+    assert!(!check(&invite_with(|_| (), None)).unwrap().is_role_invite());
+    let with_secret = check(&invite_with(|_| (), Some(&[5; 32]))).unwrap();
+    assert!(with_secret.is_role_invite());
     assert_eq!(with_secret.secret, Some([5; 32]));
 }
 
 #[test]
-fn of_two_faults_the_one_that_is_looked_for_first_is_told() {
-    let refusal = |change: &dyn Fn(&mut Object)| check(&with_body(change, None)).unwrap_err();
+fn errors_are_reported_in_check_order() {
+    let refusal = |change: &dyn Fn(&mut Object)| check(&invite_with(change, None)).unwrap_err();
     let both = |body: &mut Object| {
         body.insert("secret", "x");
         body.insert("key", 7u32);
     };
-    assert_eq!(refusal(&both), InviteRefusal::Member);
+    assert_eq!(refusal(&both), InviteError::UnknownMember);
     let both = |body: &mut Object| {
         body.insert("key", 7u32);
         body.insert("role", 7u32);
     };
-    assert_eq!(refusal(&both), InviteRefusal::Key);
-    // The space is looked at after all the other members, its keys last.
+    assert_eq!(refusal(&both), InviteError::InvalidKey);
+    // The space is checked after the other members, and the key's visibility rule last.
     let both = |body: &mut Object| {
         let space = body.get("space").unwrap().as_object().unwrap();
         let mut space = space.clone();
@@ -240,28 +248,32 @@ fn of_two_faults_the_one_that_is_looked_for_first_is_told() {
     };
     assert_eq!(refusal(&both).reason(), "space:id");
     let key = |body: &mut Object| drop(body.insert("key", base64url::encode(&[7; 32])));
-    assert_eq!(refusal(&key), InviteRefusal::KeyOfPublic);
+    assert_eq!(refusal(&key), InviteError::KeyForPublicSpace);
 }
 
 #[test]
-fn nothing_of_an_invite_is_shown() {
+fn debug_output_hides_keys_and_secrets() {
     let vectors = vectors();
-    let given = text(&vectors["invitations"]["cases"][0]["invite"]);
-    let invite = Invite::parse(given).unwrap();
+    let encoded = text(&vectors["invitations"]["cases"][0]["invite"]);
+    let invite = Invite::parse(encoded).unwrap();
     assert_eq!(format!("{invite:?}"), "Invite(..)");
-    let shown = format!("{:?}", check_invitation(invite, u64::MAX).unwrap());
+    let debug_output = format!("{:?}", check_invitation(invite, u64::MAX).unwrap());
     let key = text(&vectors["spaceKeys"]["K0"]["key"]);
-    assert!(!shown.contains(key) && !shown.contains("255") && !shown.contains("secret"));
+    assert!(
+        !debug_output.contains(key)
+            && !debug_output.contains("255")
+            && !debug_output.contains("secret")
+    );
 }
 
 proptest! {
     #[test]
-    fn no_text_makes_a_reader_fail(text in "\\PC{0,80}|[A-Za-z0-9_-]{0,80}(\\.[A-Za-z0-9_-]{43})?") {
-        let _ = check(invite_in(&text));
+    fn parsing_arbitrary_text_never_panics(text in "\\PC{0,80}|[A-Za-z0-9_-]{0,80}(\\.[A-Za-z0-9_-]{43})?") {
+        let _ = check(extract_invite(&text));
     }
 
     #[test]
-    fn an_invite_that_is_read_is_written_back_the_same(
+    fn invite_encoding_round_trips(
         secret in any::<Option<[u8; 32]>>(),
         name in "\\PC{0,10}",
         member in "[a-z]{1,5}",
@@ -274,7 +286,7 @@ proptest! {
         ]);
         let text = encode_invite(&invitation, secret.as_ref());
         let link = format!("https://app.example/#invite={text}&more");
-        let invite = Invite::parse(invite_in(&link)).unwrap();
+        let invite = Invite::parse(extract_invite(&link)).unwrap();
         prop_assert_eq!(invite.space_id(), "an id");
         prop_assert_eq!(invite.encode(), text);
     }

@@ -1,13 +1,13 @@
-//! One inside and one outside of each limit.
+//! Boundary tests for each size limit of access events.
 
-use crate::support::{account, checked, says, some_space};
+use crate::support::{account, checked, parse_kind, test_space};
 use minca_access::{
-    Kind, MAX_COPIES, MAX_KEEPER_DID, MAX_KEEPER_NAME, MAX_KEEPERS, MAX_KEY_ID, MAX_PLACES,
-    MAX_RELAYS, NoEvent, event_of, keys,
+    EventError, Kind, MAX_COPIES, MAX_CUTOFF_POSITIONS, MAX_KEEPER_DID_LEN, MAX_KEEPER_NAME_LEN,
+    MAX_KEEPERS, MAX_KEY_ID_LEN, MAX_RELAYS, parse_event, record_keys,
 };
 use minca_record::constitution::{MAX_GRANTS, MAX_NESTS, MAX_TITLE};
 use minca_record::json::{Object, Text, Value};
-use minca_record::note::GREATEST_NONCE;
+use minca_record::note::MAX_NONCE_LENGTH;
 
 const DID: &str = "did:key:x";
 
@@ -18,13 +18,13 @@ fn strings(count: usize, word: &str) -> Value {
     list.into()
 }
 
-fn remove_with(cutoff: Value) -> Result<minca_access::Cutoff, NoEvent> {
+fn parse_cutoff(cutoff: Value) -> Result<minca_access::Cutoff, EventError> {
     let body = Object::from([("did", DID.into()), ("cutoff", cutoff)]);
-    let version = checked("sys.remove", &keys::remove(&DID.into()), body.into());
-    event_of(&version, some_space()).map(|event| event.cutoff)
+    let version = checked("sys.remove", &record_keys::remove(&DID.into()), body.into());
+    parse_event(&version, test_space()).map(|event| event.cutoff)
 }
 
-fn places(per_key: [usize; 2]) -> Value {
+fn cutoff_with_sizes(per_key: [usize; 2]) -> Value {
     let keys = per_key.iter().enumerate().map(|(key, count)| {
         let lines: Object = (0..*count).map(|n| (format!("c{n}"), 1u32)).collect();
         (format!("{DID}{key}"), lines)
@@ -33,31 +33,42 @@ fn places(per_key: [usize; 2]) -> Value {
 }
 
 #[test]
-fn a_cutoff_has_at_most_1024_places_over_all_keys() {
-    assert_eq!(MAX_PLACES, 1_024);
-    assert!(remove_with(places([24, 1_000])).is_ok());
-    assert_eq!(remove_with(places([25, 1_000])), Err(NoEvent::Cutoff));
+fn cutoff_is_limited_to_1024_positions_in_total() {
+    assert_eq!(MAX_CUTOFF_POSITIONS, 1_024);
+    assert!(parse_cutoff(cutoff_with_sizes([24, 1_000])).is_ok());
+    assert_eq!(
+        parse_cutoff(cutoff_with_sizes([25, 1_000])),
+        Err(EventError::InvalidCutoff)
+    );
 }
 
 #[test]
-fn a_cutoff_covers_up_to_its_place_in_its_line_alone() {
-    let place = |place: Value| Value::from(Object::from([(DID, Object::from([("c", place)]))]));
-    let cutoff = remove_with(place(3u32.into())).unwrap();
+fn cutoff_covers_only_its_line_up_to_its_position() {
+    let position =
+        |position: Value| Value::from(Object::from([(DID, Object::from([("c", position)]))]));
+    let cutoff = parse_cutoff(position(3u32.into())).unwrap();
     let (k, c, other) = (Text::from(DID), Text::from("c"), Text::from("d"));
     assert!(cutoff.covers(&k, &c, 0) && cutoff.covers(&k, &c, 3));
     assert!(!cutoff.covers(&k, &c, 4));
     assert!(!cutoff.covers(&k, &other, 0) && !cutoff.covers(&c, &c, 0));
 
-    let max = minca_record::json::GREATEST_WHOLE_NUMBER;
-    assert!(remove_with(place(max.into())).unwrap().covers(&k, &c, max));
-    assert_eq!(remove_with(place((max + 1).into())), Err(NoEvent::Cutoff));
+    let max = minca_record::json::MAX_SAFE_INTEGER;
+    assert!(
+        parse_cutoff(position(max.into()))
+            .unwrap()
+            .covers(&k, &c, max)
+    );
     assert_eq!(
-        remove_with(place(Value::Number(-1.0))),
-        Err(NoEvent::Cutoff)
+        parse_cutoff(position((max + 1).into())),
+        Err(EventError::InvalidCutoff)
+    );
+    assert_eq!(
+        parse_cutoff(position(Value::Number(-1.0))),
+        Err(EventError::InvalidCutoff)
     );
 }
 
-fn keepers(count: usize, did_len: usize, name_len: usize, copies: u32) -> Result<Kind, NoEvent> {
+fn keepers(count: usize, did_len: usize, name_len: usize, copies: u32) -> Result<Kind, EventError> {
     let list: Vec<Value> = (0..count)
         .map(|n| {
             let did = format!("{DID}{n:0>width$}", width = did_len - DID.len());
@@ -66,50 +77,50 @@ fn keepers(count: usize, did_len: usize, name_len: usize, copies: u32) -> Result
         })
         .collect();
     let body = Object::from([("keepers", Value::from(list)), ("copies", copies.into())]);
-    says("sys.keepers", keys::KEEPERS, body)
+    parse_kind("sys.keepers", record_keys::KEEPERS, body)
 }
 
 #[test]
-fn keepers_have_their_limits() {
+fn keeper_limits_are_enforced() {
     let copies = u32::from(MAX_COPIES);
-    assert!(keepers(MAX_KEEPERS, MAX_KEEPER_DID, MAX_KEEPER_NAME, copies).is_ok());
+    assert!(keepers(MAX_KEEPERS, MAX_KEEPER_DID_LEN, MAX_KEEPER_NAME_LEN, copies).is_ok());
     assert!(keepers(1, 20, 0, 1).is_ok());
     for refused in [
         keepers(MAX_KEEPERS + 1, 20, 1, 1),
-        keepers(1, MAX_KEEPER_DID + 1, 1, 1),
-        keepers(1, 20, MAX_KEEPER_NAME + 1, 1),
+        keepers(1, MAX_KEEPER_DID_LEN + 1, 1, 1),
+        keepers(1, 20, MAX_KEEPER_NAME_LEN + 1, 1),
         keepers(1, 20, 1, copies + 1),
         keepers(1, 20, 1, 0),
     ] {
-        assert_eq!(refused, Err(NoEvent::Fields));
+        assert_eq!(refused, Err(EventError::InvalidField));
     }
 }
 
 #[test]
-fn a_space_names_at_most_eight_relays() {
+fn relay_list_is_limited_to_eight() {
     let relays = |count| {
         let body = Object::from([("relays", strings(count, "wss://r"))]);
-        says("sys.relays", keys::RELAYS, body)
+        parse_kind("sys.relays", record_keys::RELAYS, body)
     };
     assert!(relays(MAX_RELAYS).is_ok());
-    assert_eq!(relays(MAX_RELAYS + 1), Err(NoEvent::Fields));
+    assert_eq!(relays(MAX_RELAYS + 1), Err(EventError::InvalidField));
 }
 
 #[test]
-fn a_space_keys_id_has_at_most_64_characters() {
+fn key_id_is_limited_to_64_characters() {
     let change = |len| {
         let body = Object::from([("keyId", "k".repeat(len)), ("readKey", DID.to_owned())]);
-        says("sys.key", keys::SPACE_KEY, body)
+        parse_kind("sys.key", record_keys::SPACE_KEY, body)
     };
-    assert!(change(MAX_KEY_ID).is_ok());
-    assert_eq!(change(MAX_KEY_ID + 1), Err(NoEvent::Fields));
+    assert!(change(MAX_KEY_ID_LEN).is_ok());
+    assert_eq!(change(MAX_KEY_ID_LEN + 1), Err(EventError::InvalidField));
 }
 
-fn role(title: usize, grants: usize, nests: usize, nonce: usize) -> Result<Kind, NoEvent> {
+fn role(title: usize, grants: usize, nests: usize, nonce: usize) -> Result<Kind, EventError> {
     let grant = Object::from([
         ("iss", Value::from(&*account().to_string())),
         ("aud", "role:editor".into()),
-        ("sub", (&*format!("space:{}", some_space())).into()),
+        ("sub", (&*format!("space:{}", test_space())).into()),
         ("cmd", "/record".into()),
         ("pol", Value::Array(Vec::new())),
         ("nonce", (&*"n".repeat(nonce)).into()),
@@ -120,20 +131,20 @@ fn role(title: usize, grants: usize, nests: usize, nonce: usize) -> Result<Kind,
         ("grants", Value::Array(vec![grant.into(); grants])),
         ("nests", strings(nests, "r")),
     ]);
-    says("sys.role", &keys::role("editor"), body)
+    parse_kind("sys.role", &record_keys::role("editor"), body)
 }
 
 #[test]
-fn a_role_has_its_limits() {
-    assert!(role(MAX_TITLE, MAX_GRANTS, MAX_NESTS, GREATEST_NONCE).is_ok());
+fn role_definition_limits_are_enforced() {
+    assert!(role(MAX_TITLE, MAX_GRANTS, MAX_NESTS, MAX_NONCE_LENGTH).is_ok());
     assert!(role(0, 1, 0, 1).is_ok());
     for refused in [
         role(MAX_TITLE + 1, 1, 0, 1),
         role(0, MAX_GRANTS + 1, 0, 1),
         role(0, 1, MAX_NESTS + 1, 1),
-        role(0, 1, 0, GREATEST_NONCE + 1),
+        role(0, 1, 0, MAX_NONCE_LENGTH + 1),
         role(0, 1, 0, 0),
     ] {
-        assert_eq!(refused, Err(NoEvent::Definition));
+        assert_eq!(refused, Err(EventError::InvalidRoleDefinition));
     }
 }

@@ -1,19 +1,18 @@
-//! Histories so long or so deep that anything that went down them by calling itself would run
-//! out of stack.
+//! Histories long enough that a recursive traversal would overflow the stack.
 
 use std::sync::LazyLock;
 
 use minca_access::history::{History, Status};
-use minca_access::{Cutoff, Event, Grant, Kind, RoleDefinition, keys};
+use minca_access::{Cutoff, Event, Grant, Kind, RoleDefinition, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::policy::Policy;
 use minca_record::signing::SigningKey;
 
-/// A stack frame of a hundred bytes for each would be more than a test has.
-const LONG: usize = 20_000;
+/// At 100 bytes of stack per event, recursion would overflow a test thread.
+const CHAIN_LEN: usize = 20_000;
 
 static ACCOUNTS: LazyLock<[Did; 4]> =
     LazyLock::new(|| [1, 2, 3, 4].map(|seed| SigningKey::from_uniform(&[seed; 48]).did()));
@@ -22,7 +21,7 @@ fn account(number: u8) -> Did {
     ACCOUNTS[usize::from(number)]
 }
 
-/// A space of one founder where `admin` may define roles and two others hold it.
+/// A space with one founder and two admins, who may define roles.
 fn constitution() -> Constitution {
     let text = format!(
         r#"{{"minca":"constitution/1","name":"Long","visibility":"public","resolver":"strong-remove/1",
@@ -33,7 +32,7 @@ fn constitution() -> Constitution {
         account(1),
         account(2),
     );
-    let mut object = read(text.as_bytes(), MESSAGE_DEPTH)
+    let mut object = from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH)
         .unwrap()
         .as_object()
         .unwrap()
@@ -51,11 +50,11 @@ fn event(number: usize, by: u8, seen: Vec<ContentId>, kind: Kind) -> Event {
     let root = account(by);
     Event {
         id: id(number),
-        key: keys::of(&kind, &root).into(),
+        key: record_keys::for_change(&kind, &root).into(),
         root,
         author: root,
         seen,
-        log_place: number as u64,
+        log_position: number as u64,
         cutoff: Cutoff::default(),
         kind,
     }
@@ -84,17 +83,17 @@ fn admin() -> Kind {
     })
 }
 
-/// Seen one after another.
+/// A linear history. `kind` returns each event's author and change.
 fn chain(kind: impl Fn(usize) -> (u8, Kind)) -> Vec<Event> {
-    let one = |number: usize| {
+    let build_event = |number: usize| {
         let (by, kind) = kind(number);
         let seen = number.checked_sub(1).map(id);
         event(number, by, seen.into_iter().collect(), kind)
     };
-    (0..LONG).map(one).collect()
+    (0..CHAIN_LEN).map(build_event).collect()
 }
 
-fn replayed(events: impl IntoIterator<Item = Event>) -> History {
+fn replay(events: impl IntoIterator<Item = Event>) -> History {
     let mut history = History::new(&constitution());
     for event in events {
         history.add(event);
@@ -104,50 +103,55 @@ fn replayed(events: impl IntoIterator<Item = Event>) -> History {
 }
 
 #[test]
-fn a_long_chain_that_arrives_from_its_end_is_replayed() {
-    let mut history = replayed(chain(|_| (0, assign(3, "admin", true))).into_iter().rev());
-    assert_eq!(history.heads(), [id(LONG - 1)]);
+fn long_chain_replays_in_reverse_arrival_order() {
+    let mut history = replay(chain(|_| (0, assign(3, "admin", true))).into_iter().rev());
+    assert_eq!(history.heads(), [id(CHAIN_LEN - 1)]);
 }
 
 #[test]
-fn a_long_chain_that_waits_for_its_start_waits() {
+fn long_chain_waits_for_its_first_event() {
     let events = chain(|_| (0, assign(3, "admin", true)));
-    let mut history = replayed(events.into_iter().skip(1).rev());
-    assert_eq!(history.status(&id(LONG - 1)), Some(Status::Waiting));
+    let mut history = replay(events.into_iter().skip(1).rev());
+    assert_eq!(history.status(&id(CHAIN_LEN - 1)), Some(Status::Waiting));
     drop(history);
 }
 
 #[test]
-fn definitions_that_each_rest_on_the_last_are_asked_about_to_the_end() {
+fn permission_check_walks_a_long_definer_chain() {
     let mut events = chain(|number| (1 + (number % 2) as u8, admin()));
-    let last = event(LONG, 1, vec![id(LONG - 1)], assign(3, "admin", true));
+    let last = event(
+        CHAIN_LEN,
+        1,
+        vec![id(CHAIN_LEN - 1)],
+        assign(3, "admin", true),
+    );
     events.push(last);
-    let mut history = replayed(events);
-    assert_eq!(history.status(&id(LONG)), Some(Status::Applied));
+    let mut history = replay(events);
+    assert_eq!(history.status(&id(CHAIN_LEN)), Some(Status::Applied));
 }
 
 #[test]
-fn what_rests_on_a_struck_start_is_judged_to_the_end() {
+fn long_chain_is_revalidated_when_its_first_event_is_struck() {
     let mut events = chain(|number| match number {
         0 => (1, assign(3, "admin", true)),
         _ => (2, admin()),
     });
     let did = account(1).to_string().into();
-    events.push(event(LONG, 0, Vec::new(), Kind::Remove { did }));
-    let mut history = replayed(events);
+    events.push(event(CHAIN_LEN, 0, Vec::new(), Kind::Remove { did }));
+    let mut history = replay(events);
     let status = history.status(&id(0));
     assert!(matches!(status, Some(Status::Struck { .. })), "{status:?}");
-    assert_eq!(history.status(&id(LONG - 1)), Some(Status::Applied));
+    assert_eq!(history.status(&id(CHAIN_LEN - 1)), Some(Status::Applied));
 }
 
-/// Views of 300 different `seen`, each a replay of its own as a revoke strikes.
+/// A revoke strikes into the views of 300 different `seen` values, so each needs its own replay.
 #[test]
-fn views_that_are_remembered_take_no_more_than_their_budget() {
+fn view_cache_stays_within_its_budget() {
     const BUDGET: usize = 64 << 10;
     const EVENTS: usize = 300;
     let constitution = constitution();
-    let mut within = History::with_budget(&constitution, BUDGET);
-    let mut beyond = History::new(&constitution);
+    let mut small_cache = History::with_cache_budget(&constitution, BUDGET);
+    let mut default_cache = History::new(&constitution);
     let mut seen = Vec::new();
     let target = account(1).to_string().into();
     let revoke = event(EVENTS, 1, Vec::new(), Kind::Revoke { target });
@@ -162,17 +166,17 @@ fn views_that_are_remembered_take_no_more_than_their_budget() {
         next
     });
     for event in chain.chain([revoke]) {
-        within.add(event.clone());
-        beyond.add(event);
+        small_cache.add(event.clone());
+        default_cache.add(event);
     }
     for number in 0..EVENTS {
         let seen = [id(number)];
-        assert_eq!(within.seen_as(&seen), beyond.seen_as(&seen));
-        let bytes = within.remembered_bytes();
+        assert_eq!(small_cache.seen_as(&seen), default_cache.seen_as(&seen));
+        let bytes = small_cache.cache_bytes();
         assert!(bytes <= BUDGET, "{bytes} bytes after {number}");
     }
     assert!(
-        beyond.remembered_bytes() > BUDGET,
-        "there was something to forget"
+        default_cache.cache_bytes() > BUDGET,
+        "the views must exceed the budget to force eviction"
     );
 }

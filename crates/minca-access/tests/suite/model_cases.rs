@@ -1,32 +1,32 @@
-//! The model of the replay against the cases, which others worked out.
+//! Checks the reference model against the independently produced test cases.
 
-use crate::support::cases::{asked, cases, differences};
+use crate::support::cases::{cases, differences, queried_keys};
 use crate::support::model::Model;
-use crate::support::model::dump::Asked;
+use crate::support::model::dump::Queries;
 
 #[test]
-fn there_are_as_many_cases_as_the_readme_says() {
+fn case_count_matches_the_readme() {
     assert_eq!(cases().len(), 60);
 }
 
 #[test]
-fn the_model_comes_to_what_every_case_expects() {
-    let mut wrong = Vec::new();
+fn model_matches_every_case() {
+    let mut failures = Vec::new();
     for (name, case) in cases() {
-        let expect = case.expect.expect("what is expected");
-        let asked = Asked {
-            named: asked(&expect, "named"),
-            invites: asked(&expect, "knownInvites"),
+        let expect = case.expect.expect("every case has `expect`");
+        let queries = Queries {
+            named: queried_keys(&expect, "named"),
+            invites: queried_keys(&expect, "knownInvites"),
         };
-        let dump = Model::of(&case.constitution, &case.events).dump(&case.probes, &asked);
+        let dump = Model::replay(&case.constitution, &case.events).dump(&case.probes, &queries);
         for difference in differences(&expect, &dump) {
-            wrong.push(format!("{name}{difference}"));
+            failures.push(format!("{name}{difference}"));
         }
     }
     assert!(
-        wrong.is_empty(),
+        failures.is_empty(),
         "{} differ:\n{}",
-        wrong.len(),
-        wrong.join("\n")
+        failures.len(),
+        failures.join("\n")
     );
 }

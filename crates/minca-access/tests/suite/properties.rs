@@ -1,16 +1,16 @@
-//! Any body at all, and bodies a little off.
+//! Property tests for event parsing, with arbitrary and mutated bodies.
 
-use crate::support::{checked, read, some_space, space, vectors};
-use minca_access::event_of;
+use crate::support::{checked, space, test_space, to_value, vectors};
+use minca_access::parse_event;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
-use minca_record::required::ACCESS_COLLECTIONS;
-use minca_record::version::{Checked, Version, check};
+use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_record::version::{VerifiedVersion, Version, check};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
-/// The members that each kind reads.
-const READ: [(&str, &[&str]); 11] = [
+/// The body members that each event kind uses.
+const MEMBERS_BY_COLLECTION: [(&str, &[&str]); 11] = [
     ("sys.role", &["name", "title", "grants", "nests"]),
     (
         "sys.assign",
@@ -27,7 +27,7 @@ const READ: [(&str, &[&str]); 11] = [
     ("sys.succeed", &["space"]),
 ];
 
-/// JSON that looks now and then like what bodies hold.
+/// Arbitrary JSON, biased towards the names and values of access bodies.
 fn values() -> impl Strategy<Value = Value> {
     let names = prop_oneof![
         prop::sample::select(vec![
@@ -69,7 +69,7 @@ fn values() -> impl Strategy<Value = Value> {
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
         any::<f64>()
-            .prop_filter("JSON has finite numbers", |it| it.is_finite())
+            .prop_filter("JSON has finite numbers", |number| number.is_finite())
             .prop_map(Value::Number),
         (0u32..20).prop_map(Value::from),
         prop::sample::select(vec![
@@ -92,35 +92,35 @@ fn values() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The good versions of the vectors, with their spaces.
-fn good() -> Vec<(Checked, ContentId)> {
+/// The valid versions in the vectors, with their spaces.
+fn valid_versions() -> Vec<(VerifiedVersion, ContentId)> {
     let vectors = vectors();
-    let mut good = Vec::new();
+    let mut valid = Vec::new();
     for cases in vectors["events"].as_object().unwrap().values() {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());
             if !case["yields"].is_null() && case["version"]["collection"] != "sys.collection" {
-                good.push((check(read(&case["version"]), space).unwrap(), space));
+                valid.push((check(to_value(&case["version"]), space).unwrap(), space));
             }
         }
     }
-    good
+    valid
 }
 
-fn with_member(checked: &Checked, name: &str, value: Value) -> Checked {
+fn with_member(checked: &VerifiedVersion, name: &str, value: Value) -> VerifiedVersion {
     let mut object = checked.version.object().clone();
     let mut body = object.remove("body").unwrap().into_object().unwrap();
     body.insert(name, value);
     object.insert("body", body);
-    Checked {
-        version: Version::shape(object.into()).unwrap(),
+    VerifiedVersion {
+        version: Version::from_json(object.into()).unwrap(),
         ..checked.clone()
     }
 }
 
-/// A member's value without what no event says: which of an invite key's
-/// signatures it is, and what a grant has beside its command and policy.
-fn what_it_says(name: &str, value: &Value) -> Value {
+/// Strips the parts of a member that do not affect the event: an invite's signature, and a grant's
+/// `nonce` and `meta`.
+fn normalize(name: &str, value: &Value) -> Value {
     let without = |value: &Value, members: &[&str]| {
         let mut value = value.clone();
         if let Some(object) = value.as_object_mut() {
@@ -144,61 +144,71 @@ fn what_it_says(name: &str, value: &Value) -> Value {
 
 proptest! {
     #[test]
-    fn no_body_at_no_key_panics(
-        at in prop::sample::select(ACCESS_COLLECTIONS.to_vec()),
+    fn parsing_arbitrary_bodies_never_panics(
+        collection in prop::sample::select(ACCESS_COLLECTIONS.to_vec()),
         suffix in prop_oneof![Just("space".to_owned()), "[0-9a-f]{40}", "[a-z.]{1,12}"],
         body in values(),
     ) {
-        let prefix = at.strip_prefix("sys.").unwrap();
-        let version = checked(at, &format!("{prefix}:{suffix}"), body);
-        let event = event_of(&version, some_space());
-        if at == "sys.collection" {
+        let prefix = collection.strip_prefix("sys.").unwrap();
+        let version = checked(collection, &format!("{prefix}:{suffix}"), body);
+        let event = parse_event(&version, test_space());
+        if collection == "sys.collection" {
             prop_assert!(event.is_ok());
         }
     }
 }
 
 #[test]
-fn another_value_of_a_member_is_another_change_or_none() {
-    let good = good();
+fn changing_a_member_changes_or_invalidates_the_event() {
+    let valid = valid_versions();
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = values();
-    let (mut others, mut nones) = (0, 0);
-    for (place, (checked, space)) in good.iter().enumerate() {
-        let before = event_of(checked, *space).unwrap();
+    let (mut changed, mut rejected) = (0, 0);
+    for (index, (checked, space)) in valid.iter().enumerate() {
+        let before = parse_event(checked, *space).unwrap();
         let collection = checked.version.collection();
         let body = checked.version.body().unwrap().as_object().unwrap();
-        let (_, members) = READ.iter().find(|(name, _)| *name == collection).unwrap();
+        let (_, members) = MEMBERS_BY_COLLECTION
+            .iter()
+            .find(|(name, _)| *name == collection)
+            .unwrap();
         for name in *members {
             let Some(old) = body.get(name) else {
                 continue;
             };
-            let mut instead: Vec<Value> = (0..20)
+            let mut replacements: Vec<Value> = (0..20)
                 .map(|_| strategy.new_tree(&mut runner).unwrap().current())
                 .collect();
-            // What other good bodies have there, which is well-formed.
-            instead.extend(good.iter().enumerate().filter_map(|(other, (checked, _))| {
-                let is_alike = other != place && checked.version.collection() == collection;
-                let body = checked.version.body().unwrap().as_object().unwrap();
-                is_alike.then(|| body.get(name).cloned()).flatten()
-            }));
-            for value in instead
+            // Also try the well-formed values from other valid bodies.
+            replacements.extend(
+                valid
+                    .iter()
+                    .enumerate()
+                    .filter_map(|(other, (checked, _))| {
+                        let is_comparable =
+                            other != index && checked.version.collection() == collection;
+                        let body = checked.version.body().unwrap().as_object().unwrap();
+                        is_comparable.then(|| body.get(name).cloned()).flatten()
+                    }),
+            );
+            for value in replacements
                 .into_iter()
-                .filter(|value| what_it_says(name, value) != what_it_says(name, old))
+                .filter(|value| normalize(name, value) != normalize(name, old))
             {
-                match event_of(&with_member(checked, name, value), *space) {
+                match parse_event(&with_member(checked, name, value), *space) {
                     Ok(after) => {
-                        let is_other = after.kind != before.kind || after.cutoff != before.cutoff;
-                        assert!(is_other, "{collection} {name}");
-                        others += 1;
+                        let has_changed =
+                            after.kind != before.kind || after.cutoff != before.cutoff;
+                        assert!(has_changed, "{collection} {name}");
+                        changed += 1;
                     }
-                    Err(_) => nones += 1,
+                    Err(_) => rejected += 1,
                 }
             }
         }
     }
     assert!(
-        others > 50 && nones > 1_000,
-        "{others} others, {nones} nones"
+        changed > 50 && rejected > 1_000,
+        "{changed} changed, {rejected} rejected"
     );
 }

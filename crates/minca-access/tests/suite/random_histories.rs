@@ -1,9 +1,9 @@
-//! The random histories that properties are checked on: that they hold enough of
-//! everything that can become of an event or a record.
+//! Checks that the random history generator produces every event status and record verdict often
+//! enough.
 
 use std::collections::BTreeMap;
 
-use crate::support::histories::histories_of;
+use crate::support::histories::histories_with_sizes;
 use crate::support::model::{Model, Status};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
@@ -11,20 +11,20 @@ use proptest::test_runner::TestRunner;
 const HISTORIES: usize = 100;
 const EVENTS: usize = 30;
 const RECORDS: usize = 4;
-/// Kinds of event (03 §3.1).
+/// The number of event kinds (03 §3.1).
 const KINDS: usize = 12;
 
 #[test]
-fn a_good_share_of_random_events_and_records_comes_to_each_end() {
+fn random_histories_cover_every_outcome() {
     let mut runner = TestRunner::deterministic();
-    let strategy = histories_of(EVENTS, RECORDS);
+    let strategy = histories_with_sizes(EVENTS, RECORDS);
     let mut statuses: BTreeMap<&str, usize> = BTreeMap::new();
     let mut verdicts: BTreeMap<String, usize> = BTreeMap::new();
     let mut applied: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut count: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut features: BTreeMap<&str, usize> = BTreeMap::new();
     for _ in 0..HISTORIES {
         let history = strategy.new_tree(&mut runner).unwrap().current();
-        let model = Model::of(&history.constitution, &history.events);
+        let model = Model::replay(&history.constitution, &history.events);
         for event in model.events() {
             let status = match model.status(event.id).unwrap() {
                 Status::Applied => "applied",
@@ -46,28 +46,31 @@ fn a_good_share_of_random_events_and_records_comes_to_each_end() {
             }
         }
         let current = model.current();
-        let mut add = |what: &'static str, is: bool| {
-            *count.entry(what).or_default() += usize::from(is);
+        let mut add = |feature: &'static str, is_present: bool| {
+            *features.entry(feature).or_default() += usize::from(is_present);
         };
         add(
             "reductions that strike each other",
-            !model.mutual().is_empty(),
+            !model.strike_cycles().is_empty(),
         );
         add("a contested definition", !current.contested.is_empty());
         add(
             "rival definitions of a role",
-            current.roles.values().any(|it| it.len() > 1),
+            current
+                .roles
+                .values()
+                .any(|definitions| definitions.len() > 1),
         );
         add("a key change that is due", model.key_due());
         add("a public space", !history.constitution.is_private());
         add("no founder", current.founders.is_empty());
     }
-    println!("{statuses:?}\n{verdicts:?}\n{applied:?}\n{count:?}");
+    println!("{statuses:?}\n{verdicts:?}\n{applied:?}\n{features:?}");
 
-    let is_share = |count: usize, of: usize, percent: usize| count * 100 >= of * percent;
+    let has_share = |count: usize, total: usize, percent: usize| count * 100 >= total * percent;
     for status in ["applied", "refused", "struck"] {
         let count = statuses[status];
-        assert!(is_share(count, HISTORIES * EVENTS, 5), "{status}: {count}");
+        assert!(has_share(count, HISTORIES * EVENTS, 5), "{status}: {count}");
     }
     assert!(statuses["waiting"] > 0);
     for verdict in [
@@ -78,19 +81,19 @@ fn a_good_share_of_random_events_and_records_comes_to_each_end() {
     ] {
         let count = verdicts[verdict];
         assert!(
-            is_share(count, HISTORIES * RECORDS, 5),
+            has_share(count, HISTORIES * RECORDS, 5),
             "{verdict}: {count}"
         );
     }
     for verdict in ["withdrawn at 2", "withdrawn at 5"] {
         let count = verdicts[verdict];
         assert!(
-            is_share(count, HISTORIES * RECORDS, 1),
+            has_share(count, HISTORIES * RECORDS, 1),
             "{verdict}: {count}"
         );
     }
     assert_eq!(applied.len(), KINDS, "a kind is never applied: {applied:?}");
-    for (what, count) in count {
-        assert!(is_share(count, HISTORIES, 5), "{what}: {count}");
+    for (feature, count) in features {
+        assert!(has_share(count, HISTORIES, 5), "{feature}: {count}");
     }
 }

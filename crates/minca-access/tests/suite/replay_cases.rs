@@ -1,9 +1,9 @@
-//! The replay against the cases in `tests/vectors/access`.
+//! Checks the replay against the cases in `tests/vectors/access`.
 
 use crate::support::cases::{cases, differences};
 
 #[test]
-fn the_replay_comes_to_what_every_case_expects() {
+fn replay_matches_every_case() {
     let mut count = 0;
     for (name, case) in cases() {
         count += 1;

@@ -1,13 +1,15 @@
-//! The replay on random histories: against the model, and what must hold of any
-//! replay at all.
+//! Property tests on random histories: agreement with the reference model, and invariants of the
+//! replay.
 
 use crate::support::histories;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::cases::differences;
-use crate::support::histories::{arrival, everyone, histories, histories_of};
+use crate::support::histories::{
+    accounts_and_invites, arrival_order, histories, histories_with_sizes,
+};
 use crate::support::model::Model;
-use crate::support::model::dump::Asked;
+use crate::support::model::dump::Queries;
 use minca_access::case::Case;
 use minca_access::history::{History, Status};
 use minca_access::{Event, Kind};
@@ -15,24 +17,24 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
 use proptest::prelude::*;
 
-/// Steps a replay is given at a time where it is interrupted.
-const LITTLE_FUEL: u64 = 40;
+/// The fuel per call in tests that interrupt the replay.
+const SMALL_FUEL: u64 = 40;
 
-/// So many cases, or as many times more as `PROPTEST_CASES` is more than usual.
+/// Runs `cases` cases, scaled by the ratio of `PROPTEST_CASES` to its default.
 fn config(cases: u32) -> ProptestConfig {
-    const USUAL: u32 = 256;
+    const DEFAULT_CASES: u32 = 256;
     let default = ProptestConfig::default();
     ProptestConfig {
-        cases: (cases * default.cases / USUAL).max(1),
+        cases: (cases * default.cases / DEFAULT_CASES).max(1),
         max_shrink_iters: 1_024,
         ..default
     }
 }
 
-/// A case of the first events of a random history, asking about everyone.
-fn case_of(random: &histories::History, events: &[Event]) -> Case {
-    let (accounts, invites) = everyone();
-    let asked = |names: Vec<Text>| -> Object {
+/// Builds a case from `events` and the history's probes, querying every account and invite.
+fn build_case(random: &histories::RandomHistory, events: &[Event]) -> Case {
+    let (accounts, invites) = accounts_and_invites();
+    let query_object = |names: Vec<Text>| -> Object {
         names.into_iter().map(|name| (name, Value::Null)).collect()
     };
     Case {
@@ -40,19 +42,19 @@ fn case_of(random: &histories::History, events: &[Event]) -> Case {
         events: events.to_vec(),
         probes: random.probes.clone(),
         expect: Some(Object::from([
-            ("named", asked(accounts)),
-            ("knownInvites", asked(invites)),
+            ("named", query_object(accounts)),
+            ("knownInvites", query_object(invites)),
         ])),
     }
 }
 
-fn by_the_model(case: &Case) -> Object {
-    let (named, invites) = everyone();
-    let model = Model::of(&case.constitution, &case.events);
-    model.dump(&case.probes, &Asked { named, invites })
+fn model_outcome(case: &Case) -> Object {
+    let (named, invites) = accounts_and_invites();
+    let model = Model::replay(&case.constitution, &case.events);
+    model.dump(&case.probes, &Queries { named, invites })
 }
 
-fn replayed(case: &Case) -> History {
+fn build_history(case: &Case) -> History {
     let mut history = History::new(&case.constitution);
     for event in &case.events {
         history.add(event.clone());
@@ -60,7 +62,7 @@ fn replayed(case: &Case) -> History {
     history
 }
 
-/// Each event's id and what became of it, without why.
+/// The status of each event, by id.
 fn statuses(history: &mut History) -> BTreeMap<ContentId, Status> {
     let ids = history.ids();
     let status = |id| (id, history.status(&id).unwrap());
@@ -71,26 +73,25 @@ fn is_applied(history: &mut History, event: &Event) -> bool {
     history.status(&event.id) == Some(Status::Applied)
 }
 
-/// A revoke or a fork proof, which changes no state.
-fn is_of_a_key(event: &Event) -> bool {
+fn is_revoke_or_fork(event: &Event) -> bool {
     matches!(event.kind, Kind::Revoke { .. } | Kind::Fork { .. })
 }
 
-/// What each event saw, of those that are held.
-fn saw(events: &[Event]) -> BTreeMap<ContentId, BTreeSet<ContentId>> {
-    let mut saw: BTreeMap<ContentId, BTreeSet<ContentId>> = BTreeMap::new();
+/// The ancestors of each event, computed by fixed-point iteration.
+fn ancestor_sets(events: &[Event]) -> BTreeMap<ContentId, BTreeSet<ContentId>> {
+    let mut ancestors: BTreeMap<ContentId, BTreeSet<ContentId>> = BTreeMap::new();
     loop {
         let mut grew = false;
         for event in events {
             let mut seen: BTreeSet<ContentId> = event.seen.iter().copied().collect();
             for id in &event.seen {
-                seen.extend(saw.get(id).into_iter().flatten());
+                seen.extend(ancestors.get(id).into_iter().flatten());
             }
-            grew |= saw.get(&event.id) != Some(&seen);
-            saw.insert(event.id, seen);
+            grew |= ancestors.get(&event.id) != Some(&seen);
+            ancestors.insert(event.id, seen);
         }
         if !grew {
-            return saw;
+            return ancestors;
         }
     }
 }
@@ -99,71 +100,71 @@ proptest! {
     #![proptest_config(config(96))]
 
     #[test]
-    fn a_replay_comes_to_what_the_model_comes_to(random in histories(36, 8)) {
-        let case = case_of(&random, &random.events);
-        let differences = differences(&by_the_model(&case), &case.outcome());
+    fn replay_matches_the_model(random in histories(36, 8)) {
+        let case = build_case(&random, &random.events);
+        let differences = differences(&model_outcome(&case), &case.outcome());
         prop_assert!(differences.is_empty(), "{:#?}", differences);
     }
 
     #[test]
-    fn every_order_of_arrival_comes_to_the_same_bytes(random in histories(36, 4), other: u64) {
-        let first = case_of(&random, &random.written).outcome().canonical();
-        let second = case_of(&random, &random.events).outcome().canonical();
-        let third = case_of(&random, &arrival(&random.written, other)).outcome().canonical();
+    fn outcome_is_independent_of_arrival_order(random in histories(36, 4), other: u64) {
+        let first = build_case(&random, &random.written).outcome().canonical();
+        let second = build_case(&random, &random.events).outcome().canonical();
+        let third = build_case(&random, &arrival_order(&random.written, other)).outcome().canonical();
         prop_assert_eq!(String::from_utf8(first.clone()), String::from_utf8(second));
         prop_assert_eq!(String::from_utf8(first), String::from_utf8(third));
     }
 
     #[test]
-    fn placing_an_event_takes_no_more_than_was_said_before(random in histories(36, 0)) {
+    fn placing_an_event_stays_within_its_step_bound(random in histories(36, 0)) {
         let mut history = History::new(&random.constitution);
         for event in &random.events {
-            let most = history.most_it_takes(event);
-            let before = history.spent();
+            let max_steps = history.max_steps_to_place(event);
+            let before = history.steps_spent();
             history.add(event.clone());
-            // One step, which is the placing.
+            // A single step places the event.
             history.advance(1);
-            let took = history.spent() - before;
-            prop_assert!(took <= most, "{took} steps, not at most {most}: {event:?}");
+            let steps = history.steps_spent() - before;
+            prop_assert!(steps <= max_steps, "{steps} steps exceed the bound of {max_steps}: {event:?}");
             history.advance(u64::MAX);
         }
     }
 
     #[test]
-    fn who_reads_no_more_is_a_former_member(random in histories(36, 0)) {
-        let case = case_of(&random, &random.events);
-        let mut history = replayed(&case);
+    fn former_members_are_past_readers(random in histories(36, 0)) {
+        let case = build_case(&random, &random.events);
+        let mut history = build_history(&case);
         let state = history.current();
         let founders = random.constitution.founders();
-        let assigned = random.constitution.assigned().iter().map(|it| it.account.clone());
-        let mut once: BTreeSet<Text> = founders.iter().cloned().chain(assigned).collect();
+        let assigned = random.constitution.assigned().iter().map(|assignment| assignment.account.clone());
+        let mut past_readers: BTreeSet<Text> = founders.iter().cloned().chain(assigned).collect();
         for event in &random.events {
             if let Kind::Assign { did, .. } | Kind::Remove { did } | Kind::StepDown { did } = &event.kind
                 && is_applied(&mut history, event)
             {
-                once.insert(did.clone());
+                past_readers.insert(did.clone());
             }
         }
-        for name in everyone().0 {
+        for name in accounts_and_invites().0 {
             let did = name.as_str().unwrap().parse().unwrap();
-            let reads = state.founders.contains(&name) || state.assigned.contains_key(&name);
-            prop_assert_eq!(history.is_member(&did), reads);
-            prop_assert_eq!(history.is_former_member(&did), once.contains(&name) && !reads);
+            let is_reader = state.founders.contains(&name) || state.assigned.contains_key(&name);
+            prop_assert_eq!(history.is_member(&did), is_reader);
+            prop_assert_eq!(history.is_former_member(&did), past_readers.contains(&name) && !is_reader);
         }
     }
 
     #[test]
-    fn an_interrupted_replay_comes_to_the_same_bytes(random in histories(36, 4)) {
-        let case = case_of(&random, &random.events);
+    fn interrupted_replay_has_the_same_outcome(random in histories(36, 4)) {
+        let case = build_case(&random, &random.events);
         let mut history = History::new(&case.constitution);
         for event in &case.events {
             history.add(event.clone());
-            history.advance(LITTLE_FUEL);
+            history.advance(SMALL_FUEL);
         }
         let mut interruptions = 0;
-        while !history.advance(LITTLE_FUEL) {
+        while !history.advance(SMALL_FUEL) {
             interruptions += 1;
-            prop_assert!(interruptions < 1_000_000, "it doesn't get on");
+            prop_assert!(interruptions < 1_000_000, "the replay makes no progress");
         }
         prop_assert!(history.is_settled());
         let interrupted = case.outcome_in(&mut history).canonical();
@@ -171,14 +172,14 @@ proptest! {
     }
 
     #[test]
-    fn a_replay_that_remembers_nothing_comes_to_the_same_bytes(random in histories(30, 8)) {
-        let case = case_of(&random, &random.events);
-        let mut forgetful = History::with_budget(&case.constitution, 0);
+    fn replay_without_a_view_cache_has_the_same_outcome(random in histories(30, 8)) {
+        let case = build_case(&random, &random.events);
+        let mut uncached = History::with_cache_budget(&case.constitution, 0);
         for event in &case.events {
-            forgetful.add(event.clone());
+            uncached.add(event.clone());
         }
-        let forgot = case.outcome_in(&mut forgetful).canonical();
-        prop_assert_eq!(String::from_utf8(forgot), String::from_utf8(case.outcome().canonical()));
+        let outcome = case.outcome_in(&mut uncached).canonical();
+        prop_assert_eq!(String::from_utf8(outcome), String::from_utf8(case.outcome().canonical()));
     }
 
     #[test]
@@ -202,37 +203,37 @@ proptest! {
     }
 
     #[test]
-    fn revokes_fork_proofs_and_stepping_down_are_never_struck_by_anything(random in histories(36, 0)) {
-        let mut history = replayed(&case_of(&random, &random.events));
+    fn revokes_fork_proofs_and_stepdowns_are_never_struck_directly(random in histories(36, 0)) {
+        let mut history = build_history(&build_case(&random, &random.events));
         for event in &random.written {
-            let is_safe = is_of_a_key(event) || matches!(event.kind, Kind::StepDown { .. });
-            if let (true, Some(Status::Struck { by, .. })) = (is_safe, history.status(&event.id)) {
+            let is_exempt = is_revoke_or_fork(event) || matches!(event.kind, Kind::StepDown { .. });
+            if let (true, Some(Status::Struck { by, .. })) = (is_exempt, history.status(&event.id)) {
                 prop_assert!(by.is_empty(), "{:?} struck {:?}", by, event);
             }
         }
     }
 
     #[test]
-    fn only_a_founders_own_change_ends_its_being_one(random in histories(36, 0)) {
-        let mut history = replayed(&case_of(&random, &random.events));
+    fn only_a_founder_can_end_its_own_founder_status(random in histories(36, 0)) {
+        let mut history = build_history(&build_case(&random, &random.events));
         let founders = history.current().founders;
         for founder in random.constitution.founders() {
-            let ends_it = |event: &Event| {
+            let ends_status = |event: &Event| {
                 let did = match &event.kind {
                     Kind::Remove { did } | Kind::StepDown { did } => did,
                     _ => return false,
                 };
                 did == founder && *founder == *event.root.to_string()
             };
-            let mut own = random.written.iter().filter(|event| ends_it(event));
+            let mut own = random.written.iter().filter(|event| ends_status(event));
             let ended = own.any(|event| is_applied(&mut history, event));
             prop_assert_eq!(founders.contains(founder), !ended);
         }
     }
 
     #[test]
-    fn nobody_changes_the_roles_of_a_founder_but_itself(random in histories(36, 0)) {
-        let mut history = replayed(&case_of(&random, &random.events));
+    fn only_a_founder_can_change_its_own_roles(random in histories(36, 0)) {
+        let mut history = build_history(&build_case(&random, &random.events));
         let founders = history.current().founders;
         for event in &random.written {
             let (Kind::Assign { did, .. } | Kind::Remove { did }) = &event.kind else {
@@ -245,10 +246,10 @@ proptest! {
     }
 
     #[test]
-    fn nothing_of_a_removed_account_counts_that_is_unseen_and_uncovered(random in histories(36, 0)) {
-        let mut history = replayed(&case_of(&random, &random.events));
-        let saw = saw(&random.written);
-        let groups = history.mutual();
+    fn removal_strikes_concurrent_uncovered_events(random in histories(36, 0)) {
+        let mut history = build_history(&build_case(&random, &random.events));
+        let saw = ancestor_sets(&random.written);
+        let groups = history.strike_cycles();
         for removal in &random.written {
             let Kind::Remove { did } = &removal.kind else {
                 continue;
@@ -260,10 +261,10 @@ proptest! {
                 let is_covered = removal.cutoff.covers(
                     &event.author.to_string().into(),
                     &event.kind.collection().into(),
-                    event.log_place,
+                    event.log_position,
                 );
                 let stands_anyway = is_covered
-                    || is_of_a_key(event)
+                    || is_revoke_or_fork(event)
                     || matches!(event.kind, Kind::StepDown { .. })
                     || groups
                         .iter()
@@ -282,15 +283,15 @@ proptest! {
 
     #[test]
     fn heads_are_applied_and_never_a_revoke_or_a_fork_proof(random in histories(36, 0)) {
-        let mut history = replayed(&case_of(&random, &random.events));
+        let mut history = build_history(&build_case(&random, &random.events));
         let heads = history.heads();
-        let saw = saw(&random.written);
+        let saw = ancestor_sets(&random.written);
         for event in random.written.iter().filter(|event| heads.contains(&event.id)) {
             prop_assert!(is_applied(&mut history, event));
-            prop_assert!(!is_of_a_key(event));
+            prop_assert!(!is_revoke_or_fork(event));
             prop_assert!(!heads.iter().any(|head| saw[head].contains(&event.id)));
         }
-        let mut others = random.written.iter().filter(|event| !is_of_a_key(event));
+        let mut others = random.written.iter().filter(|event| !is_revoke_or_fork(event));
         let some = others.any(|event| is_applied(&mut history, event));
         prop_assert_eq!(some, !heads.is_empty());
     }
@@ -300,16 +301,16 @@ proptest! {
     #![proptest_config(config(24))]
 
     #[test]
-    fn a_history_that_grows_comes_to_what_the_model_comes_to_at_every_step(
-        random in histories_of(8..=30, 10),
+    fn incremental_replay_matches_the_model_after_every_event(
+        random in histories_with_sizes(8..=30, 10),
     ) {
         let mut history = History::new(&random.constitution);
-        for (place, event) in random.events.iter().enumerate() {
+        for (index, event) in random.events.iter().enumerate() {
             history.add(event.clone());
-            let case = case_of(&random, &random.events[..=place]);
-            let came = case.outcome_in(&mut history);
-            let differences = differences(&by_the_model(&case), &came);
-            prop_assert!(differences.is_empty(), "after {}: {:#?}", place + 1, differences);
+            let case = build_case(&random, &random.events[..=index]);
+            let actual = case.outcome_in(&mut history);
+            let differences = differences(&model_outcome(&case), &actual);
+            prop_assert!(differences.is_empty(), "after {}: {:#?}", index + 1, differences);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Short links and the sealed invites they lead to (03 §7.7).
+//! Tests for short links and sealed invites (03 §7.7).
 
-use crate::support::{read, vectors};
+use crate::support::{to_value, vectors};
 use minca_access::{
-    GivenInvite, Invite, InviteRefusal, LinkRefusal, MAX_BLOB_CHARACTERS, NoShortLink,
-    SealInviteError, SealedInviteError, ShortLink, invite_in, read_invite, seal_invite,
+    AnyInvite, Invite, InviteError, MAX_BLOB_CHARACTERS, OpenLinkError, ParseShortLinkError,
+    SealInviteError, ShortLink, UnsealInviteError, extract_invite, parse_any_invite, seal_invite,
 };
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
@@ -24,7 +24,7 @@ fn urls(places: &serde_json::Value) -> Vec<RelayUrl> {
 }
 
 #[test]
-fn the_link_of_the_protocols_example_is_read_and_written() {
+fn spec_example_link_round_trips() {
     let vectors = vectors();
     let seed = &vectors["shortLinks"]["seed"];
     let link = ShortLink::new(
@@ -46,7 +46,7 @@ fn the_link_of_the_protocols_example_is_read_and_written() {
 }
 
 #[test]
-fn links_lead_to_invites_as_the_vectors_say() {
+fn opening_links_matches_the_vectors() {
     let vectors = vectors();
     let cases = vectors["shortLinks"]["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 12);
@@ -60,14 +60,14 @@ fn links_lead_to_invites_as_the_vectors_say() {
             let long = opened.unwrap().encode();
             assert_eq!(long, text(&case["long"]), "{name}");
         } else {
-            let why = opened.unwrap_err().reason();
-            assert_eq!(why, text(&case["why"]), "{name}");
+            let reason = opened.unwrap_err().reason();
+            assert_eq!(reason, text(&case["why"]), "{name}");
         }
     }
 }
 
 #[test]
-fn the_places_of_a_link_are_those_of_the_vectors() {
+fn link_places_match_the_vectors() {
     let vectors = vectors();
     let cases = vectors["shortLinks"]["places"].as_array().unwrap();
     assert_eq!(cases.len(), 9);
@@ -80,16 +80,16 @@ fn the_places_of_a_link_are_those_of_the_vectors() {
 }
 
 #[test]
-fn a_code_of_another_form_is_no_link() {
+fn malformed_code_is_rejected() {
     let vectors = vectors();
     let invalid = vectors["shortLinks"]["codes"]["invalid"]
         .as_array()
         .unwrap();
     assert_eq!(invalid.len(), 4);
     for code in invalid {
-        assert_eq!(ShortLink::parse(text(code)), Err(NoShortLink));
+        assert_eq!(ShortLink::parse(text(code)), Err(ParseShortLinkError));
         let with_a_place = format!("{}@host.example", text(code));
-        assert_eq!(ShortLink::parse(&with_a_place), Err(NoShortLink));
+        assert_eq!(ShortLink::parse(&with_a_place), Err(ParseShortLinkError));
     }
 }
 
@@ -97,13 +97,13 @@ fn first_invitation(vectors: &serde_json::Value) -> Object {
     let long = text(&vectors["invitations"]["cases"][0]["invite"]);
     let (invitation, _) = long.split_once('.').unwrap();
     let invitation = base64url::decode(invitation).unwrap();
-    read(&serde_json::from_slice(&invitation).unwrap())
+    to_value(&serde_json::from_slice(&invitation).unwrap())
         .into_object()
         .unwrap()
 }
 
 #[test]
-fn what_is_sealed_opens_for_its_link_and_no_other() {
+fn sealed_invite_opens_only_with_its_own_link() {
     let invitation = first_invitation(&vectors());
     let until = Some(1_795_630_544_884);
     let sealed = seal_invite(&[1; 16], &invitation, until, [2; 12]).unwrap();
@@ -116,14 +116,17 @@ fn what_is_sealed_opens_for_its_link_and_no_other() {
     assert_eq!(invite.encode(), long);
 
     let other_secret = ShortLink::new([3; 16], sealed.pin, &[]);
-    let not_opened = Err(LinkRefusal::Sealed(SealedInviteError::NotOpened));
-    assert_eq!(other_secret.open([&*sealed.blob]), not_opened);
+    let decryption_failed = Err(OpenLinkError::Unseal(UnsealInviteError::DecryptionFailed));
+    assert_eq!(other_secret.open([&*sealed.blob]), decryption_failed);
     let other_pin = ShortLink::new([1; 16], [0; 16], &[]);
-    assert_eq!(other_pin.open([&*sealed.blob]), Err(LinkRefusal::NotFound));
+    assert_eq!(
+        other_pin.open([&*sealed.blob]),
+        Err(OpenLinkError::NotFound)
+    );
 }
 
 #[test]
-fn a_link_to_a_view_only_invite_puts_no_secret_beside_it() {
+fn view_only_invite_gets_no_secret() {
     let vectors = vectors();
     let cases = vectors["invitations"]["cases"].as_array().unwrap();
     let view_only = cases
@@ -132,7 +135,7 @@ fn a_link_to_a_view_only_invite_puts_no_secret_beside_it() {
         .unwrap();
     let long = text(&view_only["invite"]);
     let invitation = base64url::decode(long).unwrap();
-    let invitation = read(&serde_json::from_slice(&invitation).unwrap());
+    let invitation = to_value(&serde_json::from_slice(&invitation).unwrap());
     let invitation = invitation.into_object().unwrap();
     let sealed = seal_invite(&[1; 16], &invitation, None, [2; 12]).unwrap();
     let opened = ShortLink::new([1; 16], sealed.pin, &[]).open([&*sealed.blob]);
@@ -141,7 +144,7 @@ fn a_link_to_a_view_only_invite_puts_no_secret_beside_it() {
 
 #[test]
 fn an_invite_too_long_for_a_mailbox_is_not_sealed() {
-    // Hashes, which don't deflate to less than they are.
+    // Hashes are incompressible.
     let noise = |count: usize| -> Object {
         let noise = (0..count).map(|n| {
             let hash = minca_record::hash::sha256(&n.to_be_bytes());
@@ -155,48 +158,48 @@ fn an_invite_too_long_for_a_mailbox_is_not_sealed() {
 }
 
 #[test]
-fn either_form_is_read_wherever_an_invite_is() {
+fn both_invite_forms_parse_bare_or_inside_a_url() {
     let vectors = vectors();
     let long = text(&vectors["invitations"]["cases"][0]["invite"]);
     let short = text(&vectors["shortLinks"]["seed"]["link"]);
-    for around in [
+    for prefix in [
         "",
         "https://app.example/#invite=",
         "https://app.example/?a=1&invite=",
     ] {
-        let read = read_invite(&format!("{around}{long}"));
-        assert_eq!(read, Ok(GivenInvite::Long(Invite::parse(long).unwrap())));
-        let read = read_invite(&format!("{around}{short}"));
+        let parsed = parse_any_invite(&format!("{prefix}{long}"));
+        assert_eq!(parsed, Ok(AnyInvite::Long(Invite::parse(long).unwrap())));
+        let parsed = parse_any_invite(&format!("{prefix}{short}"));
         assert_eq!(
-            read,
-            Ok(GivenInvite::Short(ShortLink::parse(short).unwrap()))
+            parsed,
+            Ok(AnyInvite::Short(ShortLink::parse(short).unwrap()))
         );
     }
-    assert_eq!(read_invite("neither"), Err(InviteRefusal::NoInvite));
+    assert_eq!(parse_any_invite("neither"), Err(InviteError::Malformed));
 }
 
 #[test]
-fn a_place_is_written_without_a_scheme_where_a_reader_adds_the_same() {
+fn place_omits_a_scheme_that_readers_infer() {
     let code = "A".repeat(43);
-    let written = |url: &str| {
+    let encoded = |url: &str| {
         let link = ShortLink::new([0; 16], [0; 16], &[url.parse().unwrap()]);
         assert_eq!(ShortLink::parse(&link.to_string()), Ok(link.clone()));
         link.to_string().strip_prefix(&code).unwrap().to_owned()
     };
-    assert_eq!(written("wss://a.example/x"), "@a.example/x");
-    assert_eq!(written("ws://localhost:1"), "@localhost:1");
-    assert_eq!(written("wss://localhost:1"), "@wss://localhost:1");
-    assert_eq!(written("nostr+wss://a.example"), "@nostr+wss://a.example");
-    assert_eq!(written("nostr+ws://[::1]"), "@nostr+ws://[::1]");
+    assert_eq!(encoded("wss://a.example/x"), "@a.example/x");
+    assert_eq!(encoded("ws://localhost:1"), "@localhost:1");
+    assert_eq!(encoded("wss://localhost:1"), "@wss://localhost:1");
+    assert_eq!(encoded("nostr+wss://a.example"), "@nostr+wss://a.example");
+    assert_eq!(encoded("nostr+ws://[::1]"), "@nostr+ws://[::1]");
     assert_eq!(
-        written("wss://a.example/%2C,&@"),
+        encoded("wss://a.example/%2C,&@"),
         "@a.example/%252C%2C%26%40"
     );
-    assert_eq!(written("wss://a.example/://"), "@a.example/://");
+    assert_eq!(encoded("wss://a.example/://"), "@a.example/://");
 }
 
 #[test]
-fn a_place_that_is_no_relays_counts_as_read() {
+fn invalid_places_are_skipped_but_count_towards_the_limit() {
     let code = "A".repeat(43);
     let places = |places: &str| {
         let link = ShortLink::parse(&format!("{code}@{places}")).unwrap();
@@ -212,7 +215,7 @@ fn a_place_that_is_no_relays_counts_as_read() {
 
 proptest! {
     #[test]
-    fn a_link_that_is_written_is_read_the_same(
+    fn link_encoding_round_trips(
         secret in any::<[u8; 16]>(),
         pin in any::<[u8; 16]>(),
         places in prop::collection::vec(
@@ -220,14 +223,14 @@ proptest! {
             0..4,
         ),
     ) {
-        let places: Vec<RelayUrl> = places.iter().filter_map(|it| it.parse().ok()).collect();
+        let places: Vec<RelayUrl> = places.iter().filter_map(|url| url.parse().ok()).collect();
         let link = ShortLink::new(secret, pin, &places);
         let text = format!("https://app.example/?invite={link}&x");
-        prop_assert_eq!(ShortLink::parse(invite_in(&text)), Ok(link));
+        prop_assert_eq!(ShortLink::parse(extract_invite(&text)), Ok(link));
     }
 
     #[test]
-    fn no_text_makes_a_reader_fail(
+    fn parsing_arbitrary_text_never_panics(
         places in "(@[!-~]{0,30}|\\PC{0,30}){0,3}",
         blob in "[A-Za-z0-9_-]{0,80}",
     ) {
@@ -235,6 +238,6 @@ proptest! {
         if let Ok(link) = ShortLink::parse(&format!("{code}{places}")) {
             let _ = link.open([&*blob]);
         }
-        let _ = read_invite(&places);
+        let _ = parse_any_invite(&places);
     }
 }

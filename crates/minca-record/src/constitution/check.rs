@@ -1,20 +1,20 @@
-//! Checking a constitution, rule by rule (03 §1.2).
+//! Validates a constitution, applying the rules of 03 §1.2 in order.
 
 use super::role::{self, FoundingRole};
-use super::{Assigned, Constitution, FirstKeys};
+use super::{Constitution, FirstKeys, FoundingAssignment};
 use crate::base64url::is_base64url;
 use crate::content_id::ContentId;
 use crate::did::Did;
 use crate::json::{Object, Text, Value};
 use crate::time::is_iso_string;
 
-/// The only format known.
+/// The only supported format.
 const FORMAT: &str = "constitution/1";
 
-/// The only resolver known (03 §4).
+/// The only supported resolver (03 §4).
 const RESOLVER: &str = "strong-remove/1";
 
-/// The members of 03 §1.1, and `id`.
+/// The members defined in 03 §1.1, plus `id`.
 const MEMBERS: [&str; 13] = [
     "assigned",
     "createdAt",
@@ -39,151 +39,151 @@ const MAX_ROLES_ASSIGNED: usize = 16;
 const NONCE_LEN: usize = 16;
 const KEY_ID_LEN: usize = 22;
 
-/// Why a space was not taken.
+/// Why a constitution was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConstitutionError {
-    /// It is of another version of the protocol, and says nothing to this one.
+    /// The constitution belongs to another protocol version, so its validity is unknown.
     #[error("unsupported constitution: {0}")]
-    NotJudged(Unknown),
-    /// It is bad under the rules it names.
+    NotJudged(UnsupportedFeature),
+    /// The constitution is invalid.
     #[error("invalid constitution: {0}")]
-    Refused(Rule),
+    Refused(ConstitutionRule),
 }
 
-/// What makes a constitution one that this peer can't judge (03 §1.2, 1–3).
+/// The unsupported feature that prevents a constitution from being judged (03 §1.2, steps 1–3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unknown {
-    /// Its `minca`.
+pub enum UnsupportedFeature {
+    /// Unknown format in `minca`.
     #[error("the format is not `constitution/1`")]
     Format,
-    /// Its `resolver`.
+    /// Unknown `resolver`.
     #[error("the resolver is not `strong-remove/1`")]
     Resolver,
-    /// A member.
+    /// Unknown member.
     #[error("it has a member that `constitution/1` does not define")]
     Member,
 }
 
-/// The rule a constitution breaks (03 §1.2, 4–10).
+/// The rule that a constitution violates (03 §1.2, steps 4–10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rule {
-    /// It is no object at all.
+pub enum ConstitutionRule {
+    /// The value is not an object.
     #[error("a space must be a JSON object")]
     NotObject,
-    /// `name`.
+    /// Invalid `name`.
     #[error("`name` must be a string of at most 100 code points")]
     Name,
-    /// `visibility`.
+    /// Invalid `visibility`.
     #[error("`visibility` must be `public` or `private`")]
     Visibility,
-    /// `createdAt`.
+    /// Invalid `createdAt`.
     #[error("`createdAt` must have the form YYYY-MM-DDTHH:mm:ss.sssZ")]
     CreatedAt,
-    /// `nonce`.
+    /// Invalid `nonce`.
     #[error("`nonce` must be 16 base64url characters")]
     Nonce,
-    /// `top`.
+    /// Invalid `top`.
     #[error(
         "`top` must be `none` or an object whose only member, `founders`, lists 1 to 16 distinct did:key DIDs"
     )]
     Top,
-    /// `roles`.
+    /// Invalid `roles`.
     #[error("`roles` must be at most 64 well-formed roles with distinct names")]
     Roles,
-    /// `assigned`.
+    /// Invalid or missing `assigned`.
     #[error(
         "`assigned` must map 1 to 64 did:key accounts to 1 to 16 distinct founding roles each, \
          and is required when `top` is `none`"
     )]
     Assigned,
-    /// `succeeds`.
+    /// Invalid `succeeds`.
     #[error("`succeeds` must be a space id")]
     Succeeds,
-    /// `readKey` of a private space.
+    /// Invalid `readKey` in a private space.
     #[error("`readKey` of a private space must be a P-256 did:key")]
     ReadKey,
-    /// `encryptionKeyId` of a private space.
+    /// Invalid `encryptionKeyId` in a private space.
     #[error("`encryptionKeyId` of a private space must be 22 base64url characters")]
     EncryptionKeyId,
-    /// Keys in a public space.
+    /// A public space has keys.
     #[error("a public space must not have `readKey` or `encryptionKeyId`")]
     Keys,
-    /// `id`.
+    /// `id` does not match the content.
     #[error("`id` must be the content id of the constitution")]
     Id,
 }
 
 impl ConstitutionError {
-    /// One word for it: the member or matter at fault.
+    /// A short reason code that names the offending member or rule.
     pub fn reason(&self) -> &'static str {
         match self {
-            ConstitutionError::NotJudged(Unknown::Format) => "format",
-            ConstitutionError::NotJudged(Unknown::Resolver) => "resolver",
-            ConstitutionError::NotJudged(Unknown::Member) => "member",
+            ConstitutionError::NotJudged(UnsupportedFeature::Format) => "format",
+            ConstitutionError::NotJudged(UnsupportedFeature::Resolver) => "resolver",
+            ConstitutionError::NotJudged(UnsupportedFeature::Member) => "member",
             ConstitutionError::Refused(rule) => rule.reason(),
         }
     }
 }
 
-impl Rule {
+impl ConstitutionRule {
     fn reason(&self) -> &'static str {
         match self {
-            Rule::NotObject => "not-object",
-            Rule::Name => "name",
-            Rule::Visibility => "visibility",
-            Rule::CreatedAt => "createdAt",
-            Rule::Nonce => "nonce",
-            Rule::Top => "top",
-            Rule::Roles => "roles",
-            Rule::Assigned => "assigned",
-            Rule::Succeeds => "succeeds",
-            Rule::ReadKey => "readKey",
-            Rule::EncryptionKeyId => "encryptionKeyId",
-            Rule::Keys => "keys",
-            Rule::Id => "id",
+            ConstitutionRule::NotObject => "not-object",
+            ConstitutionRule::Name => "name",
+            ConstitutionRule::Visibility => "visibility",
+            ConstitutionRule::CreatedAt => "createdAt",
+            ConstitutionRule::Nonce => "nonce",
+            ConstitutionRule::Top => "top",
+            ConstitutionRule::Roles => "roles",
+            ConstitutionRule::Assigned => "assigned",
+            ConstitutionRule::Succeeds => "succeeds",
+            ConstitutionRule::ReadKey => "readKey",
+            ConstitutionRule::EncryptionKeyId => "encryptionKeyId",
+            ConstitutionRule::Keys => "keys",
+            ConstitutionRule::Id => "id",
         }
     }
 }
 
-impl From<Unknown> for ConstitutionError {
-    fn from(unknown: Unknown) -> ConstitutionError {
-        ConstitutionError::NotJudged(unknown)
+impl From<UnsupportedFeature> for ConstitutionError {
+    fn from(feature: UnsupportedFeature) -> ConstitutionError {
+        ConstitutionError::NotJudged(feature)
     }
 }
 
-impl From<Rule> for ConstitutionError {
-    fn from(rule: Rule) -> ConstitutionError {
+impl From<ConstitutionRule> for ConstitutionError {
+    fn from(rule: ConstitutionRule) -> ConstitutionError {
         ConstitutionError::Refused(rule)
     }
 }
 
 pub(super) fn check(space: Value) -> Result<Constitution, ConstitutionError> {
-    let mut object = space.into_object().ok_or(Rule::NotObject)?;
-    check_known(&object)?;
+    let mut object = space.into_object().ok_or(ConstitutionRule::NotObject)?;
+    check_supported(&object)?;
 
-    let name = name(&object).ok_or(Rule::Name)?;
-    let is_private = visibility(&object).ok_or(Rule::Visibility)?;
-    let created_at = text_of(&object, "createdAt").ok_or(Rule::CreatedAt)?;
+    let name = name(&object).ok_or(ConstitutionRule::Name)?;
+    let is_private = visibility(&object).ok_or(ConstitutionRule::Visibility)?;
+    let created_at = str_member(&object, "createdAt").ok_or(ConstitutionRule::CreatedAt)?;
     if !is_iso_string(created_at) {
-        return Err(Rule::CreatedAt.into());
+        return Err(ConstitutionRule::CreatedAt.into());
     }
-    if !is_base64url_of(&object, "nonce", NONCE_LEN) {
-        return Err(Rule::Nonce.into());
+    if !is_base64url_member(&object, "nonce", NONCE_LEN) {
+        return Err(ConstitutionRule::Nonce.into());
     }
-    let founders = founders(&object).ok_or(Rule::Top)?;
-    let roles = roles(&object).ok_or(Rule::Roles)?;
-    let assigned = assigned(&object, &roles).ok_or(Rule::Assigned)?;
+    let founders = founders(&object).ok_or(ConstitutionRule::Top)?;
+    let roles = roles(&object).ok_or(ConstitutionRule::Roles)?;
+    let assigned = assigned(&object, &roles).ok_or(ConstitutionRule::Assigned)?;
     if founders.is_empty() && assigned.is_empty() {
-        return Err(Rule::Assigned.into());
+        return Err(ConstitutionRule::Assigned.into());
     }
     let succeeds = succeeds(&object)?;
     let first_keys = first_keys(&object, is_private)?;
 
     let claimed = object.remove("id");
     let id = ContentId::of(&object.canonical());
-    let claims_it = claimed.is_some_and(|claimed| claimed.as_str() == Some(&*id.to_string()));
-    if !claims_it {
-        return Err(Rule::Id.into());
+    let id_matches = claimed.is_some_and(|claimed| claimed.as_str() == Some(&*id.to_string()));
+    if !id_matches {
+        return Err(ConstitutionRule::Id.into());
     }
     Ok(Constitution {
         id,
@@ -197,17 +197,17 @@ pub(super) fn check(space: Value) -> Result<Constitution, ConstitutionError> {
     })
 }
 
-/// Whether this peer can judge the constitution at all.
-fn check_known(object: &Object) -> Result<(), Unknown> {
-    if text_of(object, "minca") != Some(FORMAT) {
-        return Err(Unknown::Format);
+/// Checks that the format, the resolver and all members are supported.
+fn check_supported(object: &Object) -> Result<(), UnsupportedFeature> {
+    if str_member(object, "minca") != Some(FORMAT) {
+        return Err(UnsupportedFeature::Format);
     }
-    if text_of(object, "resolver") != Some(RESOLVER) {
-        return Err(Unknown::Resolver);
+    if str_member(object, "resolver") != Some(RESOLVER) {
+        return Err(UnsupportedFeature::Resolver);
     }
     let known = |name: &Text| name.as_str().is_some_and(|name| MEMBERS.contains(&name));
     if object.iter().any(|(name, _)| !known(name)) {
-        return Err(Unknown::Member);
+        return Err(UnsupportedFeature::Member);
     }
     Ok(())
 }
@@ -217,16 +217,16 @@ fn name(object: &Object) -> Option<Text> {
     (name.code_points() <= MAX_NAME).then(|| name.clone())
 }
 
-/// Whether it is private.
+/// Returns `true` for a private space.
 fn visibility(object: &Object) -> Option<bool> {
-    match text_of(object, "visibility")? {
+    match str_member(object, "visibility")? {
         "public" => Some(false),
         "private" => Some(true),
         _ => None,
     }
 }
 
-/// The founders; none under `top: "none"`.
+/// Returns an empty list for `top: "none"`.
 fn founders(object: &Object) -> Option<Vec<Text>> {
     let top = object.get("top")?;
     if top.as_str() == Some("none") {
@@ -249,12 +249,12 @@ fn roles(object: &Object) -> Option<Vec<FoundingRole>> {
     if list.len() > MAX_ROLES {
         return None;
     }
-    let roles: Vec<FoundingRole> = list.iter().map(role::read).collect::<Option<_>>()?;
+    let roles: Vec<FoundingRole> = list.iter().map(role::parse).collect::<Option<_>>()?;
     let names: Vec<&str> = roles.iter().map(|role| &*role.name).collect();
     all_distinct(&names).then_some(roles)
 }
 
-fn assigned(object: &Object, founding: &[FoundingRole]) -> Option<Vec<Assigned>> {
+fn assigned(object: &Object, founding: &[FoundingRole]) -> Option<Vec<FoundingAssignment>> {
     let Some(assigned) = object.get("assigned") else {
         return Some(Vec::new());
     };
@@ -262,7 +262,7 @@ fn assigned(object: &Object, founding: &[FoundingRole]) -> Option<Vec<Assigned>>
     if !(1..=MAX_ASSIGNED).contains(&assigned.len()) {
         return None;
     }
-    let one = |(account, names): (&Text, &Value)| {
+    let parse_entry = |(account, names): (&Text, &Value)| {
         let names = names.as_array()?;
         if !is_account(account) || !(1..=MAX_ROLES_ASSIGNED).contains(&names.len()) {
             return None;
@@ -273,35 +273,39 @@ fn assigned(object: &Object, founding: &[FoundingRole]) -> Option<Vec<Assigned>>
             .map(|name| name.as_str().filter(is_founding))
             .collect::<Option<_>>()?;
         let roles = names.iter().map(|name| (*name).into()).collect();
-        all_distinct(&names).then(|| Assigned {
+        all_distinct(&names).then(|| FoundingAssignment {
             account: account.clone(),
             roles,
         })
     };
-    assigned.iter().map(one).collect()
+    assigned.iter().map(parse_entry).collect()
 }
 
-fn succeeds(object: &Object) -> Result<Option<ContentId>, Rule> {
+fn succeeds(object: &Object) -> Result<Option<ContentId>, ConstitutionRule> {
     let Some(succeeds) = object.get("succeeds") else {
         return Ok(None);
     };
     let id = succeeds
         .as_str()
         .and_then(|text| ContentId::parse(text).ok());
-    id.map(Some).ok_or(Rule::Succeeds)
+    id.map(Some).ok_or(ConstitutionRule::Succeeds)
 }
 
-fn first_keys(object: &Object, is_private: bool) -> Result<Option<FirstKeys>, Rule> {
+fn first_keys(object: &Object, is_private: bool) -> Result<Option<FirstKeys>, ConstitutionRule> {
     if !is_private {
         let has_keys = object.contains("readKey") || object.contains("encryptionKeyId");
-        return if has_keys { Err(Rule::Keys) } else { Ok(None) };
+        return if has_keys {
+            Err(ConstitutionRule::Keys)
+        } else {
+            Ok(None)
+        };
     }
-    let read_key = text_of(object, "readKey").and_then(|text| Did::parse(text).ok());
-    let read_key = read_key.ok_or(Rule::ReadKey)?;
-    if !is_base64url_of(object, "encryptionKeyId", KEY_ID_LEN) {
-        return Err(Rule::EncryptionKeyId);
+    let read_key = str_member(object, "readKey").and_then(|text| Did::parse(text).ok());
+    let read_key = read_key.ok_or(ConstitutionRule::ReadKey)?;
+    if !is_base64url_member(object, "encryptionKeyId", KEY_ID_LEN) {
+        return Err(ConstitutionRule::EncryptionKeyId);
     }
-    let encryption_key_id = text_of(object, "encryptionKeyId")
+    let encryption_key_id = str_member(object, "encryptionKeyId")
         .unwrap_or_default()
         .into();
     Ok(Some(FirstKeys {
@@ -310,18 +314,18 @@ fn first_keys(object: &Object, is_private: bool) -> Result<Option<FirstKeys>, Ru
     }))
 }
 
-/// Whether it is an account as a constitution takes one: any string that
-/// begins so, a P-256 key or not (03 §1.2, 5).
+/// A constitution accepts any string with this prefix as an account, even if it is not a P-256 key
+/// (03 §1.2, step 5).
 fn is_account(text: &Text) -> bool {
     text.as_wtf8().starts_with(b"did:key:")
 }
 
-fn text_of<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
+fn str_member<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
-fn is_base64url_of(object: &Object, name: &str, len: usize) -> bool {
-    text_of(object, name).is_some_and(|text| is_base64url(text, len))
+fn is_base64url_member(object: &Object, name: &str, len: usize) -> bool {
+    str_member(object, name).is_some_and(|text| is_base64url(text, len))
 }
 
 fn all_distinct<T: Ord>(items: &[T]) -> bool {

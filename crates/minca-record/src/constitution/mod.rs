@@ -1,12 +1,12 @@
-//! A space's constitution and its id (03 §1.1, §1.2).
+//! The constitution, a space's founding document. Its hash is the space id (03 §1.1, §1.2).
 
 mod check;
 mod role;
 
-pub use check::{ConstitutionError, Rule, Unknown};
+pub use check::{ConstitutionError, ConstitutionRule, UnsupportedFeature};
 pub use role::{
-    FoundingGrant, FoundingRole, MAX_GRANTS, MAX_NESTS, MAX_TITLE, are_nests, is_role_name,
-    is_title,
+    FoundingGrant, FoundingRole, MAX_GRANTS, MAX_NESTS, MAX_TITLE, is_role_name, is_title,
+    parse_nests,
 };
 
 use crate::content_id::ContentId;
@@ -22,25 +22,25 @@ pub enum Visibility {
     Private,
 }
 
-/// The roles the constitution assigns one account (03 §1.1).
+/// The roles that a constitution assigns to one account (03 §1.1).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Assigned {
-    /// The account, a string that begins `did:key:`.
+pub struct FoundingAssignment {
+    /// The account, a string that starts with `did:key:`.
     pub account: Text,
-    /// 1 to 16 names of founding roles, each once.
+    /// 1 to 16 distinct names of founding roles.
     pub roles: Vec<Box<str>>,
 }
 
 /// The first keys of a private space (03 §1.1).
 #[derive(Clone, Debug, PartialEq)]
 pub struct FirstKeys {
-    /// The public half of the first read key.
+    /// The first read key's public key.
     pub read_key: Did,
     /// The id of the first space key, 22 base64url characters.
     pub encryption_key_id: Box<str>,
 }
 
-/// A constitution that passed 03 §1.2, and the id of the space it makes.
+/// A validated constitution (03 §1.2) and its space id.
 #[derive(Clone)]
 pub struct Constitution {
     id: ContentId,
@@ -48,19 +48,17 @@ pub struct Constitution {
     name: Text,
     founders: Vec<Text>,
     roles: Vec<FoundingRole>,
-    assigned: Vec<Assigned>,
+    assigned: Vec<FoundingAssignment>,
     succeeds: Option<ContentId>,
     first_keys: Option<FirstKeys>,
 }
 
 impl Constitution {
-    /// Checks a space as it is handed around: its constitution with one more
-    /// member, `id` (03 §1.2).
+    /// Validates a space in its wire form: the constitution plus an `id` member (03 §1.2).
     ///
     /// # Errors
-    /// [`ConstitutionError::NotJudged`] for one of a format, resolver or member
-    /// this peer doesn't know: nobody can say whether it is good.
-    /// [`ConstitutionError::Refused`] names the first rule that fails.
+    /// Returns [`ConstitutionError::NotJudged`] if the format, the resolver or a member is
+    /// unsupported, and otherwise [`ConstitutionError::Refused`] with the first rule that failed.
     pub fn check(space: Value) -> Result<Constitution, ConstitutionError> {
         check::check(space)
     }
@@ -75,13 +73,13 @@ impl Constitution {
         &self.object
     }
 
-    /// The bytes whose content id is the space's id.
+    /// The canonical JSON, whose content id is the space id.
     pub fn canonical(&self) -> Vec<u8> {
         self.object.canonical()
     }
 
-    /// The space as it is handed around, with its `id`.
-    pub fn as_handed_around(&self) -> Object {
+    /// The wire form: the constitution plus its `id`.
+    pub fn to_object_with_id(&self) -> Object {
         let mut space = self.object.clone();
         space.insert("id", self.id.to_string());
         space
@@ -92,7 +90,7 @@ impl Constitution {
         &self.name
     }
 
-    /// Whether bodies are sealed.
+    /// Whether the space is public or private.
     pub fn visibility(&self) -> Visibility {
         if self.first_keys.is_some() {
             Visibility::Private
@@ -101,24 +99,24 @@ impl Constitution {
         }
     }
 
-    /// Whether bodies are sealed, as a question.
+    /// Whether record bodies are sealed.
     pub fn is_private(&self) -> bool {
         self.visibility() == Visibility::Private
     }
 
-    /// Who no one else can remove: 1 to 16 strings that begin `did:key:`, not
-    /// all of which need be keys. Empty under `top: "none"`.
+    /// The accounts that nobody else can remove: 1 to 16 strings that start with `did:key:` but
+    /// need not be valid keys. Empty for `top: "none"`.
     pub fn founders(&self) -> &[Text] {
         &self.founders
     }
 
-    /// The roles it is founded with.
+    /// The founding roles.
     pub fn roles(&self) -> &[FoundingRole] {
         &self.roles
     }
 
-    /// The roles it assigns, by account in canonical order.
-    pub fn assigned(&self) -> &[Assigned] {
+    /// The founding role assignments, in canonical order of account.
+    pub fn assigned(&self) -> &[FoundingAssignment] {
         &self.assigned
     }
 
@@ -127,7 +125,7 @@ impl Constitution {
         self.succeeds
     }
 
-    /// The first keys; `None` exactly in a public space.
+    /// The first keys. `None` if and only if the space is public.
     pub fn first_keys(&self) -> Option<&FirstKeys> {
         self.first_keys.as_ref()
     }
@@ -143,7 +141,7 @@ impl Constitution {
     }
 }
 
-/// Shows the id alone: what a space says of itself belongs in no log.
+/// Prints only the id, to keep the space's contents out of logs.
 impl std::fmt::Debug for Constitution {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Constitution")

@@ -4,42 +4,41 @@ use crate::command::is_command;
 use crate::json::{Object, Text, Value};
 use crate::policy::Policy;
 
-/// The most grants a role has.
+/// Maximum number of grants per role.
 pub const MAX_GRANTS: usize = 64;
 
-/// The most roles a role nests.
+/// Maximum number of roles that one role nests.
 pub const MAX_NESTS: usize = 16;
 
-/// The longest title, in UTF-16 code units.
+/// Maximum length of a role's title, in UTF-16 code units.
 pub const MAX_TITLE: usize = 80;
 
 const MAX_ROLE_NAME: usize = 40;
 
-/// A role a space is founded with: its first definition.
+/// The initial definition of a role, from the constitution.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FoundingRole {
     /// `^[a-z0-9][a-z0-9._-]{0,39}$`.
     pub name: Box<str>,
-    /// What people read.
+    /// Human-readable title.
     pub title: Option<Text>,
-    /// At most 64.
+    /// At most 64 grants.
     pub grants: Vec<FoundingGrant>,
-    /// Roles whose grants its members hold too; at most 16, not its own. They
-    /// need not be founded.
+    /// Up to 16 other roles whose grants this role inherits. They need not be founding roles.
     pub nests: Vec<Box<str>>,
 }
 
-/// A command a role may run, and on which arguments.
+/// Permission to run a command with arguments that satisfy a policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FoundingGrant {
-    /// The command path, known or not.
+    /// The command path. It need not be a known command.
     pub cmd: Text,
-    /// What must hold of the arguments.
+    /// The policy that the arguments must satisfy.
     pub pol: Policy,
 }
 
-/// Reads a founding role, if it is well-formed.
-pub(super) fn read(value: &Value) -> Option<FoundingRole> {
+/// Parses a founding role. Returns `None` if it is malformed.
+pub(super) fn parse(value: &Value) -> Option<FoundingRole> {
     let object = value.as_object()?;
     let known = |name: &Text| {
         name.as_str()
@@ -60,10 +59,10 @@ pub(super) fn read(value: &Value) -> Option<FoundingRole> {
     if grants.len() > MAX_GRANTS {
         return None;
     }
-    let grants = grants.iter().map(grant).collect::<Option<_>>()?;
+    let grants = grants.iter().map(parse_grant).collect::<Option<_>>()?;
     let nests = match object.get("nests") {
         None => Vec::new(),
-        Some(nests) => are_nests(nests, name)?,
+        Some(nests) => parse_nests(nests, name)?,
     };
     Some(FoundingRole {
         name: name.into(),
@@ -73,18 +72,18 @@ pub(super) fn read(value: &Value) -> Option<FoundingRole> {
     })
 }
 
-fn grant(value: &Value) -> Option<FoundingGrant> {
+fn parse_grant(value: &Value) -> Option<FoundingGrant> {
     let object: &Object = value.as_object().filter(|object| object.len() == 2)?;
     let cmd = object
         .get("cmd")?
         .as_text()
         .filter(|cmd| is_command(cmd))?
         .clone();
-    let pol = Policy::read(object.get("pol")?).ok()?;
+    let pol = Policy::from_json(object.get("pol")?).ok()?;
     Some(FoundingGrant { cmd, pol })
 }
 
-/// Whether `text` is the name of a role: `^[a-z0-9][a-z0-9._-]{0,39}$`.
+/// Whether `text` is a valid role name: `^[a-z0-9][a-z0-9._-]{0,39}$`.
 pub fn is_role_name(text: &str) -> bool {
     let is_first = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9');
     let mut bytes = text.bytes();
@@ -93,14 +92,14 @@ pub fn is_role_name(text: &str) -> bool {
         && bytes.all(|byte| is_first(byte) || matches!(byte, b'.' | b'_' | b'-'))
 }
 
-/// Whether `text` may be a role's title.
+/// Whether `text` is a valid role title.
 pub fn is_title(text: &Text) -> bool {
     text.utf16_len() <= MAX_TITLE
 }
 
-/// Reads `nests`, the roles that the role called `own` nests: at most 16
-/// distinct role names, none its own.
-pub fn are_nests(value: &Value, own: &str) -> Option<Vec<Box<str>>> {
+/// Parses the `nests` member of the role `role_name`: at most 16 distinct role names, excluding its
+/// own.
+pub fn parse_nests(value: &Value, role_name: &str) -> Option<Vec<Box<str>>> {
     let list = value.as_array()?;
     if list.len() > MAX_NESTS {
         return None;
@@ -109,7 +108,7 @@ pub fn are_nests(value: &Value, own: &str) -> Option<Vec<Box<str>>> {
     for name in list {
         let name = name
             .as_str()
-            .filter(|name| is_role_name(name) && *name != own)?;
+            .filter(|name| is_role_name(name) && *name != role_name)?;
         if nests.iter().any(|other| **other == *name) {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Collection definitions: what their bodies say and when they count (02 §6).
+//! Parses and validates collection definitions (02 §6).
 
 mod rules;
 mod schema;
@@ -11,123 +11,116 @@ use crate::json::{Object, Value};
 use crate::links::is_rel;
 use crate::topics::Topic;
 
-pub use crate::required::DEFINITIONS;
-/// How the key of a definition's record begins; the name it defines follows.
-pub const DEFINITION_KEY: &str = "collection:";
+pub use crate::requirement::DEFINITIONS;
+/// Prefix of a definition's record key. The collection name follows it.
+pub const DEFINITION_KEY_PREFIX: &str = "collection:";
 
-/// The most topics a collection has (02 §8.1).
+/// Maximum number of topics per collection (02 §8.1).
 pub const MAX_TOPICS: usize = 8;
 
-/// What a host reads of a valid definition: the rules and topics of one
-/// collection.
+/// The parts of a valid definition that a host uses: the rules and topics of one collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
-    /// The collection it defines.
+    /// The collection name.
     pub name: Box<str>,
-    /// Its rules; [`Rules::default`] when it has none.
+    /// The rules, or [`Rules::default`] if there are none.
     pub rules: Rules,
-    /// Its topics, at most 8.
+    /// At most 8 topics.
     pub topics: Vec<Topic>,
 }
 
-/// The member of a definition's body that makes it invalid: it then counts as
-/// none, and the version is kept all the same (02 §6.1).
+/// Why a definition's body is invalid. An invalid definition counts as absent, but its version is
+/// still stored (02 §6.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidDefinition {
-    /// The body is no object.
+pub enum DefinitionError {
+    /// The body is not an object.
     #[error("a definition's body must be a JSON object")]
     NotObject,
-    /// `name`.
+    /// Invalid `name`.
     #[error("`name` must be dotted lower-case words and not begin with `sys.`")]
     Name,
-    /// The record key.
+    /// The record key does not match `name`.
     #[error("the record key must be `collection:` followed by the name")]
     Key,
-    /// `version`.
+    /// Invalid `version`.
     #[error("`version` must be a positive integer")]
     Version,
-    /// `schema`.
+    /// Invalid `schema`.
     #[error("`schema` must follow the dialect of 02 §6.2")]
     Schema,
-    /// `title`.
+    /// Invalid `title`.
     #[error("`title` must be a string")]
     Title,
-    /// `description`.
+    /// Invalid `description`.
     #[error("`description` must be a string")]
     Description,
-    /// `history`.
+    /// Invalid `history`.
     #[error("`history` must be `latest` or `all`")]
     History,
-    /// `links`.
+    /// Invalid `links`.
     #[error("`links` must specify a target for each link role")]
     Links,
-    /// `rules`.
+    /// Invalid `rules`.
     #[error("`rules` may only contain `onePer`, `fixed` and `final`")]
     Rules,
-    /// `topics`.
+    /// Invalid `topics`.
     #[error("`topics` must be at most {MAX_TOPICS} distinct field paths or link roles")]
     Topics,
 }
 
-impl InvalidDefinition {
-    /// One word for it: the member at fault.
+impl DefinitionError {
+    /// A short reason code that names the offending member.
     pub fn reason(&self) -> &'static str {
         match self {
-            InvalidDefinition::NotObject => "not-object",
-            InvalidDefinition::Name => "name",
-            InvalidDefinition::Key => "key",
-            InvalidDefinition::Version => "version",
-            InvalidDefinition::Schema => "schema",
-            InvalidDefinition::Title => "title",
-            InvalidDefinition::Description => "description",
-            InvalidDefinition::History => "history",
-            InvalidDefinition::Links => "links",
-            InvalidDefinition::Rules => "rules",
-            InvalidDefinition::Topics => "topics",
+            DefinitionError::NotObject => "not-object",
+            DefinitionError::Name => "name",
+            DefinitionError::Key => "key",
+            DefinitionError::Version => "version",
+            DefinitionError::Schema => "schema",
+            DefinitionError::Title => "title",
+            DefinitionError::Description => "description",
+            DefinitionError::History => "history",
+            DefinitionError::Links => "links",
+            DefinitionError::Rules => "rules",
+            DefinitionError::Topics => "topics",
         }
     }
 }
 
-/// Reads the body of a definition, the record at `key` (02 §6.1). Unknown
-/// members are ignored.
+/// Parses the body of the definition record at `key` (02 §6.1). Unknown members are ignored.
 ///
 /// # Errors
-/// The first member that is not as it must be.
-pub fn read_definition(key: &str, body: &Value) -> Result<Definition, InvalidDefinition> {
-    let body = body.as_object().ok_or(InvalidDefinition::NotObject)?;
+/// Returns the first invalid member.
+pub fn parse_definition(key: &str, body: &Value) -> Result<Definition, DefinitionError> {
+    let body = body.as_object().ok_or(DefinitionError::NotObject)?;
     let name = body
         .get("name")
         .and_then(Value::as_str)
         .filter(|name| is_definable(name));
-    let name = name.ok_or(InvalidDefinition::Name)?;
-    if key.strip_prefix(DEFINITION_KEY) != Some(name) {
-        return Err(InvalidDefinition::Key);
+    let name = name.ok_or(DefinitionError::Name)?;
+    if key.strip_prefix(DEFINITION_KEY_PREFIX) != Some(name) {
+        return Err(DefinitionError::Key);
     }
     let version = body.get("version").and_then(Value::as_f64);
     if !version.is_some_and(|version| version >= 1.0 && version.trunc() == version) {
-        return Err(InvalidDefinition::Version);
+        return Err(DefinitionError::Version);
     }
     if !body.get("schema").is_some_and(schema::is_schema) {
-        return Err(InvalidDefinition::Schema);
+        return Err(DefinitionError::Schema);
     }
     let is_text = |value: &Value| value.as_text().is_some();
-    check(body, "title", is_text, InvalidDefinition::Title)?;
-    check(body, "description", is_text, InvalidDefinition::Description)?;
+    check_optional(body, "title", is_text, DefinitionError::Title)?;
+    check_optional(body, "description", is_text, DefinitionError::Description)?;
     let is_history = |value: &Value| matches!(value.as_str(), Some("latest" | "all"));
-    check(body, "history", is_history, InvalidDefinition::History)?;
-    check(
-        body,
-        "links",
-        are_link_declarations,
-        InvalidDefinition::Links,
-    )?;
+    check_optional(body, "history", is_history, DefinitionError::History)?;
+    check_optional(body, "links", are_link_declarations, DefinitionError::Links)?;
     let rules = match body.get("rules") {
         None => Rules::default(),
-        Some(rules) => Rules::read(rules).ok_or(InvalidDefinition::Rules)?,
+        Some(rules) => Rules::from_json(rules).ok_or(DefinitionError::Rules)?,
     };
     let topics = match body.get("topics") {
         None => Vec::new(),
-        Some(topics) => topics_of(topics).ok_or(InvalidDefinition::Topics)?,
+        Some(topics) => parse_topics(topics).ok_or(DefinitionError::Topics)?,
     };
     Ok(Definition {
         name: name.into(),
@@ -136,8 +129,8 @@ pub fn read_definition(key: &str, body: &Value) -> Result<Definition, InvalidDef
     })
 }
 
-/// Whether a collection can be defined by this name:
-/// `^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)+$`, not beginning `sys.` (02 §6.1).
+/// Whether a collection with this name can be defined: the name matches
+/// `^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)+$` and does not start with `sys.` (02 §6.1).
 pub fn is_definable(name: &str) -> bool {
     let is_word = |word: &str| {
         let mut bytes = word.bytes();
@@ -147,28 +140,27 @@ pub fn is_definable(name: &str) -> bool {
     name.contains('.') && name.split('.').all(is_word) && !name.starts_with("sys.")
 }
 
-/// Whether a body has the form of a sealed one, as it does in a private space
-/// (03 §8.3): an object with the strings `sealed` and `keyId`. Such a body is
-/// unreadable in a public space too.
+/// Whether a body looks sealed: an object with the strings `sealed` and `keyId` (03 §8.3). Such a
+/// body counts as unreadable even in a public space.
 pub fn is_sealed_body(body: &Value) -> bool {
     let has_text = |object: &Object, name| object.get(name).is_some_and(|v| v.as_text().is_some());
     body.as_object()
         .is_some_and(|object| has_text(object, "sealed") && has_text(object, "keyId"))
 }
 
-fn check(
+fn check_optional(
     body: &Object,
     name: &str,
-    is_good: impl Fn(&Value) -> bool,
-    otherwise: InvalidDefinition,
-) -> Result<(), InvalidDefinition> {
+    is_valid: impl Fn(&Value) -> bool,
+    error: DefinitionError,
+) -> Result<(), DefinitionError> {
     match body.get(name) {
-        Some(value) if !is_good(value) => Err(otherwise),
+        Some(value) if !is_valid(value) => Err(error),
         _ => Ok(()),
     }
 }
 
-fn topics_of(value: &Value) -> Option<Vec<Topic>> {
+fn parse_topics(value: &Value) -> Option<Vec<Topic>> {
     let list = value.as_array()?;
     if list.len() > MAX_TOPICS {
         return None;

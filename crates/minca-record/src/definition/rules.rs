@@ -1,40 +1,40 @@
-//! The rules a definition may have (02 §7.5).
+//! Parses the `rules` member of a definition (02 §7.5).
 
 use crate::json::{Text, Value};
 
 /// The rules of a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// What there is at most one record per; `None` without the rule.
+    /// The `onePer` rule: at most one record exists per combination of these values.
     pub one_per: Option<Vec<KeyPart>>,
-    /// Body fields that keep the first version's value; `None` without the
-    /// rule. Field names, taken literally.
+    /// The `fixed` rule: body fields, by literal name, that must keep their value from the first
+    /// version.
     pub fixed: Option<Vec<Text>>,
-    /// Whether no version but a first one is taken.
+    /// The `final` rule: only first versions are accepted.
     pub is_final: bool,
 }
 
 /// One part of `onePer` (02 §7.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyPart {
-    /// `@author`: the account that writes.
+    /// `@author`: the writing account.
     Author,
-    /// `link:<rel>`: what the first link of this role points at.
+    /// `link:<rel>`: the target of the first link with this role.
     Link(Text),
-    /// A top-level field of the body, taken literally.
+    /// A top-level body field, by literal name.
     Field(Text),
 }
 
 impl Rules {
-    /// Reads `rules`: an object with no members but `onePer` and `fixed`,
-    /// non-empty lists of non-empty strings, and `final`, `true`.
-    pub fn read(value: &Value) -> Option<Rules> {
+    /// Parses a `rules` object. Its only allowed members are `onePer` and `fixed` (non-empty lists
+    /// of non-empty strings) and `final` (`true`).
+    pub fn from_json(value: &Value) -> Option<Rules> {
         let object = value.as_object()?;
         let mut rules = Rules::default();
         for (name, value) in object.iter() {
             match name.as_str()? {
                 "onePer" => {
-                    rules.one_per = Some(names(value)?.into_iter().map(KeyPart::read).collect());
+                    rules.one_per = Some(names(value)?.into_iter().map(KeyPart::parse).collect());
                 }
                 "fixed" => rules.fixed = Some(names(value)?.into_iter().cloned().collect()),
                 "final" if value.as_bool() == Some(true) => rules.is_final = true,
@@ -46,14 +46,14 @@ impl Rules {
 }
 
 impl KeyPart {
-    fn read(part: &Text) -> KeyPart {
+    fn parse(part: &Text) -> KeyPart {
         match part.as_str() {
             Some("@author") => KeyPart::Author,
             Some(text) => match text.strip_prefix("link:") {
                 Some(rel) => KeyPart::Link(rel.into()),
                 None => KeyPart::Field(part.clone()),
             },
-            // No prefix of ours holds a lone surrogate, and a link's role can't.
+            // The text has a lone surrogate, so it cannot be `@author` or name a link role.
             None => KeyPart::Field(part.clone()),
         }
     }

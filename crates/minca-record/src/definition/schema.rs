@@ -1,5 +1,5 @@
-//! The schema dialect (02 §6.2). Bodies are never validated here: a bad schema
-//! only makes its definition invalid.
+//! Checks that a definition's schema is well-formed (02 §6.2). A malformed schema invalidates the
+//! definition. Record bodies are never validated against the schema here.
 
 use crate::json::{Object, Value};
 use crate::links::is_rel;

@@ -1,45 +1,47 @@
-//! Which definition a version is judged by, when it may be unreadable or contested (02 §6.3).
+//! Resolves the definition that a version is judged by, which may be absent, unreadable or
+//! contested (02 §6.3).
 
 use std::sync::Arc;
 
-use super::{Definition, KeyPart, is_sealed_body, read_definition};
+use super::{Definition, KeyPart, is_sealed_body, parse_definition};
 use crate::content_id::ContentId;
 use crate::json::Value;
 use crate::record_key::{is_shared_key, owner_part};
-use crate::rules::{RuleRefusal, has_rules};
+use crate::rules::{RuleError, has_rules};
 use crate::version::Version;
 
-/// A collection's definition, as far as this peer can read it.
+/// The state of a collection's definition, as seen by this peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DefinitionStatus {
     /// Never defined, deleted or invalid.
     #[default]
     Absent,
-    /// Sealed or `null`. Its rules are left to peers that can read it.
+    /// The body is sealed or `null`. Only peers that can read it enforce its rules.
     Unreadable,
     /// Concurrent definitions disagree.
     Contested,
-    /// In force, with the hash of its canonical body, by which rivals are compared.
+    /// In force. The hash of the canonical body is used to compare concurrent definitions.
     Valid(Arc<Definition>, ContentId),
 }
 
 impl DefinitionStatus {
-    /// Reads a version of `sys.collection`. `body` is its body, decrypted if this peer can.
-    pub fn read(version: &Version, body: Option<&Value>) -> DefinitionStatus {
+    /// Classifies a `sys.collection` version. `body` is its body, decrypted if possible.
+    pub fn from_version(version: &Version, body: Option<&Value>) -> DefinitionStatus {
         if version.deleted() {
             return DefinitionStatus::Absent;
         }
         let Some(body) = body.filter(|body| !body.is_null() && !is_sealed_body(body)) else {
             return DefinitionStatus::Unreadable;
         };
-        match read_definition(version.key(), body) {
+        match parse_definition(version.key(), body) {
             Ok(valid) => DefinitionStatus::Valid(Arc::new(valid), ContentId::of(&body.canonical())),
             Err(_) => DefinitionStatus::Absent,
         }
     }
 
-    /// Combines the candidates that the access history gives: none, one, or several rivals.
-    /// Rivals are unreadable if any is, in force if all are valid and equal, and otherwise contested.
+    /// Combines the concurrent candidates from the access history. One candidate resolves to
+    /// itself. Several are unreadable if any is, in force if all are valid and equal, and otherwise
+    /// contested.
     pub fn resolve(candidates: impl IntoIterator<Item = DefinitionStatus>) -> DefinitionStatus {
         use DefinitionStatus::{Contested, Unreadable, Valid};
         let combine = |one, other| match (one, other) {
@@ -58,17 +60,17 @@ impl DefinitionStatus {
         }
     }
 
-    /// The checks that need neither body nor grants, and so apply to stubs and deletes too
+    /// Runs the checks that need neither body nor grants, and so also apply to stubs and deletes
     /// (02 §4.1, §6.3).
     ///
     /// # Errors
-    /// [`RuleRefusal::OnePerKey`] or [`RuleRefusal::Contested`].
-    pub fn check(&self, version: &Version) -> Result<(), RuleRefusal> {
+    /// Returns [`RuleError::OnePerKey`] or [`RuleError::Contested`].
+    pub fn check(&self, version: &Version) -> Result<(), RuleError> {
         let is_new = version.seq() == 0 && has_rules(version.collection());
         match self {
             DefinitionStatus::Unreadable => Ok(()),
-            _ if is_new && !self.allows_key(version.key()) => Err(RuleRefusal::OnePerKey),
-            DefinitionStatus::Contested => Err(RuleRefusal::Contested),
+            _ if is_new && !self.allows_key(version.key()) => Err(RuleError::OnePerKey),
+            DefinitionStatus::Contested => Err(RuleError::Contested),
             _ => Ok(()),
         }
     }
@@ -76,7 +78,9 @@ impl DefinitionStatus {
     /// A key shaped like a derived one needs a `onePer` rule that derives keys of that shape.
     fn allows_key(&self, key: &str) -> bool {
         let owned_name = owner_part(key).and_then(|owner| key.get(owner.len() + 1..));
-        let parts = self.definition().and_then(|it| it.rules.one_per.as_ref());
+        let parts = self
+            .definition()
+            .and_then(|definition| definition.rules.one_per.as_ref());
         !is_shared_key(owned_name.unwrap_or(key))
             || parts.is_some_and(|parts| parts.contains(&KeyPart::Author) == owned_name.is_some())
     }

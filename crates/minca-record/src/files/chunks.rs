@@ -1,47 +1,47 @@
-//! Chunks, chunk lists and the ids of files (05 §16.6).
+//! File ids, chunk sizes and chunk lists (05 §16.6).
 
 use crate::hash::{sha256, sha256_of_parts};
 use crate::hex;
 
-/// The size of a chunk, and of a sealed record: 256 KiB.
-pub const CHUNK: u64 = 262_144;
+/// Size of a chunk and of a sealed record, in bytes (256 KiB).
+pub const CHUNK_SIZE: u64 = 262_144;
 
-/// The largest file, in bytes as stored.
+/// Maximum stored size of a file, in bytes.
 pub const MAX_FILE_SIZE: u64 = 1 << 31;
 
-/// The chunks of the largest file.
-pub const MAX_FILE_CHUNKS: u64 = MAX_FILE_SIZE / CHUNK;
+/// Maximum number of chunks in a file.
+pub const MAX_FILE_CHUNKS: u64 = MAX_FILE_SIZE / CHUNK_SIZE;
 
-pub(super) const DIGEST: usize = 32;
+pub(super) const DIGEST_LEN: usize = 32;
 
 /// A file's id: the SHA-256 of its size and its chunk list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileId([u8; DIGEST]);
+pub struct FileId([u8; DIGEST_LEN]);
 
 impl FileId {
-    /// Reads 64 lower-case hex characters.
+    /// Parses 64 lowercase hex characters.
     pub fn parse(text: &str) -> Option<FileId> {
-        hex::decode_exact::<DIGEST>(text).map(FileId)
+        hex::decode_exact::<DIGEST_LEN>(text).map(FileId)
     }
 
-    /// An id from its bytes.
-    pub fn from_bytes(bytes: [u8; DIGEST]) -> FileId {
+    /// Wraps a raw digest.
+    pub fn from_bytes(bytes: [u8; DIGEST_LEN]) -> FileId {
         FileId(bytes)
     }
 
-    /// Its bytes.
-    pub fn as_bytes(&self) -> &[u8; DIGEST] {
+    /// The raw digest.
+    pub fn as_bytes(&self) -> &[u8; DIGEST_LEN] {
         &self.0
     }
 
-    fn of(size: u64, list: &[u8]) -> FileId {
+    fn compute(size: u64, list: &[u8]) -> FileId {
         FileId(sha256_of_parts(&[&size.to_be_bytes(), list]))
     }
 
-    /// Whether `size` bytes with this SHA-256 are the whole of this file: one of
-    /// one chunk can be checked without its list.
-    pub fn is_of_one_chunk(&self, size: u64, digest: &[u8; DIGEST]) -> bool {
-        chunk_count(size) == Some(1) && FileId::of(size, digest) == *self
+    /// Whether this id belongs to a single-chunk file with the given size and SHA-256. Such a file
+    /// can be verified without its chunk list.
+    pub fn matches_single_chunk(&self, size: u64, digest: &[u8; DIGEST_LEN]) -> bool {
+        chunk_count(size) == Some(1) && FileId::compute(size, digest) == *self
     }
 }
 
@@ -57,73 +57,74 @@ impl std::fmt::Debug for FileId {
     }
 }
 
-/// How many chunks a file of `size` bytes has; `None` when no file has that
-/// size.
+/// The number of chunks in a file of `size` bytes, or `None` if the size is out of range.
 pub fn chunk_count(size: u64) -> Option<u64> {
     (1..=MAX_FILE_SIZE)
         .contains(&size)
-        .then(|| size.div_ceil(CHUNK))
+        .then(|| size.div_ceil(CHUNK_SIZE))
 }
 
-/// How many bytes chunk `index` of a file of `size` bytes has; `None` when it
-/// has no such chunk.
+/// The length in bytes of chunk `index` in a file of `size` bytes, or `None` if there is no such
+/// chunk.
 pub fn chunk_len(size: u64, index: u64) -> Option<u64> {
     let count = chunk_count(size)?;
     if index >= count {
         return None;
     }
     Some(if index == count - 1 {
-        size - index * CHUNK
+        size - index * CHUNK_SIZE
     } else {
-        CHUNK
+        CHUNK_SIZE
     })
 }
 
 /// The chunk list of a file: the SHA-256 of each chunk, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkList {
-    /// Made once: each chunk that comes is held against it.
+    /// Cached, because it is needed for every incoming chunk.
     id: FileId,
     size: u64,
     digests: Vec<u8>,
 }
 
 impl ChunkList {
-    /// The chunk list of the file with these bytes, as stored; `None` when no
-    /// file has so many, or none.
-    pub fn of_file(stored: &[u8]) -> Option<ChunkList> {
+    /// Computes the chunk list of a file's stored bytes. Returns `None` if the file is empty or too
+    /// large.
+    pub fn from_file(stored: &[u8]) -> Option<ChunkList> {
         let size = u64::try_from(stored.len()).ok()?;
-        let digests = stored.chunks(CHUNK as usize).flat_map(sha256).collect();
-        ChunkList::of_digests(size, digests)
+        let digests = stored
+            .chunks(CHUNK_SIZE as usize)
+            .flat_map(sha256)
+            .collect();
+        ChunkList::from_digests(size, digests)
     }
 
-    /// The chunk list of a file of `size` bytes, whose chunks have these SHA-256 digests, in order;
-    /// `None` when no file has that size, or another number of chunks.
-    pub fn of_digests(size: u64, digests: Vec<u8>) -> Option<ChunkList> {
-        let has_length = digests.len() as u64 == chunk_count(size)? * DIGEST as u64;
+    /// Builds a chunk list from concatenated SHA-256 digests. Returns `None` if `size` is out of
+    /// range or does not match the number of digests.
+    pub fn from_digests(size: u64, digests: Vec<u8>) -> Option<ChunkList> {
+        let has_length = digests.len() as u64 == chunk_count(size)? * DIGEST_LEN as u64;
         has_length.then(|| ChunkList {
-            id: FileId::of(size, &digests),
+            id: FileId::compute(size, &digests),
             size,
             digests,
         })
     }
 
-    /// Reads the chunk list of the file `id` of `size` bytes, checking that it
-    /// is that file's.
+    /// Parses a chunk list and verifies that it belongs to the file `id` of `size` bytes.
     ///
     /// # Errors
-    /// What is wrong with it: nobody can tell whose fault it is, so it is
-    /// asked for elsewhere.
-    pub fn read(id: &FileId, size: u64, list: &[u8]) -> Result<ChunkList, BadList> {
-        let count = chunk_count(size).ok_or(BadList::Size(size))?;
-        if list.len() as u64 != count * DIGEST as u64 {
-            return Err(BadList::Length {
+    /// Returns [`ChunkListError`]. The error does not show which peer is at fault, so the caller
+    /// should try another source.
+    pub fn parse(id: &FileId, size: u64, list: &[u8]) -> Result<ChunkList, ChunkListError> {
+        let count = chunk_count(size).ok_or(ChunkListError::Size(size))?;
+        if list.len() as u64 != count * DIGEST_LEN as u64 {
+            return Err(ChunkListError::Length {
                 chunks: count,
                 bytes: list.len(),
             });
         }
-        if FileId::of(size, list) != *id {
-            return Err(BadList::OtherFile);
+        if FileId::compute(size, list) != *id {
+            return Err(ChunkListError::IdMismatch);
         }
         Ok(ChunkList {
             id: *id,
@@ -132,55 +133,55 @@ impl ChunkList {
         })
     }
 
-    /// The id of its file.
+    /// The file's id.
     pub fn id(&self) -> FileId {
         self.id
     }
 
-    /// The size of its file in bytes, as stored.
+    /// The file's stored size, in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The list itself: 32 bytes for each chunk.
+    /// The concatenated digests, 32 bytes per chunk.
     pub fn as_bytes(&self) -> &[u8] {
         &self.digests
     }
 
-    /// How many chunks its file has.
+    /// The number of chunks.
     pub fn chunk_count(&self) -> u64 {
-        self.size.div_ceil(CHUNK)
+        self.size.div_ceil(CHUNK_SIZE)
     }
 
-    /// Whether `chunk` is the chunk at `index`, by its length and its hash.
-    pub fn is_chunk(&self, index: u64, chunk: &[u8]) -> bool {
-        self.is_chunk_of(index, chunk.len() as u64, &sha256(chunk))
+    /// Whether `chunk` has the expected length and hash for `index`.
+    pub fn matches_chunk(&self, index: u64, chunk: &[u8]) -> bool {
+        self.matches_digest(index, chunk.len() as u64, &sha256(chunk))
     }
 
     /// Whether the chunk at `index` has this length and this SHA-256.
-    pub fn is_chunk_of(&self, index: u64, length: u64, digest: &[u8; DIGEST]) -> bool {
+    pub fn matches_digest(&self, index: u64, length: u64, digest: &[u8; DIGEST_LEN]) -> bool {
         let listed = usize::try_from(index)
             .ok()
-            .and_then(|i| self.digests.chunks(DIGEST).nth(i));
+            .and_then(|i| self.digests.chunks(DIGEST_LEN).nth(i));
         chunk_len(self.size, index) == Some(length) && listed == Some(digest)
     }
 }
 
-/// Why bytes are no chunk list of a file.
+/// Why a chunk list is invalid for a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadList {
-    /// No file has that size.
+pub enum ChunkListError {
+    /// The file size is out of range.
     #[error("expected a file size of 1 to {MAX_FILE_SIZE} bytes, got {0}")]
     Size(u64),
-    /// It is no hash for each chunk.
+    /// The list does not have exactly one digest per chunk.
     #[error("expected 32 bytes for each of {chunks} chunks, got {bytes} bytes in total")]
     Length {
-        /// How many chunks a file of the size has.
+        /// The expected number of chunks.
         chunks: u64,
-        /// How many bytes came.
+        /// The length of the list received.
         bytes: usize,
     },
-    /// It is another file's.
+    /// The list does not hash to the file id.
     #[error("the chunk list does not match the file id")]
-    OtherFile,
+    IdMismatch,
 }

@@ -1,17 +1,18 @@
-//! JSON as the protocol has it (02 §1): values that hold lone surrogates, a reader that never
-//! recurses, and the canonical form every hash and signature is over.
+//! The protocol's JSON (02 §1): a value type that can hold lone surrogates, a non-recursive parser,
+//! and the canonical serialization used for all hashes and signatures.
 
+mod canonical;
 mod number;
 mod object;
-mod read;
+mod parser;
 mod scan;
 mod text;
 mod value;
-mod write;
 
 pub use object::Object;
-pub use read::{
-    GREATEST_DEPTH, MESSAGE_DEPTH, MOST_AT_ONCE, ReadError, ReadErrorKind, count_values, read,
+pub use parser::{
+    JsonError, JsonErrorKind, MAX_MESSAGE_DEPTH, MAX_OPEN_ITEMS, MAX_PARSE_DEPTH, count_values,
+    from_slice,
 };
 pub use text::Text;
-pub use value::{GREATEST_WHOLE_NUMBER, Value};
+pub use value::{MAX_SAFE_INTEGER, Value};

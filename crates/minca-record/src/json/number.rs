@@ -1,13 +1,14 @@
-//! Reading and writing numbers (02 §1): binary64, nearest even, ECMAScript's `Number::toString`.
+//! Parses and formats JSON numbers (02 §1): binary64, rounded to nearest even, and formatted like
+//! ECMAScript's `Number::toString`.
 
-use super::read::ReadErrorKind;
+use super::parser::JsonErrorKind;
 
-/// A number of this many digits or fewer is exact in binary64 without rounding.
+/// Integers with at most this many digits are exact in binary64.
 const EXACT_DIGITS: usize = 15;
 
-/// Reads the number at the start of `rest`: its value and how many bytes it takes. On an error,
-/// the offset of the byte it is about.
-pub(super) fn read_number(rest: &str) -> Result<(f64, usize), (usize, ReadErrorKind)> {
+/// Parses the number at the start of `rest` and returns its value and length in bytes. An error
+/// includes its byte offset.
+pub(super) fn parse_number(rest: &str) -> Result<(f64, usize), (usize, JsonErrorKind)> {
     let bytes = rest.as_bytes();
     let digits_from = |start: usize| {
         let run = &bytes[start..];
@@ -17,7 +18,7 @@ pub(super) fn read_number(rest: &str) -> Result<(f64, usize), (usize, ReadErrorK
                 .position(|byte| !byte.is_ascii_digit())
                 .unwrap_or(run.len())
     };
-    let some_digits_from = |start: usize| match digits_from(start) {
+    let required_digits_from = |start: usize| match digits_from(start) {
         end if end == start => Err((start, expected_digit(bytes.get(start)))),
         end => Ok(end),
     };
@@ -26,18 +27,18 @@ pub(super) fn read_number(rest: &str) -> Result<(f64, usize), (usize, ReadErrorK
     let start = usize::from(negative);
     let mut end = match bytes.get(start) {
         Some(b'0') => start + 1,
-        _ => some_digits_from(start)?,
+        _ => required_digits_from(start)?,
     };
     let whole = &bytes[start..end];
     let mut is_whole = true;
     if bytes.get(end) == Some(&b'.') {
         is_whole = false;
-        end = some_digits_from(end + 1)?;
+        end = required_digits_from(end + 1)?;
     }
     if let Some(b'e' | b'E') = bytes.get(end) {
         is_whole = false;
         let signed = matches!(bytes.get(end + 1), Some(b'+' | b'-'));
-        end = some_digits_from(end + 1 + usize::from(signed))?;
+        end = required_digits_from(end + 1 + usize::from(signed))?;
     }
 
     if is_whole && whole.len() <= EXACT_DIGITS {
@@ -47,17 +48,17 @@ pub(super) fn read_number(rest: &str) -> Result<(f64, usize), (usize, ReadErrorK
             as f64;
         return Ok((if negative { -value } else { value }, end));
     }
-    // What the grammar above lets through always parses; too large a number becomes infinite.
+    // Anything that passed the grammar above parses. An overflow yields infinity.
     let value: f64 = rest[..end]
         .parse()
-        .map_err(|_| (0, ReadErrorKind::NumberOverflow))?;
+        .map_err(|_| (0, JsonErrorKind::NumberOverflow))?;
     if !value.is_finite() {
-        return Err((0, ReadErrorKind::NumberOverflow));
+        return Err((0, JsonErrorKind::NumberOverflow));
     }
     Ok((value, end))
 }
 
-/// Writes the number as ECMAScript does; `null` for one that isn't finite.
+/// Formats the number like ECMAScript. Non-finite numbers become `null`.
 pub(super) fn write_number(number: f64, out: &mut Vec<u8>) {
     if !number.is_finite() {
         out.extend_from_slice(b"null");
@@ -66,12 +67,12 @@ pub(super) fn write_number(number: f64, out: &mut Vec<u8>) {
     out.extend_from_slice(ryu_js::Buffer::new().format_finite(number).as_bytes());
 }
 
-fn expected_digit(found: Option<&u8>) -> ReadErrorKind {
+fn expected_digit(found: Option<&u8>) -> JsonErrorKind {
     match found {
-        Some(&found) => ReadErrorKind::Unexpected {
+        Some(&found) => JsonErrorKind::Unexpected {
             expected: "a digit",
             found,
         },
-        None => ReadErrorKind::End,
+        None => JsonErrorKind::UnexpectedEnd,
     }
 }

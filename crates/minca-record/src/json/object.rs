@@ -1,31 +1,31 @@
-//! A JSON object: members with unique names, in canonical order.
+//! The JSON object type, stored as a vector sorted in canonical order.
 
 use super::text::cmp_utf16;
 use super::{Text, Value};
 
-/// A JSON object. Members have unique names and are kept sorted by name, ascending by UTF-16 code
-/// unit, which is the order of the canonical form (02 §1).
+/// A JSON object. Member names are unique and sorted by UTF-16 code unit, as in the canonical form
+/// (02 §1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Object {
     members: Vec<(Text, Value)>,
 }
 
 impl Object {
-    /// An object without members.
+    /// Creates an empty object.
     pub fn new() -> Object {
         Object::default()
     }
 
-    /// Takes members in any order; of equal names the last counts (02 §1).
+    /// Builds an object from unsorted members. For duplicate names the last value wins (02 §1).
     pub(super) fn from_members(mut members: Vec<(Text, Value)>) -> Object {
         let ascending = members.is_sorted_by(|(a, _), (b, _)| a < b);
         if !ascending {
-            // Stable, so that equal names keep the order they came in.
+            // The sort must be stable so that duplicates stay in input order.
             members.sort_by(|(a, _), (b, _)| a.cmp(b));
-            members.dedup_by(|later, kept| {
-                let same = later.0 == kept.0;
+            members.dedup_by(|later, earlier| {
+                let same = later.0 == earlier.0;
                 if same {
-                    std::mem::swap(later, kept);
+                    std::mem::swap(later, earlier);
                 }
                 same
             });
@@ -35,37 +35,37 @@ impl Object {
 
     /// The value of the member called `name`.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        let place = self.place(name.as_bytes()).ok()?;
-        Some(&self.members[place].1)
+        let index = self.search(name.as_bytes()).ok()?;
+        Some(&self.members[index].1)
     }
 
     /// The value of the member called `name`, which may hold lone surrogates.
     pub fn get_text(&self, name: &Text) -> Option<&Value> {
-        let place = self.place(name.as_wtf8()).ok()?;
-        Some(&self.members[place].1)
+        let index = self.search(name.as_wtf8()).ok()?;
+        Some(&self.members[index].1)
     }
 
     /// Whether there is a member called `name`.
     pub fn contains(&self, name: &str) -> bool {
-        self.place(name.as_bytes()).is_ok()
+        self.search(name.as_bytes()).is_ok()
     }
 
-    /// Sets the member called `name`; gives back the value it had.
+    /// Sets the member called `name` and returns its previous value.
     pub fn insert(&mut self, name: impl Into<Text>, value: impl Into<Value>) -> Option<Value> {
         let (name, value) = (name.into(), value.into());
-        match self.place(name.as_wtf8()) {
-            Ok(place) => Some(std::mem::replace(&mut self.members[place].1, value)),
-            Err(place) => {
-                self.members.insert(place, (name, value));
+        match self.search(name.as_wtf8()) {
+            Ok(index) => Some(std::mem::replace(&mut self.members[index].1, value)),
+            Err(index) => {
+                self.members.insert(index, (name, value));
                 None
             }
         }
     }
 
-    /// Takes the member called `name` out.
+    /// Removes the member called `name` and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
-        let place = self.place(name.as_bytes()).ok()?;
-        Some(self.members.remove(place).1)
+        let index = self.search(name.as_bytes()).ok()?;
+        Some(self.members.remove(index).1)
     }
 
     /// The members in canonical order.
@@ -73,7 +73,7 @@ impl Object {
         self.members.iter().map(|(name, value)| (name, value))
     }
 
-    /// How many members there are.
+    /// The number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
@@ -83,14 +83,14 @@ impl Object {
         self.members.is_empty()
     }
 
-    fn place(&self, name: &[u8]) -> Result<usize, usize> {
+    fn search(&self, name: &[u8]) -> Result<usize, usize> {
         self.members
-            .binary_search_by(|(own, _)| cmp_utf16(own.as_wtf8(), name))
+            .binary_search_by(|(candidate, _)| cmp_utf16(candidate.as_wtf8(), name))
     }
 }
 
 impl<N: Into<Text>, V: Into<Value>> FromIterator<(N, V)> for Object {
-    /// Of equal names the last counts.
+    /// For duplicate names the last value wins.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(members: I) -> Object {
         Object::from_members(
             members
@@ -136,7 +136,7 @@ mod tests {
         proptest::collection::vec(step, 0..40)
     }
 
-    /// Twelve names whose UTF-16 order is not their UTF-8 order.
+    /// Twelve names whose UTF-16 order differs from their UTF-8 order.
     fn name(index: u8) -> String {
         [
             "",
@@ -178,15 +178,15 @@ mod tests {
                 }
             }
             prop_assert_eq!(object.len(), model.len());
-            for ((own, value), (name, modelled)) in object.iter().zip(model.values()) {
-                prop_assert_eq!(own.as_str(), Some(name.as_str()));
+            for ((actual_name, value), (name, modelled)) in object.iter().zip(model.values()) {
+                prop_assert_eq!(actual_name.as_str(), Some(name.as_str()));
                 prop_assert_eq!(value, modelled);
                 prop_assert_eq!(object.get(name), Some(modelled));
             }
         }
 
         #[test]
-        fn collecting_is_inserting_one_after_the_other(members in proptest::collection::vec((0u8..12, any::<u32>()), 0..40)) {
+        fn collect_equals_repeated_insert(members in proptest::collection::vec((0u8..12, any::<u32>()), 0..40)) {
             let collected: Object = members.iter().map(|&(index, value)| (name(index), value)).collect();
             let mut inserted = Object::new();
             for &(index, value) in &members {

@@ -1,41 +1,41 @@
-//! A JSON string: Unicode text that may hold lone surrogates (02 §1), kept as WTF-8.
+//! The JSON string type. It may contain lone surrogates (02 §1) and is stored as WTF-8.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// A JSON string, as ECMAScript has them: any sequence of UTF-16 code units.
+/// A JSON string with ECMAScript semantics: any sequence of UTF-16 code units.
 ///
-/// Kept as WTF-8: UTF-8, and a lone surrogate as the three bytes its number would take. A high
-/// surrogate followed by a low one is always the one character they make, so equal strings are
-/// equal bytes. Ordered by UTF-16 code unit, as members of a canonical object are.
+/// It is stored as WTF-8, which extends UTF-8 with three-byte encodings of lone surrogates.
+/// Surrogate pairs are always joined, so equal strings have equal bytes. Strings are ordered by
+/// UTF-16 code unit, like the members of a canonical object.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Text(Kept);
+pub struct Text(Repr);
 
-/// `Surrogates` always holds at least one lone surrogate, so no string has two forms.
+/// `Surrogates` always contains a lone surrogate, so each string has one representation.
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Kept {
+enum Repr {
     Utf8(Box<str>),
     Surrogates(Box<[u8]>),
 }
 
 impl Text {
-    /// The string, unless it holds a lone surrogate.
+    /// The string, or `None` if it contains a lone surrogate.
     pub fn as_str(&self) -> Option<&str> {
         match &self.0 {
-            Kept::Utf8(text) => Some(text),
-            Kept::Surrogates(_) => None,
+            Repr::Utf8(text) => Some(text),
+            Repr::Surrogates(_) => None,
         }
     }
 
-    /// The string as WTF-8; plain UTF-8 unless it holds a lone surrogate.
+    /// The WTF-8 bytes. They are valid UTF-8 unless the string contains a lone surrogate.
     pub fn as_wtf8(&self) -> &[u8] {
         match &self.0 {
-            Kept::Utf8(text) => text.as_bytes(),
-            Kept::Surrogates(bytes) => bytes,
+            Repr::Utf8(text) => text.as_bytes(),
+            Repr::Surrogates(bytes) => bytes,
         }
     }
 
-    /// Length in UTF-16 code units, as ECMAScript's `length`; the protocol counts strings so.
+    /// Length in UTF-16 code units, like ECMAScript's `length`. Most protocol limits use this unit.
     pub fn utf16_len(&self) -> usize {
         self.as_wtf8()
             .iter()
@@ -47,9 +47,9 @@ impl Text {
             .sum()
     }
 
-    /// Length in Unicode code points; a lone surrogate is one.
+    /// Length in Unicode code points. A lone surrogate counts as one.
     pub fn code_points(&self) -> usize {
-        // Every code point has one byte that continues no other.
+        // Each code point has exactly one non-continuation byte.
         self.as_wtf8()
             .iter()
             .filter(|&&byte| !matches!(byte, 0x80..=0xBF))
@@ -61,7 +61,7 @@ impl Text {
         self.as_wtf8().is_empty()
     }
 
-    /// The string that `units` spell, pairs joined.
+    /// Builds a string from UTF-16 code units, joining surrogate pairs.
     pub fn from_utf16(units: &[u16]) -> Text {
         let mut builder = TextBuilder::default();
         for &unit in units {
@@ -78,13 +78,13 @@ impl Text {
 
 impl From<&str> for Text {
     fn from(text: &str) -> Text {
-        Text(Kept::Utf8(text.into()))
+        Text(Repr::Utf8(text.into()))
     }
 }
 
 impl From<String> for Text {
     fn from(text: String) -> Text {
-        Text(Kept::Utf8(text.into_boxed_str()))
+        Text(Repr::Utf8(text.into_boxed_str()))
     }
 }
 
@@ -115,34 +115,34 @@ impl PartialOrd for Text {
 impl fmt::Debug for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut out = Vec::new();
-        super::write::write_text(self, &mut out);
+        super::canonical::write_text(self, &mut out);
         f.write_str(&String::from_utf8_lossy(&out))
     }
 }
 
 /// Compares two WTF-8 strings by UTF-16 code unit.
 ///
-/// That is the order of the bytes, but where a character above U+FFFF (two surrogates) meets
-/// another unit from U+D800 up.
+/// This equals byte order, except when a character above U+FFFF (a surrogate pair) is compared with
+/// a code unit from U+D800 up.
 pub(super) fn cmp_utf16(a: &[u8], b: &[u8]) -> Ordering {
-    let Some(at) = a.iter().zip(b).position(|(x, y)| x != y) else {
+    let Some(index) = a.iter().zip(b).position(|(x, y)| x != y) else {
         return a.len().cmp(&b.len());
     };
-    let (x, y) = (a[at], b[at]);
-    // Continuation bytes lie below 0xED, so here both bytes begin a character.
-    let pair_meets_late_unit = (x >= 0xF0) != (y >= 0xF0) && x.min(y) >= 0xED;
-    if !pair_meets_late_unit {
+    let (x, y) = (a[index], b[index]);
+    // Continuation bytes are below 0xED, so if this holds, both bytes start a character.
+    let needs_utf16_order = (x >= 0xF0) != (y >= 0xF0) && x.min(y) >= 0xED;
+    if !needs_utf16_order {
         return x.cmp(&y);
     }
-    Utf16Units::new(&a[at..]).cmp(Utf16Units::new(&b[at..]))
+    Utf16Units::new(&a[index..]).cmp(Utf16Units::new(&b[index..]))
 }
 
-/// Puts a string together from pieces and code units, joining surrogates into characters.
+/// Builds a [`Text`] from string slices and code units, joining surrogate pairs.
 #[derive(Default)]
 pub(super) struct TextBuilder {
     bytes: Vec<u8>,
-    /// A high surrogate that nothing has followed yet.
-    high: Option<u16>,
+    /// A high surrogate that may still be followed by a low one.
+    pending_high: Option<u16>,
     has_lone: bool,
 }
 
@@ -151,41 +151,41 @@ impl TextBuilder {
         if text.is_empty() {
             return;
         }
-        self.settle();
+        self.flush_pending();
         self.bytes.extend_from_slice(text.as_bytes());
     }
 
     pub(super) fn push_unit(&mut self, unit: u16) {
-        if let Some(high) = self.high
+        if let Some(high) = self.pending_high
             && let 0xDC00..=0xDFFF = unit
         {
-            self.high = None;
+            self.pending_high = None;
             let code = 0x10000 + ((u32::from(high) - 0xD800) << 10) + (u32::from(unit) - 0xDC00);
             self.push_code(code);
             return;
         }
-        self.settle();
+        self.flush_pending();
         match unit {
-            0xD800..=0xDBFF => self.high = Some(unit),
+            0xD800..=0xDBFF => self.pending_high = Some(unit),
             0xDC00..=0xDFFF => self.push_lone(unit),
             _ => self.push_code(u32::from(unit)),
         }
     }
 
     pub(super) fn finish(mut self) -> Text {
-        self.settle();
+        self.flush_pending();
         if self.has_lone {
-            return Text(Kept::Surrogates(self.bytes.into_boxed_slice()));
+            return Text(Repr::Surrogates(self.bytes.into_boxed_slice()));
         }
         match String::from_utf8(self.bytes) {
             Ok(text) => Text::from(text),
-            // Only lone surrogates make the bytes anything but UTF-8, and `has_lone` says so.
-            Err(error) => Text(Kept::Surrogates(error.into_bytes().into_boxed_slice())),
+            // Unreachable: only lone surrogates produce invalid UTF-8, and they set `has_lone`.
+            Err(error) => Text(Repr::Surrogates(error.into_bytes().into_boxed_slice())),
         }
     }
 
-    fn settle(&mut self) {
-        if let Some(high) = self.high.take() {
+    fn flush_pending(&mut self) {
+        if let Some(high) = self.pending_high.take() {
             self.push_lone(high);
         }
     }
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Code units with surrogates and the last of the BMP far more often than chance gives them.
+    /// Code units, biased towards surrogates and the end of the BMP.
     fn units() -> impl Strategy<Value = Vec<u16>> {
         let unit = prop_oneof![
             0x00u16..0x80,
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_is_one_character_and_a_lone_half_none() {
+    fn surrogate_pairs_are_joined_and_lone_surrogates_are_preserved() {
         assert_eq!(Text::from_utf16(&[0xD83D, 0xDE00]), Text::from("😀"));
         assert_eq!(Text::from("😀").utf16_len(), 2);
         let lone = Text::from_utf16(&[0xDE00, 0xD83D]);
@@ -287,7 +287,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_code_units_come_back(units in units()) {
+        fn code_units_round_trip(units in units()) {
             let text = Text::from_utf16(&units);
             prop_assert_eq!(text.utf16_units().collect::<Vec<_>>(), units.clone());
             prop_assert_eq!(text.utf16_len(), units.len());
@@ -295,13 +295,13 @@ mod tests {
         }
 
         #[test]
-        fn order_is_that_of_the_code_units(a in units(), b in units()) {
+        fn strings_sort_by_code_unit(a in units(), b in units()) {
             prop_assert_eq!(Text::from_utf16(&a).cmp(&Text::from_utf16(&b)), a.cmp(&b));
         }
 
         #[test]
-        fn order_after_a_common_start_is_that_of_the_code_units(start in units(), a in units(), b in units()) {
-            let (a, b) = ([start.clone(), a].concat(), [start, b].concat());
+        fn strings_with_a_common_prefix_sort_by_code_unit(prefix in units(), a in units(), b in units()) {
+            let (a, b) = ([prefix.clone(), a].concat(), [prefix, b].concat());
             prop_assert_eq!(Text::from_utf16(&a).cmp(&Text::from_utf16(&b)), a.cmp(&b));
             prop_assert_eq!(Text::from_utf16(&a) == Text::from_utf16(&b), a == b);
         }

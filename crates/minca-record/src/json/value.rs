@@ -1,21 +1,21 @@
-//! A JSON value.
+//! The JSON value type, with accessors and conversions.
 
 use super::{Object, Text};
 
-/// The greatest whole number the protocol counts with, 2^53 − 1.
-pub const GREATEST_WHOLE_NUMBER: u64 = (1 << 53) - 1;
+/// The largest integer that the protocol uses, 2^53 − 1.
+pub const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
-/// A JSON value. Two are equal exactly when their canonical forms are (so `-0` is `0`).
+/// A JSON value. Two values are equal if and only if their canonical forms are, so `-0` equals `0`.
 ///
-/// Numbers are IEEE 754 binary64, as everywhere in the protocol, and finite: the reader makes no
-/// other. (One made in code that isn't is written as `null`, as ECMAScript does.)
+/// Numbers are IEEE 754 binary64. The parser produces only finite numbers. A non-finite number
+/// constructed in code is serialized as `null`, as in ECMAScript.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// `null`.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A number, finite.
+    /// A finite number.
     Number(f64),
     /// A string.
     String(Text),
@@ -26,12 +26,12 @@ pub enum Value {
 }
 
 impl Value {
-    /// Whether it is `null`.
+    /// Whether the value is `null`.
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }
 
-    /// The boolean it is.
+    /// The value, if it is a boolean.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Value::Bool(value) => Some(*value),
@@ -39,7 +39,7 @@ impl Value {
         }
     }
 
-    /// The number it is.
+    /// The value, if it is a number.
     pub fn as_f64(&self) -> Option<f64> {
         match self {
             Value::Number(value) => Some(*value),
@@ -47,12 +47,12 @@ impl Value {
         }
     }
 
-    /// The string it is, unless that holds a lone surrogate.
+    /// The value, if it is a string without lone surrogates.
     pub fn as_str(&self) -> Option<&str> {
         self.as_text()?.as_str()
     }
 
-    /// The string it is.
+    /// The value, if it is a string.
     pub fn as_text(&self) -> Option<&Text> {
         match self {
             Value::String(value) => Some(value),
@@ -60,7 +60,7 @@ impl Value {
         }
     }
 
-    /// The elements of the array it is.
+    /// The elements, if the value is an array.
     pub fn as_array(&self) -> Option<&[Value]> {
         match self {
             Value::Array(elements) => Some(elements),
@@ -68,7 +68,7 @@ impl Value {
         }
     }
 
-    /// The object it is.
+    /// The value, if it is an object.
     pub fn as_object(&self) -> Option<&Object> {
         match self {
             Value::Object(object) => Some(object),
@@ -76,7 +76,7 @@ impl Value {
         }
     }
 
-    /// The object it is, to change.
+    /// The value, mutably, if it is an object.
     pub fn as_object_mut(&mut self) -> Option<&mut Object> {
         match self {
             Value::Object(object) => Some(object),
@@ -84,7 +84,7 @@ impl Value {
         }
     }
 
-    /// The object it is, taken out.
+    /// Consumes the value and returns it if it is an object.
     pub fn into_object(self) -> Option<Object> {
         match self {
             Value::Object(object) => Some(object),
@@ -92,17 +92,16 @@ impl Value {
         }
     }
 
-    /// The whole number it is, when it is one from 0 to 2^53 − 1, however it was written (`1.0`
-    /// and `1e0` are 1).
-    pub fn whole_number(&self) -> Option<u64> {
+    /// The value, if it is an integer from 0 to 2^53 − 1 in any notation (`1.0` and `1e0` are both
+    /// 1).
+    pub fn as_u64(&self) -> Option<u64> {
         let number = self.as_f64()?;
-        let fits =
-            (0.0..=GREATEST_WHOLE_NUMBER as f64).contains(&number) && number.trunc() == number;
+        let fits = (0.0..=MAX_SAFE_INTEGER as f64).contains(&number) && number.trunc() == number;
         fits.then_some(number as u64)
     }
 
-    /// Levels of arrays and objects: 0 for a scalar, and each array or object one more than the
-    /// deepest of what it holds (02 §10).
+    /// The nesting depth: 0 for a scalar, and one more than the deepest child for an array or
+    /// object (02 §10).
     pub fn depth(&self) -> usize {
         match self {
             Value::Array(elements) => 1 + elements.iter().map(Value::depth).max().unwrap_or(0),
@@ -113,7 +112,7 @@ impl Value {
 }
 
 impl Object {
-    /// As [`Value::depth`]: 1 for an object that holds no array and no object.
+    /// Like [`Value::depth`]. An object with only scalar members has depth 1.
     pub fn depth(&self) -> usize {
         1 + self
             .iter()
@@ -177,18 +176,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers_are_those_from_0_to_2_to_the_53_less_1() {
-        let whole = |number: f64| Value::Number(number).whole_number();
-        assert_eq!(whole(0.0), Some(0));
-        assert_eq!(whole(-0.0), Some(0));
-        assert_eq!(whole(1.0), Some(1));
-        assert_eq!(whole(9_007_199_254_740_991.0), Some(GREATEST_WHOLE_NUMBER));
-        assert_eq!(whole(9_007_199_254_740_992.0), None);
-        assert_eq!(whole(-1.0), None);
-        assert_eq!(whole(0.5), None);
-        assert_eq!(whole(f64::NAN), None);
-        assert_eq!(whole(f64::INFINITY), None);
-        assert_eq!(Value::from("1").whole_number(), None);
+    fn as_u64_accepts_only_non_negative_safe_integers() {
+        let as_u64 = |number: f64| Value::Number(number).as_u64();
+        assert_eq!(as_u64(0.0), Some(0));
+        assert_eq!(as_u64(-0.0), Some(0));
+        assert_eq!(as_u64(1.0), Some(1));
+        assert_eq!(as_u64(9_007_199_254_740_991.0), Some(MAX_SAFE_INTEGER));
+        assert_eq!(as_u64(9_007_199_254_740_992.0), None);
+        assert_eq!(as_u64(-1.0), None);
+        assert_eq!(as_u64(0.5), None);
+        assert_eq!(as_u64(f64::NAN), None);
+        assert_eq!(as_u64(f64::INFINITY), None);
+        assert_eq!(Value::from("1").as_u64(), None);
     }
 
     #[test]

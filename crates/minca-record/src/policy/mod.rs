@@ -1,4 +1,4 @@
-//! Policies: what a note or a grant says about a command's arguments (01 §7.4).
+//! The policy language, in which notes and grants restrict a command's arguments (01 §7.4).
 
 mod pattern;
 mod selector;
@@ -6,16 +6,16 @@ mod statement;
 
 pub use pattern::Pattern;
 pub use selector::{Selector, SelectorError};
-pub use statement::{GREATEST_DEPTH, GREATEST_STATEMENTS, Outcome, PolicyError, Statement};
+pub use statement::{MAX_POLICY_DEPTH, MAX_POLICY_STATEMENTS, Outcome, PolicyError, Statement};
 
 use crate::json::{Object, Value};
-use statement::Reader;
+use statement::Parser;
 pub(crate) use statement::is_within_literal_depth;
 
-/// The argument a peer without the space key can't read; only `/record/write` has it.
-pub const UNREADABLE: &str = "body";
+/// The argument that a peer without the space key cannot read. Only `/record/write` has it.
+pub const BODY_ARGUMENT: &str = "body";
 
-/// A well-formed policy: a list of statements, which holds when every one of them does.
+/// A well-formed policy: a list of statements that must all hold.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Policy {
     statements: Vec<Statement>,
@@ -27,38 +27,38 @@ impl Policy {
         self.statements.is_empty()
     }
 
-    /// Reads a policy; anything not exactly in the language makes all of it ill-formed.
-    pub fn read(value: &Value) -> Result<Policy, PolicyError> {
-        let list = value.as_array().ok_or(PolicyError::NoList)?;
-        let mut reader = Reader::default();
+    /// Parses a policy. Any malformed part invalidates the whole policy.
+    pub fn from_json(value: &Value) -> Result<Policy, PolicyError> {
+        let list = value.as_array().ok_or(PolicyError::NotAList)?;
+        let mut parser = Parser::default();
         let statements = list
             .iter()
-            .map(|statement| reader.read(statement, 1))
+            .map(|statement| parser.parse(statement, 1))
             .collect::<Result<_, _>>()?;
         Ok(Policy { statements })
     }
 
-    /// How heavy the policy is: its statements and its selectors' steps. Judging it takes at most
-    /// about that much work for each value inside the arguments, so whoever judges strangers'
-    /// policies over strangers' bodies bounds the product.
+    /// The number of statements plus selector steps. Evaluation does about this much work per value
+    /// in the arguments, so callers that evaluate untrusted policies on untrusted bodies must bound
+    /// the product.
     pub fn weight(&self) -> usize {
         self.statements.iter().map(Statement::weight).sum()
     }
 
-    /// Whether the policy holds whatever the argument [`UNREADABLE`] is: every statement is true
-    /// without reading it.
-    pub fn holds_unread_for_certain(&self, arguments: &Object) -> bool {
+    /// Whether every statement is true without reading [`BODY_ARGUMENT`], so that the policy holds
+    /// for any body.
+    pub fn holds_for_any_body(&self, arguments: &Object) -> bool {
         self.statements
             .iter()
-            .all(|statement| statement.outcome_unread(arguments) == Outcome::True)
+            .all(|statement| statement.outcome_without_body(arguments) == Outcome::True)
     }
 
-    /// Whether some statement, at the level of the arguments, reads the argument [`UNREADABLE`].
-    pub fn reads_unreadable(&self) -> bool {
-        self.statements.iter().any(Statement::reads_unreadable)
+    /// Whether any selector that starts at the arguments reads [`BODY_ARGUMENT`].
+    pub fn reads_body(&self) -> bool {
+        self.statements.iter().any(Statement::reads_body)
     }
 
-    /// What each statement comes to, in order.
+    /// The outcome of each statement, in order.
     pub fn outcomes(&self, arguments: &Object) -> Vec<Outcome> {
         self.statements
             .iter()
@@ -66,22 +66,23 @@ impl Policy {
             .collect()
     }
 
-    /// Whether every statement is true of `arguments`.
+    /// Whether every statement is true for `arguments`.
     pub fn holds(&self, arguments: &Object) -> bool {
         self.statements
             .iter()
             .all(|statement| statement.outcome(arguments) == Outcome::True)
     }
 
-    /// Whether the policy holds for a peer that can't read the argument [`UNREADABLE`], whatever
-    /// `arguments` has for it. A statement without data that reads it is taken as holding.
-    pub fn holds_unread(&self, arguments: &Object) -> bool {
-        self.statements
-            .iter()
-            .all(|statement| match statement.outcome_unread(arguments) {
+    /// Evaluates the policy as a peer that cannot read [`BODY_ARGUMENT`], ignoring any value that
+    /// `arguments` has for it. A statement that reads the body and yields no data is treated as
+    /// holding.
+    pub fn holds_without_body(&self, arguments: &Object) -> bool {
+        self.statements.iter().all(
+            |statement| match statement.outcome_without_body(arguments) {
                 Outcome::True => true,
                 Outcome::False => false,
-                Outcome::NoData => statement.reads_unreadable(),
-            })
+                Outcome::NoData => statement.reads_body(),
+            },
+        )
     }
 }

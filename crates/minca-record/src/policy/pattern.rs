@@ -1,25 +1,24 @@
-//! Patterns of `like` (01 §7.4).
+//! Glob patterns for the `like` operator (01 §7.4).
 
 use memchr::memmem;
 
 use crate::json::Text;
 
-/// A pattern: `*` stands for any characters, none included; `\*` is an asterisk; anything else,
-/// a backslash before another character included, is itself.
+/// A glob pattern. `*` matches zero or more characters and `\*` matches an asterisk. Everything
+/// else, including any other backslash, matches itself.
 ///
-/// Matching takes time in proportion to pattern and text together, since patterns and texts come
-/// from strangers.
+/// Patterns and texts are untrusted, so matching is linear in their combined length.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pattern {
-    /// What is written before the first `*`.
-    start: Vec<u8>,
-    /// What follows each `*`. The last of them ends the text; none of the others is empty, so
-    /// that each costs some of the text.
+    /// The literal before the first `*`.
+    prefix: Vec<u8>,
+    /// The literal after each `*`. The last one must match the end of the text. The others are
+    /// non-empty, so each consumes some input.
     after_stars: Vec<Vec<u8>>,
 }
 
 impl Pattern {
-    /// Takes any text for a pattern.
+    /// Compiles a pattern. Every string is a valid pattern.
     pub fn new(pattern: &Text) -> Pattern {
         let mut pieces = vec![Vec::new()];
         let mut rest = pattern.as_wtf8();
@@ -41,14 +40,14 @@ impl Pattern {
         after_stars.retain(|piece| !piece.is_empty());
         after_stars.extend(end);
         Pattern {
-            start: pieces.concat(),
+            prefix: pieces.concat(),
             after_stars,
         }
     }
 
     /// Whether the pattern matches the whole of `text`.
     pub fn matches(&self, text: &Text) -> bool {
-        let Some(rest) = text.as_wtf8().strip_prefix(self.start.as_slice()) else {
+        let Some(rest) = text.as_wtf8().strip_prefix(self.prefix.as_slice()) else {
             return false;
         };
         let Some((end, middle)) = self.after_stars.split_last() else {
@@ -58,15 +57,15 @@ impl Pattern {
             return false;
         };
         for piece in middle {
-            // Finding takes time for the piece too, which may be far longer than the text.
+            // Search setup is linear in the needle, which may be far longer than the text.
             if piece.len() > rest.len() {
                 return false;
             }
-            // Where a piece first fits leaves the most for those after it.
-            let Some(place) = memmem::find(rest, piece) else {
+            // The leftmost match leaves the most input for the remaining pieces.
+            let Some(index) = memmem::find(rest, piece) else {
                 return false;
             };
-            rest = &rest[place + piece.len()..];
+            rest = &rest[index + piece.len()..];
         }
         true
     }

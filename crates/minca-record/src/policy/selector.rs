@@ -1,4 +1,4 @@
-//! Selectors: which part of the arguments a statement is about (01 §7.4).
+//! Parses and evaluates selectors, which pick a value out of a command's arguments (01 §7.4).
 
 use std::rc::Rc;
 
@@ -6,17 +6,17 @@ use thiserror::Error;
 
 use crate::json::{self, Object, Text, Value};
 
-/// A text is no selector.
+/// A syntax error in a selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected {expected} (at byte {at} of the selector)")]
+#[error("expected {expected} (at byte {offset} of the selector)")]
 pub struct SelectorError {
-    /// What should be there.
+    /// A description of the expected input.
     pub expected: &'static str,
-    /// Where, in bytes.
-    pub at: usize,
+    /// The byte offset in the selector.
+    pub offset: usize,
 }
 
-/// A selector: `.`, or steps from the arguments inwards.
+/// A path into the arguments. `.` selects the arguments themselves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selector {
     segments: Vec<Segment>,
@@ -25,7 +25,7 @@ pub struct Selector {
 #[derive(Clone, Debug, PartialEq)]
 struct Segment {
     step: Step,
-    /// Written with `?`: `null` where there would be no data.
+    /// Set by a `?` suffix: the segment yields `null` instead of no data.
     or_null: bool,
 }
 
@@ -37,40 +37,40 @@ enum Step {
     Elements,
 }
 
-/// What a selector found.
+/// The result of a selector, borrowed from the arguments where possible.
 #[derive(Clone, Debug)]
-pub(super) enum Found<'a> {
+pub(super) enum Selection<'a> {
     Scalar(&'a Value),
     Object(&'a Object),
     Array(&'a [Value]),
-    /// An array that isn't in the data: the results of `[]`.
-    Values(Rc<[Found<'a>]>),
+    /// A synthesized array, produced by `[]`.
+    Values(Rc<[Selection<'a>]>),
 }
 
 static NULL: Value = Value::Null;
 
 impl Selector {
-    /// Reads a selector.
-    pub fn read(text: &str) -> Result<Selector, SelectorError> {
-        Reader { text, at: 0 }.read()
+    /// Parses a selector.
+    pub fn parse(text: &str) -> Result<Selector, SelectorError> {
+        Parser { text, pos: 0 }.parse()
     }
 
-    /// What the selector finds in `arguments`, or no data.
+    /// Evaluates the selector on `arguments`. `None` means no data.
     pub fn select(&self, arguments: &Object) -> Option<Value> {
-        self.find(Found::Object(arguments))
-            .map(|found| found.to_value())
+        self.find(Selection::Object(arguments))
+            .map(|selection| selection.to_value())
     }
 
-    pub(super) fn find<'a>(&self, start: Found<'a>) -> Option<Found<'a>> {
+    pub(super) fn find<'a>(&self, start: Selection<'a>) -> Option<Selection<'a>> {
         resolve(&self.segments, start)
     }
 
-    /// How many steps it takes.
+    /// The number of steps.
     pub(super) fn steps(&self) -> usize {
         self.segments.len()
     }
 
-    /// Whether it reads the argument `name`, or the whole of the arguments.
+    /// Whether the selector reads the argument `name` or all of the arguments.
     pub(super) fn reads(&self, name: &str) -> bool {
         match self.segments.first() {
             None => true,
@@ -79,9 +79,9 @@ impl Selector {
                 ..
             }) => true,
             Some(Segment {
-                step: Step::Member(own),
+                step: Step::Member(member),
                 ..
-            }) => own == name,
+            }) => member == name,
             Some(_) => false,
         }
     }
@@ -89,56 +89,58 @@ impl Selector {
 
 /// Applies `segments` in order. The segments after a `[]` apply to each element; that recursion
 /// descends into the data, so the data's depth bounds it.
-fn resolve<'a>(mut segments: &[Segment], mut found: Found<'a>) -> Option<Found<'a>> {
+fn resolve<'a>(mut segments: &[Segment], mut selection: Selection<'a>) -> Option<Selection<'a>> {
     while let [segment, rest @ ..] = segments {
-        found = match step(found, &segment.step) {
+        selection = match step(selection, &segment.step) {
             Some(list) if segment.step == Step::Elements && !rest.is_empty() => {
                 let elements = list.elements()?;
                 let results = elements
                     .iter()
                     .map(|element| resolve(rest, element.clone()));
-                return results.collect::<Option<_>>().map(Found::Values);
+                return results.collect::<Option<_>>().map(Selection::Values);
             }
             Some(next) => next,
-            None if segment.or_null => Found::Scalar(&NULL),
+            None if segment.or_null => Selection::Scalar(&NULL),
             None => return None,
         };
         segments = rest;
     }
-    Some(found)
+    Some(selection)
 }
 
-fn step<'a>(found: Found<'a>, step: &Step) -> Option<Found<'a>> {
-    match (step, found) {
-        (Step::Member(name), Found::Object(object)) => {
+fn step<'a>(selection: Selection<'a>, step: &Step) -> Option<Selection<'a>> {
+    match (step, selection) {
+        (Step::Member(name), Selection::Object(object)) => {
             Some(object.get_text(name).unwrap_or(&NULL).into())
         }
-        (Step::Element(index), Found::Array(elements)) => {
-            let place = element_place(*index, elements.len())?;
-            Some((&elements[place]).into())
+        (Step::Element(index), Selection::Array(elements)) => {
+            let position = element_position(*index, elements.len())?;
+            Some((&elements[position]).into())
         }
-        (Step::Element(index), Found::Values(values)) => {
-            let place = element_place(*index, values.len())?;
-            Some(values[place].clone())
+        (Step::Element(index), Selection::Values(values)) => {
+            let position = element_position(*index, values.len())?;
+            Some(values[position].clone())
         }
-        (Step::Slice { from, to }, Found::Array(elements)) => {
+        (Step::Slice { from, to }, Selection::Array(elements)) => {
             let range = slice_range(*from, *to, elements.len());
-            Some(Found::Array(&elements[range]))
+            Some(Selection::Array(&elements[range]))
         }
-        (Step::Slice { from, to }, Found::Values(values)) => {
+        (Step::Slice { from, to }, Selection::Values(values)) => {
             let range = slice_range(*from, *to, values.len());
-            Some(Found::Values(values[range].into()))
+            Some(Selection::Values(values[range].into()))
         }
-        (Step::Elements, Found::Object(object)) => Some(Found::Values(
+        (Step::Elements, Selection::Object(object)) => Some(Selection::Values(
             object.iter().map(|(_, value)| value.into()).collect(),
         )),
-        (Step::Elements, found @ (Found::Array(_) | Found::Values(_))) => Some(found),
+        (Step::Elements, selection @ (Selection::Array(_) | Selection::Values(_))) => {
+            Some(selection)
+        }
         _ => None,
     }
 }
 
-/// The place of element `index`, which counts from the end when negative.
-fn element_place(index: i64, length: usize) -> Option<usize> {
+/// Resolves `index` to a position. A negative index counts from the end.
+fn element_position(index: i64, length: usize) -> Option<usize> {
     let from_end = usize::try_from(index.unsigned_abs()).ok()?;
     match index < 0 {
         true => length.checked_sub(from_end),
@@ -159,28 +161,28 @@ fn slice_range(from: Option<i64>, to: Option<i64>, length: usize) -> std::ops::R
     from..to.max(from)
 }
 
-impl<'a> From<&'a Value> for Found<'a> {
-    fn from(value: &'a Value) -> Found<'a> {
+impl<'a> From<&'a Value> for Selection<'a> {
+    fn from(value: &'a Value) -> Selection<'a> {
         match value {
-            Value::Object(object) => Found::Object(object),
-            Value::Array(elements) => Found::Array(elements),
-            scalar => Found::Scalar(scalar),
+            Value::Object(object) => Selection::Object(object),
+            Value::Array(elements) => Selection::Array(elements),
+            scalar => Selection::Scalar(scalar),
         }
     }
 }
 
-impl<'a> Found<'a> {
+impl<'a> Selection<'a> {
     pub(super) fn equals(&self, other: &Value) -> bool {
         match (self, other) {
-            (Found::Scalar(value), other) => *value == other,
-            (Found::Object(object), Value::Object(other)) => *object == other,
-            (Found::Array(elements), Value::Array(other)) => *elements == other.as_slice(),
-            (Found::Values(values), Value::Array(other)) => {
+            (Selection::Scalar(value), other) => *value == other,
+            (Selection::Object(object), Value::Object(other)) => *object == other,
+            (Selection::Array(elements), Value::Array(other)) => *elements == other.as_slice(),
+            (Selection::Values(values), Value::Array(other)) => {
                 values.len() == other.len()
                     && values
                         .iter()
                         .zip(other)
-                        .all(|(own, other)| own.equals(other))
+                        .all(|(element, other)| element.equals(other))
             }
             _ => false,
         }
@@ -188,47 +190,51 @@ impl<'a> Found<'a> {
 
     pub(super) fn scalar(&self) -> Option<&'a Value> {
         match self {
-            Found::Scalar(value) => Some(value),
+            Selection::Scalar(value) => Some(value),
             _ => None,
         }
     }
 
     /// The elements of an array or the values of an object; `None` for a scalar.
-    pub(super) fn elements(&self) -> Option<Rc<[Found<'a>]>> {
+    pub(super) fn elements(&self) -> Option<Rc<[Selection<'a>]>> {
         match self {
-            Found::Scalar(_) => None,
-            Found::Object(object) => Some(object.iter().map(|(_, value)| value.into()).collect()),
-            Found::Array(elements) => Some(elements.iter().map(Found::from).collect()),
-            Found::Values(values) => Some(Rc::clone(values)),
+            Selection::Scalar(_) => None,
+            Selection::Object(object) => {
+                Some(object.iter().map(|(_, value)| value.into()).collect())
+            }
+            Selection::Array(elements) => Some(elements.iter().map(Selection::from).collect()),
+            Selection::Values(values) => Some(Rc::clone(values)),
         }
     }
 
     fn to_value(&self) -> Value {
         match self {
-            Found::Scalar(value) => (*value).clone(),
-            Found::Object(object) => Value::Object((*object).clone()),
-            Found::Array(elements) => Value::Array(elements.to_vec()),
-            Found::Values(values) => Value::Array(values.iter().map(Found::to_value).collect()),
+            Selection::Scalar(value) => (*value).clone(),
+            Selection::Object(object) => Value::Object((*object).clone()),
+            Selection::Array(elements) => Value::Array(elements.to_vec()),
+            Selection::Values(values) => {
+                Value::Array(values.iter().map(Selection::to_value).collect())
+            }
         }
     }
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     text: &'a str,
-    at: usize,
+    pos: usize,
 }
 
-impl Reader<'_> {
-    fn read(mut self) -> Result<Selector, SelectorError> {
+impl Parser<'_> {
+    fn parse(mut self) -> Result<Selector, SelectorError> {
         self.expect(b'.', "'.'")?;
         let mut segments: Vec<Segment> = Vec::new();
         let mut after_dot = true;
         while let Some(byte) = self.peek() {
             match byte {
                 b'[' => segments.push(self.segment_in_brackets()?),
-                b'.' if !after_dot => self.at += 1,
+                b'.' if !after_dot => self.pos += 1,
                 // The identity selector cannot fail, so `?` on it has no effect.
-                b'?' if segments.is_empty() => self.at += 1,
+                b'?' if segments.is_empty() => self.pos += 1,
                 _ if after_dot => segments.push(self.segment_by_name()?),
                 _ => return Err(self.error("'.', '[', '?' or the end")),
             }
@@ -241,7 +247,7 @@ impl Reader<'_> {
     }
 
     fn segment_by_name(&mut self) -> Result<Segment, SelectorError> {
-        let rest = &self.text.as_bytes()[self.at..];
+        let rest = &self.text.as_bytes()[self.pos..];
         if !matches!(rest.first(), Some(b'A'..=b'Z' | b'a'..=b'z' | b'_')) {
             return Err(self.error("a letter or '_'"));
         }
@@ -250,8 +256,8 @@ impl Reader<'_> {
             .iter()
             .position(|byte| !in_name(byte))
             .unwrap_or(rest.len());
-        let name = Text::from(&self.text[self.at..self.at + length]);
-        self.at += length;
+        let name = Text::from(&self.text[self.pos..self.pos + length]);
+        self.pos += length;
         Ok(self.with_question_marks(Step::Member(name)))
     }
 
@@ -275,9 +281,9 @@ impl Reader<'_> {
         self.slice(Some(first))
     }
 
-    /// Reads a slice from its colon on.
+    /// Parses a slice, starting at its colon.
     fn slice(&mut self, from: Option<i64>) -> Result<Step, SelectorError> {
-        self.at += 1;
+        self.pos += 1;
         let to = match self.peek() {
             Some(b']') => None,
             _ => Some(self.integer()?),
@@ -286,25 +292,25 @@ impl Reader<'_> {
     }
 
     fn integer(&mut self) -> Result<i64, SelectorError> {
-        let start = self.at;
+        let start = self.pos;
         let negative = self.peek() == Some(b'-');
-        self.at += usize::from(negative);
-        let digits_start = self.at;
+        self.pos += usize::from(negative);
+        let digits_start = self.pos;
         while let Some(b'0'..=b'9') = self.peek() {
-            self.at += 1;
+            self.pos += 1;
         }
-        let digits = &self.text[digits_start..self.at];
+        let digits = &self.text[digits_start..self.pos];
         if digits.is_empty() || digits.starts_with('0') && digits != "0" {
-            self.at = start;
+            self.pos = start;
             return Err(self.error("an integer without leading zeros"));
         }
-        // Saturating is exact: no array is that long.
+        // Saturation does not change the result, because no array is that long.
         let magnitude = digits.parse().unwrap_or(i64::MAX);
         Ok(if negative { -magnitude } else { magnitude })
     }
 
     fn json_string(&mut self) -> Result<Text, SelectorError> {
-        let rest = &self.text.as_bytes()[self.at..];
+        let rest = &self.text.as_bytes()[self.pos..];
         let mut end = 1;
         loop {
             match rest.get(end) {
@@ -314,22 +320,22 @@ impl Reader<'_> {
                 None => return Err(self.error("a JSON string")),
             }
         }
-        let text = match json::read(&rest[..=end], 0) {
+        let text = match json::from_slice(&rest[..=end], 0) {
             Ok(Value::String(text)) => text,
             _ => return Err(self.error("a JSON string")),
         };
-        self.at += end + 1;
+        self.pos += end + 1;
         Ok(text)
     }
 
     fn with_question_marks(&mut self, step: Step) -> Segment {
-        let start = self.at;
+        let start = self.pos;
         while self.peek() == Some(b'?') {
-            self.at += 1;
+            self.pos += 1;
         }
         Segment {
             step,
-            or_null: self.at > start,
+            or_null: self.pos > start,
         }
     }
 
@@ -337,18 +343,18 @@ impl Reader<'_> {
         if self.peek() != Some(byte) {
             return Err(self.error(expected));
         }
-        self.at += 1;
+        self.pos += 1;
         Ok(())
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.pos).copied()
     }
 
     fn error(&self, expected: &'static str) -> SelectorError {
         SelectorError {
             expected,
-            at: self.at,
+            offset: self.pos,
         }
     }
 }

@@ -1,50 +1,50 @@
-//! Statements: well-formedness and the three outcomes (01 §7.4).
+//! Parses policy statements and evaluates them in three-valued logic (01 §7.4).
 
 use std::rc::Rc;
 
 use thiserror::Error;
 
-use super::UNREADABLE;
+use super::BODY_ARGUMENT;
 use super::pattern::Pattern;
-use super::selector::{Found, Selector, SelectorError};
+use super::selector::{Selection, Selector, SelectorError};
 use crate::json::{Object, Value};
 
-/// Statements a policy may have, counted at every depth.
-pub const GREATEST_STATEMENTS: usize = 256;
-/// How deep a statement may be; one of the policy's own list is at depth 1.
-pub const GREATEST_DEPTH: usize = 32;
+/// Maximum number of statements in a policy, including nested ones.
+pub const MAX_POLICY_STATEMENTS: usize = 256;
+/// Maximum nesting depth of statements. Top-level statements have depth 1.
+pub const MAX_POLICY_DEPTH: usize = 32;
 
-/// Why a value is no policy.
+/// Why a value is not a valid policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PolicyError {
-    /// It, or what `and` or `or` hold, is no list.
+    /// The policy, or the operand of `and` or `or`, is not a list.
     #[error("expected a list of statements")]
-    NoList,
-    /// A statement isn't a list of an operator and what belongs to it.
+    NotAList,
+    /// A statement is not a list of a known operator and its operands.
     #[error("expected a statement: [operator, ...] in one of the known shapes")]
     Statement,
     /// A selector is ill-formed.
     #[error("selector: {0}")]
     Selector(#[from] SelectorError),
-    /// What is compared with isn't of the type the operator takes.
+    /// An operand has the wrong type for its operator.
     #[error("expected {0} as the third member of the statement")]
     Operand(&'static str),
-    /// More statements than [`GREATEST_STATEMENTS`].
-    #[error("more than {GREATEST_STATEMENTS} statements")]
+    /// There are more than [`MAX_POLICY_STATEMENTS`] statements.
+    #[error("more than {MAX_POLICY_STATEMENTS} statements")]
     TooMany,
-    /// A statement deeper than [`GREATEST_DEPTH`].
-    #[error("statements nested deeper than {GREATEST_DEPTH}")]
+    /// A statement is nested deeper than [`MAX_POLICY_DEPTH`].
+    #[error("statements nested deeper than {MAX_POLICY_DEPTH}")]
     TooDeep,
 }
 
-/// What a statement comes to. It holds only when it is true.
+/// The result of evaluating a statement. The statement holds only if it is `True`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is so.
+    /// The statement is true.
     True,
-    /// It is not so.
+    /// The statement is false.
     False,
-    /// A selector found no data. Never holds, and a negation doesn't change that.
+    /// A selector found no data. The statement does not hold, and neither does its negation.
     NoData,
 }
 
@@ -73,19 +73,19 @@ enum Comparison {
     GreaterOrEqual,
 }
 
-/// Reads the statements of one policy and counts them.
+/// Parses the statements of one policy and enforces the limit on their number.
 #[derive(Default)]
-pub(super) struct Reader {
+pub(super) struct Parser {
     statements: usize,
 }
 
-impl Reader {
-    pub(super) fn read(&mut self, value: &Value, depth: usize) -> Result<Statement, PolicyError> {
+impl Parser {
+    pub(super) fn parse(&mut self, value: &Value, depth: usize) -> Result<Statement, PolicyError> {
         self.statements += 1;
-        if self.statements > GREATEST_STATEMENTS {
+        if self.statements > MAX_POLICY_STATEMENTS {
             return Err(PolicyError::TooMany);
         }
-        if depth > GREATEST_DEPTH {
+        if depth > MAX_POLICY_DEPTH {
             return Err(PolicyError::TooDeep);
         }
         let (operator, operands) = match value.as_array() {
@@ -94,10 +94,10 @@ impl Reader {
         };
         let kind = match (operator, operands) {
             (Some("=="), [selector, value]) => {
-                Kind::Equal(read_selector(selector)?, read_literal(value)?)
+                Kind::Equal(parse_selector(selector)?, parse_literal(value)?)
             }
             (Some("!="), [selector, value]) => {
-                Kind::Unequal(read_selector(selector)?, read_literal(value)?)
+                Kind::Unequal(parse_selector(selector)?, parse_literal(value)?)
             }
             (Some("<"), [selector, value]) => compare(selector, Comparison::Less, value)?,
             (Some("<="), [selector, value]) => compare(selector, Comparison::LessOrEqual, value)?,
@@ -107,38 +107,38 @@ impl Reader {
             }
             (Some("like"), [selector, pattern]) => {
                 let pattern = pattern.as_text().ok_or(PolicyError::Operand("a string"))?;
-                Kind::Like(read_selector(selector)?, Pattern::new(pattern))
+                Kind::Like(parse_selector(selector)?, Pattern::new(pattern))
             }
-            (Some("and"), [list]) => Kind::And(self.read_list(list, depth)?),
-            (Some("or"), [list]) => Kind::Or(self.read_list(list, depth)?),
-            (Some("not"), [inner]) => Kind::Not(Box::new(self.read(inner, depth + 1)?)),
+            (Some("and"), [list]) => Kind::And(self.parse_list(list, depth)?),
+            (Some("or"), [list]) => Kind::Or(self.parse_list(list, depth)?),
+            (Some("not"), [inner]) => Kind::Not(Box::new(self.parse(inner, depth + 1)?)),
             (Some("all"), [selector, inner]) => Kind::All(
-                read_selector(selector)?,
-                Box::new(self.read(inner, depth + 1)?),
+                parse_selector(selector)?,
+                Box::new(self.parse(inner, depth + 1)?),
             ),
             (Some("any"), [selector, inner]) => Kind::Any(
-                read_selector(selector)?,
-                Box::new(self.read(inner, depth + 1)?),
+                parse_selector(selector)?,
+                Box::new(self.parse(inner, depth + 1)?),
             ),
             _ => return Err(PolicyError::Statement),
         };
         Ok(Statement(kind))
     }
 
-    fn read_list(&mut self, list: &Value, depth: usize) -> Result<Vec<Statement>, PolicyError> {
-        let list = list.as_array().ok_or(PolicyError::NoList)?;
+    fn parse_list(&mut self, list: &Value, depth: usize) -> Result<Vec<Statement>, PolicyError> {
+        let list = list.as_array().ok_or(PolicyError::NotAList)?;
         list.iter()
-            .map(|statement| self.read(statement, depth + 1))
+            .map(|statement| self.parse(statement, depth + 1))
             .collect()
     }
 }
 
-fn read_selector(value: &Value) -> Result<Selector, PolicyError> {
+fn parse_selector(value: &Value) -> Result<Selector, PolicyError> {
     let text = value.as_text().ok_or(PolicyError::Statement)?;
     if let Some(text) = text.as_str() {
-        return Ok(Selector::read(text)?);
+        return Ok(Selector::parse(text)?);
     }
-    // A lone surrogate is only valid inside a quoted name, where its escape means the same.
+    // A lone surrogate is valid only inside a quoted name, where its escape is equivalent.
     let mut escaped = String::new();
     for character in char::decode_utf16(text.utf16_units()) {
         match character {
@@ -146,17 +146,17 @@ fn read_selector(value: &Value) -> Result<Selector, PolicyError> {
             Err(lone) => escaped += &format!("\\u{:04x}", lone.unpaired_surrogate()),
         }
     }
-    Ok(Selector::read(&escaped)?)
+    Ok(Selector::parse(&escaped)?)
 }
 
-fn read_literal(value: &Value) -> Result<Value, PolicyError> {
+fn parse_literal(value: &Value) -> Result<Value, PolicyError> {
     if !is_within_literal_depth(value) {
         return Err(PolicyError::Operand("a value at most 32 levels deep"));
     }
     Ok(value.clone())
 }
 
-/// Whether no value inside `value` lies more than [`GREATEST_DEPTH`] levels below it.
+/// Whether `value` is nested at most [`MAX_POLICY_DEPTH`] levels deep.
 pub(crate) fn is_within_literal_depth(value: &Value) -> bool {
     fn fits(value: &Value, levels: usize) -> bool {
         let child_fits = |child| levels > 0 && fits(child, levels - 1);
@@ -166,48 +166,48 @@ pub(crate) fn is_within_literal_depth(value: &Value) -> bool {
             _ => true,
         }
     }
-    fits(value, GREATEST_DEPTH)
+    fits(value, MAX_POLICY_DEPTH)
 }
 
 fn compare(selector: &Value, comparison: Comparison, number: &Value) -> Result<Kind, PolicyError> {
     let number = number.as_f64().ok_or(PolicyError::Operand("a number"))?;
-    Ok(Kind::Compare(read_selector(selector)?, comparison, number))
+    Ok(Kind::Compare(parse_selector(selector)?, comparison, number))
 }
 
-/// What selectors start from.
+/// The value that selectors are evaluated against.
 #[derive(Clone, Copy)]
-enum Start<'a> {
+enum Scope<'a> {
     Arguments(&'a Object),
-    /// As `Arguments`, to a peer that can't read [`UNREADABLE`].
-    Unread(&'a Object),
-    /// Inside `all` and `any`.
-    Element(&'a Found<'a>),
+    /// Like `Arguments`, but [`BODY_ARGUMENT`] is unreadable.
+    WithoutBody(&'a Object),
+    /// The current element inside `all` or `any`.
+    Element(&'a Selection<'a>),
 }
 
-impl<'a> Start<'a> {
-    fn find(self, selector: &Selector) -> Option<Found<'a>> {
+impl<'a> Scope<'a> {
+    fn find(self, selector: &Selector) -> Option<Selection<'a>> {
         match self {
-            Start::Arguments(arguments) => selector.find(Found::Object(arguments)),
-            Start::Unread(_) if selector.reads(UNREADABLE) => None,
-            Start::Unread(arguments) => selector.find(Found::Object(arguments)),
-            Start::Element(element) => selector.find(element.clone()),
+            Scope::Arguments(arguments) => selector.find(Selection::Object(arguments)),
+            Scope::WithoutBody(_) if selector.reads(BODY_ARGUMENT) => None,
+            Scope::WithoutBody(arguments) => selector.find(Selection::Object(arguments)),
+            Scope::Element(element) => selector.find(element.clone()),
         }
     }
 }
 
 impl Statement {
-    /// What the statement comes to for `arguments`.
+    /// Evaluates the statement on `arguments`.
     pub fn outcome(&self, arguments: &Object) -> Outcome {
-        self.judge(Start::Arguments(arguments))
+        self.evaluate(Scope::Arguments(arguments))
     }
 
-    pub(super) fn outcome_unread(&self, arguments: &Object) -> Outcome {
-        self.judge(Start::Unread(arguments))
+    pub(super) fn outcome_without_body(&self, arguments: &Object) -> Outcome {
+        self.evaluate(Scope::WithoutBody(arguments))
     }
 
-    /// Statements and selectors' steps in it, itself included.
+    /// The number of statements and selector steps, including this statement.
     pub(super) fn weight(&self) -> usize {
-        let within = match &self.0 {
+        let nested = match &self.0 {
             Kind::Equal(selector, _)
             | Kind::Unequal(selector, _)
             | Kind::Compare(selector, _, _)
@@ -218,60 +218,61 @@ impl Statement {
             Kind::And(list) | Kind::Or(list) => list.iter().map(Statement::weight).sum(),
             Kind::Not(inner) => inner.weight(),
         };
-        1 + within
+        1 + nested
     }
 
-    /// Whether some selector in it, at the level of the arguments, reads [`UNREADABLE`].
-    pub(super) fn reads_unreadable(&self) -> bool {
+    /// Whether any selector that starts at the arguments reads [`BODY_ARGUMENT`].
+    pub(super) fn reads_body(&self) -> bool {
         match &self.0 {
             Kind::Equal(selector, _)
             | Kind::Unequal(selector, _)
             | Kind::Compare(selector, _, _)
             | Kind::Like(selector, _)
             | Kind::All(selector, _)
-            | Kind::Any(selector, _) => selector.reads(UNREADABLE),
-            Kind::And(list) | Kind::Or(list) => list.iter().any(Statement::reads_unreadable),
-            Kind::Not(inner) => inner.reads_unreadable(),
+            | Kind::Any(selector, _) => selector.reads(BODY_ARGUMENT),
+            Kind::And(list) | Kind::Or(list) => list.iter().any(Statement::reads_body),
+            Kind::Not(inner) => inner.reads_body(),
         }
     }
 
-    fn judge(&self, start: Start<'_>) -> Outcome {
-        let about =
-            |selector: &Selector, is_so: &dyn Fn(Found<'_>) -> bool| match start.find(selector) {
-                Some(found) => Outcome::from(is_so(found)),
-                None => Outcome::NoData,
-            };
+    fn evaluate(&self, scope: Scope<'_>) -> Outcome {
+        let test = |selector: &Selector, predicate: &dyn Fn(Selection<'_>) -> bool| match scope
+            .find(selector)
+        {
+            Some(selection) => Outcome::from(predicate(selection)),
+            None => Outcome::NoData,
+        };
         match &self.0 {
-            Kind::Equal(selector, value) => about(selector, &|found| found.equals(value)),
-            Kind::Unequal(selector, value) => about(selector, &|found| !found.equals(value)),
-            Kind::Compare(selector, comparison, number) => about(selector, &|found| {
-                found
+            Kind::Equal(selector, value) => test(selector, &|selection| selection.equals(value)),
+            Kind::Unequal(selector, value) => test(selector, &|selection| !selection.equals(value)),
+            Kind::Compare(selector, comparison, number) => test(selector, &|selection| {
+                selection
                     .scalar()
                     .and_then(Value::as_f64)
-                    .is_some_and(|own| comparison.is_so(own, *number))
+                    .is_some_and(|actual| comparison.holds(actual, *number))
             }),
-            Kind::Like(selector, pattern) => about(selector, &|found| {
-                found
+            Kind::Like(selector, pattern) => test(selector, &|selection| {
+                selection
                     .scalar()
                     .and_then(Value::as_text)
                     .is_some_and(|text| pattern.matches(text))
             }),
-            Kind::And(list) => every(list.iter().map(|statement| statement.judge(start))),
+            Kind::And(list) => conjunction(list.iter().map(|statement| statement.evaluate(scope))),
             Kind::Or(list) if list.is_empty() => Outcome::True,
-            Kind::Or(list) => some(list.iter().map(|statement| statement.judge(start))),
-            Kind::Not(inner) => inner.judge(start).negated(),
-            Kind::All(selector, inner) => over_elements(start.find(selector), |elements| {
-                every(
+            Kind::Or(list) => disjunction(list.iter().map(|statement| statement.evaluate(scope))),
+            Kind::Not(inner) => inner.evaluate(scope).negated(),
+            Kind::All(selector, inner) => over_elements(scope.find(selector), |elements| {
+                conjunction(
                     elements
                         .iter()
-                        .map(|element| inner.judge(Start::Element(element))),
+                        .map(|element| inner.evaluate(Scope::Element(element))),
                 )
             }),
-            Kind::Any(selector, inner) => over_elements(start.find(selector), |elements| {
-                some(
+            Kind::Any(selector, inner) => over_elements(scope.find(selector), |elements| {
+                disjunction(
                     elements
                         .iter()
-                        .map(|element| inner.judge(Start::Element(element))),
+                        .map(|element| inner.evaluate(Scope::Element(element))),
                 )
             }),
         }
@@ -279,17 +280,18 @@ impl Statement {
 }
 
 fn over_elements<'a>(
-    found: Option<Found<'a>>,
-    judge: impl Fn(Rc<[Found<'a>]>) -> Outcome,
+    selection: Option<Selection<'a>>,
+    evaluate: impl Fn(Rc<[Selection<'a>]>) -> Outcome,
 ) -> Outcome {
-    match found {
-        Some(found) => found.elements().map_or(Outcome::False, judge),
+    match selection {
+        Some(selection) => selection.elements().map_or(Outcome::False, evaluate),
         None => Outcome::NoData,
     }
 }
 
-/// False if any is false, else no data if any has none, else true; of none: true.
-fn every(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
+/// Three-valued AND: false if any outcome is false, otherwise no data if any has no data, otherwise
+/// true.
+fn conjunction(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
     let mut verdict = Outcome::True;
     for outcome in outcomes {
         match outcome {
@@ -301,9 +303,10 @@ fn every(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
     verdict
 }
 
-/// True if any is true, else no data if any has none, else false; of none: false.
-fn some(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
-    every(outcomes.map(Outcome::negated)).negated()
+/// Three-valued OR: true if any outcome is true, otherwise no data if any has no data, otherwise
+/// false.
+fn disjunction(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
+    conjunction(outcomes.map(Outcome::negated)).negated()
 }
 
 impl Outcome {
@@ -317,18 +320,18 @@ impl Outcome {
 }
 
 impl From<bool> for Outcome {
-    fn from(is_so: bool) -> Outcome {
-        if is_so { Outcome::True } else { Outcome::False }
+    fn from(value: bool) -> Outcome {
+        if value { Outcome::True } else { Outcome::False }
     }
 }
 
 impl Comparison {
-    fn is_so(self, own: f64, other: f64) -> bool {
+    fn holds(self, left: f64, right: f64) -> bool {
         match self {
-            Comparison::Less => own < other,
-            Comparison::LessOrEqual => own <= other,
-            Comparison::Greater => own > other,
-            Comparison::GreaterOrEqual => own >= other,
+            Comparison::Less => left < right,
+            Comparison::LessOrEqual => left <= right,
+            Comparison::Greater => left > right,
+            Comparison::GreaterOrEqual => left >= right,
         }
     }
 }

@@ -1,36 +1,36 @@
-//! A later version follows the one before it (02 §4.2, §4.7).
+//! Checks that a version correctly extends its record's chain of versions (02 §4.2, §4.7).
 
 use super::Version;
 use crate::content_id::ContentId;
 
-/// What a version with a `seq` over 0 names.
+/// The chain links of a version whose `seq` is greater than 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The version it replaces.
+    /// The version that this one replaces.
     pub prev: ContentId,
-    /// The first version of its chain.
+    /// The first version of the chain.
     pub genesis: ContentId,
 }
 
-/// A version held, whole or as a stub and whatever its standing: what the
-/// chain needs of it.
+/// The fields of a stored version that the chain check needs. The version may be whole or a stub,
+/// and may have any standing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
-    /// Its id.
+pub struct ChainEntry {
+    /// The version id.
     pub id: ContentId,
-    /// Its record key.
+    /// The record key.
     pub key: Box<str>,
-    /// Its collection.
+    /// The collection.
     pub collection: Box<str>,
-    /// Its `seq`.
+    /// The version's `seq`.
     pub seq: u64,
-    /// Its `genesis`; `None` exactly when `seq` is 0.
+    /// The version's `genesis`. `None` if and only if `seq` is 0.
     pub genesis: Option<ContentId>,
 }
 
-impl From<&Version> for Held {
-    fn from(version: &Version) -> Held {
-        Held {
+impl From<&Version> for ChainEntry {
+    fn from(version: &Version) -> ChainEntry {
+        ChainEntry {
             id: version.id(),
             key: version.key().into(),
             collection: version.collection().into(),
@@ -40,101 +40,100 @@ impl From<&Version> for Held {
     }
 }
 
-/// How a version stands to the chain it names, when nothing is wrong with it.
+/// The result of a chain check that found no violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missing {
-    /// Everything it names is held.
-    Nothing,
-    /// `prev` is not held: judge it later.
-    Prev(ContentId),
-    /// `genesis` is not held: judge it later.
-    Genesis(ContentId),
+pub enum ChainStatus {
+    /// All referenced versions are stored.
+    Complete,
+    /// `prev` is not stored, so the version must be judged later.
+    MissingPrev(ContentId),
+    /// `genesis` is not stored, so the version must be judged later.
+    MissingGenesis(ContentId),
 }
 
-impl Missing {
-    /// The protocol's word for what is missing (02 §9), or `None` when nothing
-    /// is.
+impl ChainStatus {
+    /// The protocol's reason code (02 §9), or `None` if the chain is complete.
     pub fn reason(&self) -> Option<&'static str> {
         match self {
-            Missing::Nothing => None,
-            Missing::Prev(_) => Some("prev-missing"),
-            Missing::Genesis(_) => Some("genesis-missing"),
+            ChainStatus::Complete => None,
+            ChainStatus::MissingPrev(_) => Some("prev-missing"),
+            ChainStatus::MissingGenesis(_) => Some("genesis-missing"),
         }
     }
 }
 
-/// Why a version doesn't follow the one it says it replaces (02 §4.7).
+/// Why a version is not a valid successor of its `prev` (02 §4.7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChainRefusal {
-    /// `prev` is of another record.
+pub enum ChainError {
+    /// `prev` belongs to a different record.
     #[error("`prev` refers to a version with a different record key")]
     Key,
-    /// `prev` is in another collection.
+    /// `prev` is in a different collection.
     #[error("`prev` refers to a version in a different collection")]
     Collection,
-    /// `seq` isn't one more than `prev`'s.
+    /// `seq` is not one more than that of `prev`.
     #[error("`seq` must be one more than the `seq` of `prev`")]
     Seq,
-    /// `genesis` isn't the first version of `prev`'s chain.
+    /// `genesis` is not the first version in the chain of `prev`.
     #[error("`genesis` must be the first version in the chain of `prev`")]
     Genesis,
-    /// `genesis` names no first version of this record.
+    /// `genesis` is not a first version of this record.
     #[error("`genesis` must refer to a version with `seq` 0 and the same key and collection")]
     GenesisNotFirst,
 }
 
-impl ChainRefusal {
-    /// The protocol's word for it (02 §4.7).
+impl ChainError {
+    /// The protocol's reason code (02 §4.7).
     pub fn reason(&self) -> &'static str {
         match self {
-            ChainRefusal::Key => "chain-key",
-            ChainRefusal::Collection => "chain-collection",
-            ChainRefusal::Seq => "chain-seq",
-            ChainRefusal::Genesis => "chain-genesis",
-            ChainRefusal::GenesisNotFirst => "genesis-not-first",
+            ChainError::Key => "chain-key",
+            ChainError::Collection => "chain-collection",
+            ChainError::Seq => "chain-seq",
+            ChainError::Genesis => "chain-genesis",
+            ChainError::GenesisNotFirst => "genesis-not-first",
         }
     }
 }
 
-/// Whether `version` follows what it names. `prev` and `genesis` are what is
-/// held under the ids it names as those; for a first version they aren't read.
+/// Checks `version` against the stored versions that its `prev` and `genesis` name. Both are
+/// ignored for a first version.
 ///
 /// # Errors
-/// The first check of 02 §4.7 that fails for good. What is only missing is no
-/// error.
-pub fn follows(
+/// Returns the first check of 02 §4.7 that fails permanently. A missing version is reported in
+/// [`ChainStatus`] and is not an error.
+pub fn check_chain_links(
     version: &Version,
-    prev: Option<&Held>,
-    genesis: Option<&Held>,
-) -> Result<Missing, ChainRefusal> {
+    prev: Option<&ChainEntry>,
+    genesis: Option<&ChainEntry>,
+) -> Result<ChainStatus, ChainError> {
     let Some(chain) = version.chain() else {
-        return Ok(Missing::Nothing);
+        return Ok(ChainStatus::Complete);
     };
-    let Some(before) = prev.filter(|held| held.id == chain.prev) else {
-        return Ok(Missing::Prev(chain.prev));
+    let Some(previous) = prev.filter(|entry| entry.id == chain.prev) else {
+        return Ok(ChainStatus::MissingPrev(chain.prev));
     };
-    if *before.key != *version.key() {
-        return Err(ChainRefusal::Key);
+    if *previous.key != *version.key() {
+        return Err(ChainError::Key);
     }
-    if *before.collection != *version.collection() {
-        return Err(ChainRefusal::Collection);
+    if *previous.collection != *version.collection() {
+        return Err(ChainError::Collection);
     }
     // `seq` is at most 2^53 - 1, so this can't overflow.
-    if version.seq() != before.seq.saturating_add(1) {
-        return Err(ChainRefusal::Seq);
+    if version.seq() != previous.seq.saturating_add(1) {
+        return Err(ChainError::Seq);
     }
-    if chain.genesis != before.genesis.unwrap_or(before.id) {
-        return Err(ChainRefusal::Genesis);
+    if chain.genesis != previous.genesis.unwrap_or(previous.id) {
+        return Err(ChainError::Genesis);
     }
-    let Some(first) = genesis.filter(|held| held.id == chain.genesis) else {
-        return Ok(Missing::Genesis(chain.genesis));
+    let Some(first) = genesis.filter(|entry| entry.id == chain.genesis) else {
+        return Ok(ChainStatus::MissingGenesis(chain.genesis));
     };
     let is_first = first.seq == 0
         && *first.key == *version.key()
         && *first.collection == *version.collection();
     if is_first {
-        Ok(Missing::Nothing)
+        Ok(ChainStatus::Complete)
     } else {
-        Err(ChainRefusal::GenesisNotFirst)
+        Err(ChainError::GenesisNotFirst)
     }
 }

@@ -1,5 +1,4 @@
-//! A version: one signed JSON object, the unit that is hashed, stored and
-//! synced (02 §3).
+//! Versions: the signed JSON objects that are the unit of hashing, storage and sync (02 §3).
 
 mod chain;
 mod order;
@@ -7,14 +6,14 @@ mod parts;
 mod shape;
 mod verify;
 
-pub use chain::{Chain, ChainRefusal, Held, Missing, follows};
+pub use chain::{Chain, ChainEntry, ChainError, ChainStatus, check_chain_links};
 pub use order::supersedes;
-pub use parts::{Parts, join};
+pub use parts::{VersionParts, join};
 pub use shape::{MAX_DEPTH, MAX_SEEN, MAX_VERSION_BYTES, ShapeError};
 
 pub use verify::{
-    Checked, Refusal, author_key, check, check_body, check_id, check_note, check_owner,
-    check_place, check_scope, check_scope_in_own_space, check_signature,
+    VerifiedVersion, VersionError, author_key, check, check_body, check_id, check_note,
+    check_owner, check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
 };
 
 use crate::content_id::ContentId;
@@ -26,10 +25,10 @@ use crate::time::item_timestamp;
 /// The members of a version that its signature doesn't cover (02 §3.2).
 pub(crate) const UNSIGNED: [&str; 3] = ["id", "signature", "body"];
 
-/// A well-formed version (02 §4.6). That its id, signature and note are good
-/// is another matter: see [`check`].
+/// A well-formed version (02 §4.6). Its id, signature and note have not been verified; see
+/// [`check`].
 ///
-/// Members it doesn't know are kept, and written and hashed with the rest.
+/// Unknown members are preserved, and are included when serializing and hashing.
 #[derive(Clone)]
 pub struct Version {
     object: Object,
@@ -45,110 +44,108 @@ pub struct Version {
     seen: Vec<ContentId>,
     retain: bool,
     deleted: bool,
-    log: LogPlace,
+    log: LogPosition,
     signature: Signature,
 }
 
-/// A version's place in its author's line for its collection (02 §4.10).
+/// A version's position in its author's line for its collection (02 §4.10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogPlace {
-    /// The place, from 0.
+pub struct LogPosition {
+    /// The position, starting at 0.
     pub n: u64,
-    /// The version at the place before; `None` exactly when `n` is 0.
+    /// The version at the previous position. `None` if and only if `n` is 0.
     pub prev: Option<ContentId>,
 }
 
 impl Version {
-    /// Reads a version of a space, checking everything that can be told from
-    /// it alone, in the order of 02 §4.6.
+    /// Parses a version of a space and checks its shape, in the order of 02 §4.6.
     ///
     /// # Errors
-    /// The first check that fails.
-    pub fn shape(value: Value) -> Result<Version, ShapeError> {
-        shape::read(value, shape::LogRule::Required)
+    /// Returns the first check that failed.
+    pub fn from_json(value: Value) -> Result<Version, ShapeError> {
+        shape::parse(value, shape::LogRule::Required)
     }
 
-    /// As [`Version::shape`] for a version of no space, which has no `log`
-    /// (02 §3.5). Its [`log`](Version::log) then means nothing.
-    pub(crate) fn loose_shape(value: Value) -> Result<Version, ShapeError> {
-        shape::read(value, shape::LogRule::NotRead)
+    /// Like [`Version::from_json`], for a loose version (02 §3.5). A loose version has no `log`, so
+    /// [`log`](Version::log) returns a placeholder.
+    pub(crate) fn from_loose_json(value: Value) -> Result<Version, ShapeError> {
+        shape::parse(value, shape::LogRule::Ignored)
     }
 
-    /// The content id it claims, which [`check_id`] checks.
+    /// The claimed content id. [`check_id`] verifies it.
     pub fn id(&self) -> ContentId {
         self.id
     }
 
-    /// The DID of the key that signed, as it is written:
-    /// [`author_key`] tells whether it is one.
+    /// The `author` string, which should be the signing key's DID. [`author_key`] validates it.
     pub fn author(&self) -> &Text {
         &self.author
     }
 
-    /// The collection its record is in.
+    /// The record's collection.
     pub fn collection(&self) -> &str {
         &self.collection
     }
 
-    /// The space it names, if it names one in a space id's only spelling.
+    /// The `space` member, if it is a canonical space id.
     pub fn space(&self) -> Option<ContentId> {
         as_id(self.object.get("space")?)
     }
 
-    /// The key of its record.
+    /// The record key.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// 0 for a first version, else one more than the version it replaces.
+    /// 0 for a first version, otherwise one more than the version that it replaces.
     pub fn seq(&self) -> u64 {
         self.seq
     }
 
-    /// The versions a later version follows; `None` exactly when `seq` is 0.
+    /// The `prev` and `genesis` links. `None` if and only if `seq` is 0.
     pub fn chain(&self) -> Option<Chain> {
         self.chain
     }
 
-    /// The version it replaces, if its `seq` isn't 0.
+    /// The version that this one replaces, unless `seq` is 0.
     pub fn prev(&self) -> Option<ContentId> {
         self.chain.map(|chain| chain.prev)
     }
 
-    /// The first version of its chain, if its own `seq` isn't 0.
+    /// The first version of the chain, unless `seq` is 0.
     pub fn genesis(&self) -> Option<ContentId> {
         self.chain.map(|chain| chain.genesis)
     }
 
-    /// What the writer's clock said, as it is written. It orders nothing and
-    /// may be no time at all (02 §11).
+    /// The raw `createdAt` string from the writer's clock. It does not order versions and need not
+    /// be a valid time (02 §11).
     pub fn created_at(&self) -> &Text {
         &self.created_at
     }
 
-    /// Whether it is kept whole once superseded.
+    /// Whether the version keeps its body once superseded.
     pub fn retain(&self) -> bool {
         self.retain
     }
 
-    /// Whether it deletes its record.
+    /// Whether the version deletes its record.
     pub fn deleted(&self) -> bool {
         self.deleted
     }
 
-    /// Heads of the access history its writer knew, at most 64; the space's id
-    /// stands for the constitution. Empty also when it has no `seen`. An entry
-    /// that is not a content id appears as an id that no version has.
+    /// The heads of the access history that the writer knew, at most 64, or empty if `seen` is
+    /// absent. The space id stands for the constitution. An entry that is not a content id maps to
+    /// an id that no version has.
     pub fn seen(&self) -> &[ContentId] {
         &self.seen
     }
 
-    /// Its place in its author's line for its collection.
-    pub fn log(&self) -> LogPlace {
+    /// The position in the author's line for this collection.
+    pub fn log(&self) -> LogPosition {
         self.log
     }
 
-    /// The content, if it carries it. On a delete `null`, or absent.
+    /// The body, if present. For a delete it is `null` or absent.
     pub fn body(&self) -> Option<&Value> {
         self.object.get("body")
     }
@@ -158,13 +155,13 @@ impl Version {
         self.body_canonical.as_deref()
     }
 
-    /// The content id of the body; `None` exactly on a delete. [`check_body`]
-    /// checks it.
+    /// The claimed content id of the body. `None` if and only if this is a delete. [`check_body`]
+    /// verifies it.
     pub fn body_hash(&self) -> Option<&Text> {
         self.object.get("bodyHash")?.as_text()
     }
 
-    /// The note its author signs under, not yet checked (02 §9.3).
+    /// The author's note, unverified (02 §9.3).
     pub fn proof(&self) -> Option<&Value> {
         self.object.get("proof")
     }
@@ -174,34 +171,34 @@ impl Version {
         &self.signature
     }
 
-    /// Its blind topic tags, as they are written: in any order, perhaps twice.
+    /// The blind topic tags as written, possibly unsorted or duplicated.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
         self.list("tags").iter().filter_map(Value::as_str)
     }
 
-    /// The links it carries in the clear.
+    /// The cleartext links.
     pub fn links(&self) -> impl Iterator<Item = Link<'_>> {
-        self.list("links").iter().filter_map(Link::read)
+        self.list("links").iter().filter_map(Link::from_json)
     }
 
-    /// The member with this name, known or not.
+    /// Looks up any member by name, including unknown ones.
     pub fn member(&self, name: &str) -> Option<&Value> {
         self.object.get(name)
     }
 
-    /// Whether it lacks a body it would need: no delete, and no `body`
-    /// (02, terms). Whole, otherwise.
+    /// Whether this is a stub: it has no `body` and is not a delete. Any other version is whole
+    /// (02, terms).
     pub fn is_stub(&self) -> bool {
         !self.deleted && self.body_canonical.is_none()
     }
 
-    /// The bytes that are signed, whose content id is the version's id: the
-    /// canonical form without `id`, `signature` and `body` (02 §3.2).
+    /// The signed bytes: the canonical form without `id`, `signature` and `body`. Their content id
+    /// is the version id (02 §3.2).
     pub fn signed_part(&self) -> &[u8] {
         &self.signed_part
     }
 
-    /// The canonical form of the whole version, as it is kept here.
+    /// The canonical form of this copy, with all of its members.
     pub fn canonical(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.object.write_canonical_without(&[], &mut out);
@@ -213,8 +210,7 @@ impl Version {
         &self.object
     }
 
-    /// The pair that sync compares: a timestamp in seconds since 1970, and the
-    /// digest inside the id (05 §2).
+    /// The sync item: the timestamp in Unix seconds and the id's digest (05 §2).
     pub fn item(&self) -> (u64, [u8; 32]) {
         let timestamp = self.created_at.as_str().map_or(0, item_timestamp);
         (timestamp, *self.id.digest())
@@ -234,7 +230,7 @@ impl PartialEq for Version {
     }
 }
 
-/// Shows the id alone: a version's members belong in no log.
+/// Prints only the id, to keep the version's contents out of logs.
 impl std::fmt::Debug for Version {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Version")
@@ -243,7 +239,7 @@ impl std::fmt::Debug for Version {
     }
 }
 
-/// The content id a JSON value spells, if it is one.
+/// Parses a JSON string as a content id.
 fn as_id(value: &Value) -> Option<ContentId> {
     ContentId::parse(value.as_str()?).ok()
 }

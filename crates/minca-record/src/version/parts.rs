@@ -1,43 +1,42 @@
-//! How a host keeps a version: envelope, note and body apart, so that a body
-//! can be dropped and a note kept once, and what they hash to stays bytes.
+//! Splits a version into envelope, note and body for storage, so that a body can be dropped and a
+//! note deduplicated. Each part is stored as canonical bytes.
 
 use super::Version;
 use crate::json::Value;
 
-/// A version in the pieces a store keeps. [`join`] puts them together.
+/// A version split for storage. [`join`] reassembles it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Parts {
-    /// Its canonical form without `body` and `proof`.
+pub struct VersionParts {
+    /// The canonical form without `body` and `proof`.
     pub envelope: Vec<u8>,
-    /// The canonical form of its note, if it has one.
+    /// The canonical form of the note, if any.
     pub proof: Option<Vec<u8>>,
-    /// The canonical form of its body, if it carries one; also the `null` a
-    /// delete may carry.
+    /// The canonical form of the body, if present. This includes the `null` body of a delete.
     pub body: Option<Vec<u8>>,
 }
 
-impl Parts {
-    /// Takes a version apart.
-    pub fn split(version: &Version) -> Parts {
+impl VersionParts {
+    /// Splits `version` into its parts.
+    pub fn split(version: &Version) -> VersionParts {
         let mut envelope = Vec::with_capacity(version.signed_part.len());
         version
             .object
             .write_canonical_without(&["body", "proof"], &mut envelope);
-        Parts {
+        VersionParts {
             envelope,
             proof: version.proof().map(Value::canonical),
             body: version.body_canonical.clone(),
         }
     }
 
-    /// The version as JSON for the wire: see [`join`].
+    /// Reassembles the wire JSON. See [`join`].
     pub fn join(&self) -> Vec<u8> {
         join(&self.envelope, self.proof.as_deref(), self.body.as_deref())
     }
 }
 
-/// Shows lengths alone: what a version holds belongs in no log.
-impl std::fmt::Debug for Parts {
+/// Prints only lengths, to keep the version's contents out of logs.
+impl std::fmt::Debug for VersionParts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Parts")
             .field("envelope", &self.envelope.len())
@@ -47,13 +46,12 @@ impl std::fmt::Debug for Parts {
     }
 }
 
-/// Puts a version together from its pieces, as JSON for the wire. Without the
-/// body it is the version's stub.
+/// Reassembles a version's wire JSON from its parts. Omitting `body` produces the stub.
 ///
-/// The result is valid JSON with exactly the version's members, though not in
-/// canonical order; the pieces are spliced, not read.
+/// The parts are spliced without parsing. The result has exactly the version's members, but not in
+/// canonical order.
 pub fn join(envelope: &[u8], proof: Option<&[u8]>, body: Option<&[u8]>) -> Vec<u8> {
-    let inside = envelope.strip_prefix(b"{").unwrap_or(envelope);
+    let members = envelope.strip_prefix(b"{").unwrap_or(envelope);
     let parts_size = proof.map_or(0, <[u8]>::len) + body.map_or(0, <[u8]>::len);
     let mut out = Vec::with_capacity(envelope.len() + parts_size + b"\"body\":,\"proof\":,".len());
     out.push(b'{');
@@ -63,9 +61,9 @@ pub fn join(envelope: &[u8], proof: Option<&[u8]>, body: Option<&[u8]>) -> Vec<u
         };
         out.extend_from_slice(name);
         out.extend_from_slice(value);
-        // An envelope is never without members, so something always follows.
+        // An envelope always has members, so the comma is never trailing.
         out.push(b',');
     }
-    out.extend_from_slice(inside);
+    out.extend_from_slice(members);
     out
 }

@@ -1,6 +1,6 @@
-//! The shape of a version: what can be told from it alone (02 §4.6).
+//! Parses a version and checks its shape, that is, its structure and size (02 §4.6).
 
-use super::{Chain, LogPlace, UNSIGNED, Version, as_id};
+use super::{Chain, LogPosition, UNSIGNED, Version, as_id};
 use crate::content_id::ContentId;
 use crate::hash::sha256_of_parts;
 use crate::json::{Object, Text, Value};
@@ -8,39 +8,40 @@ use crate::links::are_links;
 use crate::record_key::is_record_key;
 use crate::signature::{Signature, parse_signature};
 
-/// The deepest a version may nest, itself being 1. The protocol has no limit (02 §10); this one
-/// leaves room for a message's own levels within [`MESSAGE_DEPTH`](crate::json::MESSAGE_DEPTH).
+/// Maximum nesting depth of a version, counting the version itself as 1. The protocol has no limit
+/// (02 §10). This one leaves room for the enclosing message within
+/// [`MAX_MESSAGE_DEPTH`](crate::json::MAX_MESSAGE_DEPTH).
 pub const MAX_DEPTH: usize = 120;
 
-/// The largest version, in bytes of its whole canonical form. The protocol has no limit (02 §10);
-/// this one fits in a 16 MiB message.
+/// Maximum size of a version's canonical form. The protocol has no limit (02 §10). This one fits in
+/// a 16 MiB message.
 pub const MAX_VERSION_BYTES: usize = 15 << 20;
 
-/// The most heads in `seen` (03 §3.2).
+/// Maximum number of heads in `seen` (03 §3.2).
 pub const MAX_SEEN: usize = 64;
 
-/// The signed part of most versions is smaller, note and all.
-const USUAL_BYTES: usize = 2048;
+/// Initial buffer capacity. It fits the signed part of most versions, including the note.
+const SIGNED_PART_CAPACITY: usize = 2048;
 
-/// The longest `bodyHash`, `log.prev` or entry of `seen`, in UTF-16 code units.
+/// Maximum length of `bodyHash`, `log.prev` or an entry of `seen`, in UTF-16 code units.
 const MAX_REFERENCE: usize = 128;
 
-/// Why a JSON value is no version: the first check of 02 §4.6 that fails.
+/// Why a JSON value is not a well-formed version. Reports the first check of 02 §4.6 that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
-    /// It is no JSON object.
+    /// The value is not an object.
     #[error("a version must be a JSON object")]
     NotObject,
-    /// It nests too deep.
+    /// The version is nested too deeply.
     #[error("a version must be nested at most {MAX_DEPTH} levels deep, got {0}")]
     TooDeep(usize),
-    /// It is too large.
+    /// The version is too large.
     #[error("a version must be at most {MAX_VERSION_BYTES} bytes in canonical form, got {0}")]
     TooLarge(usize),
-    /// `id` is no content id.
+    /// `id` is not a content id.
     #[error("`id` must be a content id")]
     Id,
-    /// `author` is no string.
+    /// `author` is not a string.
     #[error("`author` must be a string")]
     Author,
     /// `collection` is not a string, or has a lone surrogate. Peers cannot store such a name,
@@ -50,51 +51,51 @@ pub enum ShapeError {
     /// `createdAt` is not a string.
     #[error("`createdAt` must be a string")]
     CreatedAt,
-    /// `key` is no record key.
+    /// `key` is not a valid record key.
     #[error("`key` must be 1 to 128 of the characters a-z, 0-9, `:`, `.`, `_` and `-`")]
     Key,
-    /// `seq` is no integer in range.
+    /// `seq` is not an integer in range.
     #[error("`seq` must be an integer from 0 to 2^53 - 1")]
     Seq,
-    /// `prev` and `genesis` don't go with `seq`.
+    /// `prev` and `genesis` are invalid or inconsistent with `seq`.
     #[error(
         "`prev` and `genesis` must be absent when `seq` is 0, and otherwise must both be ids of other versions"
     )]
     Chain,
-    /// `seen` is no list of ids, or too long.
+    /// `seen` is malformed or too long.
     #[error(
         "`seen` must be a list of at most {MAX_SEEN} strings of 1 to {MAX_REFERENCE} characters"
     )]
     Seen,
-    /// `deleted` or `retain` is something else than `true`.
+    /// `deleted` or `retain` is present but not `true`.
     #[error("`deleted` and `retain` must be `true` or absent")]
     Flag,
-    /// `body` and `bodyHash` don't go with `deleted`.
+    /// `body` and `bodyHash` are inconsistent with `deleted`.
     #[error(
         "a deletion must have no `bodyHash` and a null or absent `body`; any other version must \
          have a `bodyHash` of 1 to {MAX_REFERENCE} characters"
     )]
     Body,
-    /// `links` is no list of links, or too long.
+    /// `links` is malformed or too long.
     #[error("`links` must be a list of at most 32 objects with exactly `rel` and `to`")]
     Links,
-    /// `log` is no place in a line.
+    /// `log` is missing or malformed.
     #[error(
         "`log` must be an object with an integer `n` from 0 to 2^53 - 1 and, unless `n` is 0, a \
          `prev` of 1 to {MAX_REFERENCE} characters that is not the version's own id; no other \
          member is allowed"
     )]
     Log,
-    /// `proof` is no object.
+    /// `proof` is not an object.
     #[error("`proof` must be an object")]
     Proof,
-    /// `signature` isn't 64 bytes in base64url's one spelling.
+    /// `signature` is not 64 bytes in canonical base64url.
     #[error("`signature` must be 64 bytes as base64url: 86 characters, no padding")]
     SignatureForm,
 }
 
 impl ShapeError {
-    /// The protocol's word for it (02 §4.6).
+    /// The protocol's reason code (02 §4.6).
     pub fn reason(&self) -> &'static str {
         match self {
             ShapeError::NotObject => "not-object",
@@ -118,22 +119,22 @@ impl ShapeError {
     }
 }
 
-/// Whether check 16 applies: a version of a space has a `log`, a loose one
-/// must have none, which its own check sees to.
+/// Whether check 16 applies. A version of a space must have a `log`. A loose version must not,
+/// which is checked separately.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogRule {
     Required,
-    NotRead,
+    Ignored,
 }
 
-/// Makes the checks of 02 §4.6 in their order.
-pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeError> {
+/// Runs the checks of 02 §4.6 in order.
+pub(super) fn parse(value: Value, log_rule: LogRule) -> Result<Version, ShapeError> {
     let object = value.into_object().ok_or(ShapeError::NotObject)?;
     let depth = object.depth();
     if depth > MAX_DEPTH {
         return Err(ShapeError::TooDeep(depth));
     }
-    let mut signed_part = Vec::with_capacity(USUAL_BYTES);
+    let mut signed_part = Vec::with_capacity(SIGNED_PART_CAPACITY);
     object.write_canonical_without(&UNSIGNED, &mut signed_part);
     let body_canonical = object.get("body").map(Value::canonical);
     let size = canonical_size(&object, &signed_part, body_canonical.as_deref());
@@ -154,7 +155,7 @@ pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeErro
     let key = key(&object).ok_or(ShapeError::Key)?;
     let seq = object
         .get("seq")
-        .and_then(Value::whole_number)
+        .and_then(Value::as_u64)
         .ok_or(ShapeError::Seq)?;
     let chain = chain(&object, seq, id)?;
     let seen = seen(&object)?;
@@ -166,7 +167,7 @@ pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeErro
     }
     let log = match log_rule {
         LogRule::Required => log(&object, id).ok_or(ShapeError::Log)?,
-        LogRule::NotRead => LogPlace { n: 0, prev: None },
+        LogRule::Ignored => LogPosition { n: 0, prev: None },
     };
     if object
         .get("proof")
@@ -195,8 +196,8 @@ pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeErro
     })
 }
 
-/// The length of the whole canonical form, from that of its parts: every
-/// member that isn't signed adds its name, a colon, its value and a comma.
+/// Computes the size of the full canonical form without serializing it again. Each unsigned member
+/// adds its quoted name, a colon, its value and a comma.
 fn canonical_size(object: &Object, signed_part: &[u8], body: Option<&[u8]>) -> usize {
     let mut size = signed_part.len();
     let mut members = 0;
@@ -209,7 +210,7 @@ fn canonical_size(object: &Object, signed_part: &[u8], body: Option<&[u8]>) -> u
         size += name.len() + "\"\":,".len() + value_size;
         members += 1;
     }
-    // With nothing else in the object, the first member needs no comma.
+    // If there are no signed members, there is one comma fewer.
     if members > 0 && members == object.len() {
         size -= 1;
     }
@@ -228,7 +229,7 @@ fn reference_text(value: &Value) -> Option<&Text> {
         .then_some(text)
 }
 
-/// Reads `log.prev` or an entry of `seen`. A string that is not a content id is allowed but
+/// Parses `log.prev` or an entry of `seen`. A string that is not a content id is allowed but
 /// matches no version, so it maps to the hash of bytes that are not JSON.
 fn reference(value: &Value) -> Option<ContentId> {
     as_id(value).or_else(|| {
@@ -237,21 +238,21 @@ fn reference(value: &Value) -> Option<ContentId> {
     })
 }
 
-fn chain(object: &Object, seq: u64, own: ContentId) -> Result<Option<Chain>, ShapeError> {
+fn chain(object: &Object, seq: u64, own_id: ContentId) -> Result<Option<Chain>, ShapeError> {
     match (seq, object.get("prev"), object.get("genesis")) {
         (0, None, None) => Ok(None),
         (1.., Some(prev), Some(genesis)) => {
-            let prev = other_id(prev, own).ok_or(ShapeError::Chain)?;
-            let genesis = other_id(genesis, own).ok_or(ShapeError::Chain)?;
+            let prev = other_id(prev, own_id).ok_or(ShapeError::Chain)?;
+            let genesis = other_id(genesis, own_id).ok_or(ShapeError::Chain)?;
             Ok(Some(Chain { prev, genesis }))
         }
         _ => Err(ShapeError::Chain),
     }
 }
 
-/// An id that isn't the version's own.
-fn other_id(value: &Value, own: ContentId) -> Option<ContentId> {
-    as_id(value).filter(|id| *id != own)
+/// Parses an id, rejecting the version's own.
+fn other_id(value: &Value, own_id: ContentId) -> Option<ContentId> {
+    as_id(value).filter(|id| *id != own_id)
 }
 
 fn seen(object: &Object) -> Result<Vec<ContentId>, ShapeError> {
@@ -276,24 +277,28 @@ fn flag(object: &Object, name: &str) -> Result<bool, ShapeError> {
 }
 
 fn check_body(object: &Object, deleted: bool) -> Result<(), ShapeError> {
-    let good = if deleted {
+    let is_valid = if deleted {
         let no_content = matches!(object.get("body"), None | Some(Value::Null));
         no_content && object.get("bodyHash").is_none()
     } else {
         object.get("bodyHash").and_then(reference_text).is_some()
     };
-    if good { Ok(()) } else { Err(ShapeError::Body) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(ShapeError::Body)
+    }
 }
 
-fn log(object: &Object, own: ContentId) -> Option<LogPlace> {
+fn log(object: &Object, own_id: ContentId) -> Option<LogPosition> {
     let log = object.get("log")?.as_object()?;
-    let n = log.get("n").and_then(Value::whole_number)?;
+    let n = log.get("n").and_then(Value::as_u64)?;
     let prev = match (n, log.get("prev"), log.len()) {
         (0, None, 1) => None,
-        (1.., Some(prev), 2) => Some(reference(prev).filter(|prev| *prev != own)?),
+        (1.., Some(prev), 2) => Some(reference(prev).filter(|prev| *prev != own_id)?),
         _ => return None,
     };
-    Some(LogPlace { n, prev })
+    Some(LogPosition { n, prev })
 }
 
 fn signature(object: &Object) -> Option<Signature> {

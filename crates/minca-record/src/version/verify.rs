@@ -1,34 +1,33 @@
-//! Steps 1 to 6 of judging a version (02 §9): all that needs nothing but the
-//! version and the space's id, so that any thread can make them and their
-//! outcome never changes.
+//! Stateless validation of a version: steps 1 to 6 of 02 §9. These depend only on the version and
+//! the space id, so they can run on any thread and their result never changes.
 
 use super::{ShapeError, Version};
 use crate::content_id::ContentId;
-use crate::did::{Did, Dids};
+use crate::did::{Did, DidCache};
 use crate::json::{Text, Value};
 use crate::note::{Note, NoteError};
-use crate::record_key::{is_shared_key, owner_of, owner_part};
-use crate::required::{is_access_collection, required_for_account, required_of_version};
+use crate::record_key::{derive_owner_part, is_shared_key, owner_part};
+use crate::requirement::{is_access_collection, required_for_account, required_for_version};
 use crate::rules::has_rules;
 use crate::signature::PublicKey;
 use crate::time::may_be_time;
 
-/// A version that passed [`check`], and whose it is.
+/// A version that passed [`check`], with its author and account.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Checked {
+pub struct VerifiedVersion {
     /// The version.
     pub version: Version,
-    /// The key that signed.
+    /// The signing key.
     pub author: Did,
-    /// The account it speaks for: the note's issuer, or the author itself.
+    /// The account that the author acts for: the note's issuer, or the author itself.
     pub root: Did,
 }
 
-impl Checked {
-    /// A version that passed [`check`] when it was taken in, and was kept since by
-    /// whoever asks: nothing that takes a hash or a signature is checked again.
-    /// `None` for one that can't have passed. `dids` are those read before.
-    pub fn kept(version: Version, dids: &mut Dids) -> Option<Checked> {
+impl VerifiedVersion {
+    /// Rebuilds a version from trusted storage. It must have passed [`check`] on ingest, because
+    /// hashes and signatures are not verified again. Returns `None` if the author or issuer is
+    /// malformed.
+    pub fn from_stored(version: Version, dids: &mut DidCache) -> Option<VerifiedVersion> {
         let author = dids.parse(version.author().as_str()?).ok()?;
         let root = match version.proof() {
             None => author,
@@ -37,7 +36,7 @@ impl Checked {
                 dids.parse(payload.get("iss")?.as_str()?).ok()?
             }
         };
-        Some(Checked {
+        Some(VerifiedVersion {
             version,
             author,
             root,
@@ -45,48 +44,48 @@ impl Checked {
     }
 }
 
-/// Why a copy of a version is refused, for good: the first of steps 1 to 6 of
-/// 02 §9 that fails. Says nothing of other copies with the same id.
+/// Why a copy of a version is permanently refused. Reports the first of steps 1 to 6 of 02 §9 that
+/// failed. Other copies with the same id may still be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// It isn't well-formed.
+pub enum VersionError {
+    /// The version is malformed.
     #[error(transparent)]
     Shape(#[from] ShapeError),
-    /// It is of another space, or of none.
+    /// `space` is missing or names a different space.
     #[error("`space` must be the id of the space it was sent to")]
     WrongSpace,
-    /// It is retained and came without its body.
+    /// The version has `retain` but no body.
     #[error("a version with `retain` must be sent with its body")]
     RetainedStub,
-    /// Its id isn't that of what is signed.
+    /// The id is not the hash of the signed part.
     #[error("`id` must be the content id of the version without `id`, `signature` and `body`")]
     IdMismatch,
-    /// Its author is no key.
+    /// `author` is not a valid key.
     #[error("`author` must be a P-256 did:key")]
     AuthorNotAKey,
-    /// The author didn't sign it.
+    /// The signature does not verify.
     #[error("`signature` is not a valid signature by `author`")]
     SignatureInvalid,
-    /// Its body is another one.
+    /// The body does not match `bodyHash`.
     #[error("`bodyHash` must be the content id of `body`")]
     BodyMismatch,
-    /// Its note doesn't check out.
+    /// The note is invalid.
     #[error(transparent)]
     Note(#[from] NoteError),
-    /// It has a note, and its `createdAt` is not a time.
+    /// The version has a note, and its `createdAt` is not a time.
     #[error("a version with a note must have a valid time in `createdAt`")]
     NoteTime,
-    /// Its note doesn't grant what it does.
+    /// The note does not grant the required permissions.
     #[error(
         "the note must grant /record/write for this space and collection, and also \
          /collection/define for a definition, /access/change for another access change, and \
          /account/write for a change to the account itself"
     )]
     NoteScope,
-    /// It is in its account's own space, and its note doesn't speak for the account as a whole.
+    /// The version is in the account's own space, and its note lacks account-wide authority.
     #[error("a write to an account's own space requires a note that covers the account itself")]
     NotForAccount,
-    /// It is a first version at a key that its account may not use in its collection.
+    /// This is a first version, and its account may not use the record key in this collection.
     #[error(
         "a first version's key must be `<owner>.<name>` with its own account's owner part, or \
          `one:<40 hex digits>`; in `sys.*` it must have neither form"
@@ -94,41 +93,40 @@ pub enum Refusal {
     KeyOwner,
 }
 
-impl Refusal {
-    /// The protocol's word for it (02 §9).
+impl VersionError {
+    /// The protocol's reason code (02 §9).
     pub fn reason(&self) -> &'static str {
         match self {
-            Refusal::Shape(error) => error.reason(),
-            Refusal::WrongSpace => "wrong-space",
-            Refusal::RetainedStub => "retained-stub",
-            Refusal::IdMismatch => "id-mismatch",
-            Refusal::AuthorNotAKey => "author-not-a-key",
-            Refusal::SignatureInvalid => "signature-invalid",
-            Refusal::BodyMismatch => "body-mismatch",
-            Refusal::Note(NoteError::Shape(_)) => "note-shape",
-            Refusal::Note(NoteError::Subject) => "note-subject",
-            Refusal::Note(NoteError::Audience) => "note-audience",
-            Refusal::Note(NoteError::Signature) => "note-signature",
-            Refusal::NoteTime => "note-time",
-            Refusal::NoteScope => "note-scope",
-            Refusal::NotForAccount => "not-allowed",
-            Refusal::KeyOwner => "key-owner",
+            VersionError::Shape(error) => error.reason(),
+            VersionError::WrongSpace => "wrong-space",
+            VersionError::RetainedStub => "retained-stub",
+            VersionError::IdMismatch => "id-mismatch",
+            VersionError::AuthorNotAKey => "author-not-a-key",
+            VersionError::SignatureInvalid => "signature-invalid",
+            VersionError::BodyMismatch => "body-mismatch",
+            VersionError::Note(NoteError::Shape(_)) => "note-shape",
+            VersionError::Note(NoteError::Subject) => "note-subject",
+            VersionError::Note(NoteError::Audience) => "note-audience",
+            VersionError::Note(NoteError::Signature) => "note-signature",
+            VersionError::NoteTime => "note-time",
+            VersionError::NoteScope => "note-scope",
+            VersionError::NotForAccount => "not-allowed",
+            VersionError::KeyOwner => "key-owner",
         }
     }
 }
 
-/// Checks one copy of a version as it arrives in `space`: steps 1 to 6 of
-/// 02 §9, in their order.
+/// Validates one copy of a version received for `space`, running steps 1 to 6 of 02 §9 in order.
 ///
-/// The steps are functions of their own too, for whoever remembers keys, notes
-/// or passes. A pass may be remembered under (id, signature), never under the
-/// id alone; [`check_body`] is made on every copy all the same (02 §3.2, §3.3).
+/// The steps are also exposed individually, for callers that cache keys, notes or results. A
+/// successful result may be cached by (id, signature), but never by id alone, and [`check_body`]
+/// must still run on every copy (02 §3.2, §3.3).
 ///
 /// # Errors
-/// The first step that fails.
-pub fn check(value: Value, space: ContentId) -> Result<Checked, Refusal> {
-    let version = Version::shape(value)?;
-    check_place(&version, space)?;
+/// Returns the first step that failed.
+pub fn check(value: Value, space: ContentId) -> Result<VerifiedVersion, VersionError> {
+    let version = Version::from_json(value)?;
+    check_space_and_form(&version, space)?;
     check_id(&version)?;
     let key = author_key(&version)?;
     check_signature(&version, &key)?;
@@ -136,67 +134,68 @@ pub fn check(value: Value, space: ContentId) -> Result<Checked, Refusal> {
     let author = key.did();
     let root = check_note(&version, &author, space)?;
     check_owner(&version, &root)?;
-    Ok(Checked {
+    Ok(VerifiedVersion {
         version,
         author,
         root,
     })
 }
 
-/// Steps 2 and 3: the version is of this space, and no stub of a version that
-/// travels whole.
+/// Steps 2 and 3: the version belongs to `space` and is not a stub of a retained version.
 ///
 /// # Errors
-/// [`Refusal::WrongSpace`], [`Refusal::RetainedStub`].
-pub fn check_place(version: &Version, space: ContentId) -> Result<(), Refusal> {
+/// [`VersionError::WrongSpace`], [`VersionError::RetainedStub`].
+pub fn check_space_and_form(version: &Version, space: ContentId) -> Result<(), VersionError> {
     if version.space() != Some(space) {
-        return Err(Refusal::WrongSpace);
+        return Err(VersionError::WrongSpace);
     }
     if version.retain() && version.is_stub() {
-        return Err(Refusal::RetainedStub);
+        return Err(VersionError::RetainedStub);
     }
     Ok(())
 }
 
-/// 02 §3.3, 1: the id is that of what is signed.
+/// Checks that the id is the hash of the signed part (02 §3.3, step 1).
 ///
 /// # Errors
-/// [`Refusal::IdMismatch`].
-pub fn check_id(version: &Version) -> Result<(), Refusal> {
+/// [`VersionError::IdMismatch`].
+pub fn check_id(version: &Version) -> Result<(), VersionError> {
     if ContentId::of(version.signed_part()) == version.id() {
         return Ok(());
     }
-    Err(Refusal::IdMismatch)
+    Err(VersionError::IdMismatch)
 }
 
-/// 02 §3.3, 2: the author is a key.
+/// Parses the author's public key (02 §3.3, step 2).
 ///
 /// # Errors
-/// [`Refusal::AuthorNotAKey`].
-pub fn author_key(version: &Version) -> Result<PublicKey, Refusal> {
-    let author = version.author().as_str().ok_or(Refusal::AuthorNotAKey)?;
-    PublicKey::parse_author(author).map_err(|_| Refusal::AuthorNotAKey)
+/// [`VersionError::AuthorNotAKey`].
+pub fn author_key(version: &Version) -> Result<PublicKey, VersionError> {
+    let author = version
+        .author()
+        .as_str()
+        .ok_or(VersionError::AuthorNotAKey)?;
+    PublicKey::parse_author(author).map_err(|_| VersionError::AuthorNotAKey)
 }
 
-/// 02 §3.3, 3: the author signed it. `key` is the author's, as [`author_key`]
-/// or a memory of it gives it.
+/// Verifies the signature (02 §3.3, step 3). `key` must be the result of [`author_key`], possibly
+/// cached.
 ///
 /// # Errors
-/// [`Refusal::SignatureInvalid`].
-pub fn check_signature(version: &Version, key: &PublicKey) -> Result<(), Refusal> {
+/// [`VersionError::SignatureInvalid`].
+pub fn check_signature(version: &Version, key: &PublicKey) -> Result<(), VersionError> {
     if key.verify(version.signed_part(), version.signature()) {
         return Ok(());
     }
-    Err(Refusal::SignatureInvalid)
+    Err(VersionError::SignatureInvalid)
 }
 
-/// 02 §3.3, 4: a body that is there is the one that was signed for. Made on
-/// every copy, whatever is remembered of its signature, which doesn't cover
-/// the body.
+/// Checks that the body, if present, matches `bodyHash` (02 §3.3, step 4). The signature does not
+/// cover the body, so this must run on every copy even if the signature result is cached.
 ///
 /// # Errors
-/// [`Refusal::BodyMismatch`].
-pub fn check_body(version: &Version) -> Result<(), Refusal> {
+/// [`VersionError::BodyMismatch`].
+pub fn check_body(version: &Version) -> Result<(), VersionError> {
     let Some(body) = version.body_canonical().filter(|_| !version.deleted()) else {
         return Ok(());
     };
@@ -205,15 +204,15 @@ pub fn check_body(version: &Version) -> Result<(), Refusal> {
     if claimed == Some(ContentId::of(body)) {
         return Ok(());
     }
-    Err(Refusal::BodyMismatch)
+    Err(VersionError::BodyMismatch)
 }
 
-/// Step 5: the note checks out for `author` and grants what the version does.
-/// Gives the root, which without a note is the author (02 §9.3).
+/// Step 5: verifies the note for `author` and checks its scope. Returns the root account, which is
+/// the author if there is no note (02 §9.3).
 ///
 /// # Errors
-/// [`Refusal::Note`], [`Refusal::NoteTime`], [`Refusal::NoteScope`].
-pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<Did, Refusal> {
+/// [`VersionError::Note`], [`VersionError::NoteTime`], [`VersionError::NoteScope`].
+pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<Did, VersionError> {
     let Some(proof) = version.proof() else {
         return Ok(*author);
     };
@@ -222,51 +221,50 @@ pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<D
     Ok(note.root())
 }
 
-/// The second half of step 5, for a note that is known to check out for the
-/// version's author: `createdAt` is a time (02 §9.3), and the note grants what
-/// the version does (01 §8).
+/// The second half of step 5, for a note already verified for the version's author. Checks that
+/// `createdAt` is a time (02 §9.3) and that the note grants the required permissions (01 §8).
 ///
 /// # Errors
-/// [`Refusal::NoteTime`], [`Refusal::NoteScope`].
-pub fn check_scope(version: &Version, note: &Note, space: ContentId) -> Result<(), Refusal> {
+/// [`VersionError::NoteTime`], [`VersionError::NoteScope`].
+pub fn check_scope(version: &Version, note: &Note, space: ContentId) -> Result<(), VersionError> {
     if !may_be_time(version.created_at()) {
-        return Err(Refusal::NoteTime);
+        return Err(VersionError::NoteTime);
     }
-    match required_of_version(version, &note.root(), &space.to_string()) {
+    match required_for_version(version, &note.root(), &space.to_string()) {
         Ok(required) if required.iter().all(|required| note.grants(required)) => Ok(()),
-        _ => Err(Refusal::NoteScope),
+        _ => Err(VersionError::NoteScope),
     }
 }
 
-/// What is checked beside that in a space which is known to be its account's own, as a host knows
-/// of carry spaces (08 §10.1): the note lets its key write about the account itself (03 §5.2,
-/// step 3). Access changes go by their own rule.
+/// The additional check for a space known to be the account's own, such as a carry space (08
+/// §10.1). The note must grant account-wide writes (03 §5.2, step 3). Access changes are exempt
+/// because they have their own rule.
 ///
 /// # Errors
-/// [`Refusal::NotForAccount`].
-pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), Refusal> {
+/// [`VersionError::NotForAccount`].
+pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), VersionError> {
     if is_access_collection(&Text::from(version.collection()))
         || note.grants(&required_for_account())
     {
         return Ok(());
     }
-    Err(Refusal::NotForAccount)
+    Err(VersionError::NotForAccount)
 }
 
-/// Step 6: a first version's key is shared or owned by `root`; in `sys.*` it
-/// has neither form (02 §4.1).
+/// Step 6: a first version's key must be shared or owned by `root`. In `sys.*` it must be neither
+/// (02 §4.1).
 ///
 /// # Errors
-/// [`Refusal::KeyOwner`].
-pub fn check_owner(version: &Version, root: &Did) -> Result<(), Refusal> {
+/// [`VersionError::KeyOwner`].
+pub fn check_owner(version: &Version, root: &Did) -> Result<(), VersionError> {
     if version.seq() > 0 {
         return Ok(());
     }
     let (owner, is_shared) = (owner_part(version.key()), is_shared_key(version.key()));
     let is_allowed = if has_rules(version.collection()) {
-        is_shared || owner == Some(&owner_of(&root.to_string()))
+        is_shared || owner == Some(&derive_owner_part(&root.to_string()))
     } else {
         !is_shared && owner.is_none()
     };
-    is_allowed.then_some(()).ok_or(Refusal::KeyOwner)
+    is_allowed.then_some(()).ok_or(VersionError::KeyOwner)
 }

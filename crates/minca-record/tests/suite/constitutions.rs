@@ -1,53 +1,53 @@
 //! Constitutions and space ids (03 §1.2).
 
-use crate::support::{id, read, section, string};
+use crate::support::{id, section, string, to_value};
 use minca_record::constitution::{Constitution, ConstitutionError, Visibility};
 use minca_record::json::Value;
 use serde_json::{Value as Case, json};
 
-/// A space as it is handed around, from its constitution and its id.
+/// Builds a space's wire form from its constitution and id.
 fn with_id(constitution: &Case, id: &str) -> Value {
     let mut space = constitution.clone();
     space["id"] = id.into();
-    read(&space)
+    to_value(&space)
 }
 
 #[test]
-fn the_spaces_of_the_records_have_their_ids() {
+fn constitutions_match_the_record_vectors() {
     let cases = section("records.json", "spaces");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 3);
     for case in cases {
         let space = with_id(&case["constitution"], string(case, "id"));
-        let constitution = Constitution::check(space.clone()).expect("a good constitution");
+        let constitution = Constitution::check(space.clone()).expect("a valid constitution");
         assert_eq!(constitution.id(), id(case, "id"));
         assert_eq!(
             constitution.canonical(),
             string(case, "canonical").as_bytes()
         );
-        assert_eq!(Value::from(constitution.as_handed_around()), space);
+        assert_eq!(Value::from(constitution.to_object_with_id()), space);
 
-        let says = &case["constitution"];
-        assert_eq!(constitution.name().as_str(), says["name"].as_str());
-        assert_eq!(constitution.is_private(), says["visibility"] == "private");
+        let source = &case["constitution"];
+        assert_eq!(constitution.name().as_str(), source["name"].as_str());
+        assert_eq!(constitution.is_private(), source["visibility"] == "private");
         assert_eq!(
             constitution.read_key().map(ToString::to_string).as_deref(),
-            says["readKey"].as_str()
+            source["readKey"].as_str()
         );
         assert_eq!(
             constitution.encryption_key_id(),
-            says["encryptionKeyId"].as_str()
+            source["encryptionKeyId"].as_str()
         );
         assert_eq!(
             constitution.succeeds().map(|id| id.to_string()).as_deref(),
-            says["succeeds"].as_str()
+            source["succeeds"].as_str()
         );
         let founders: Vec<&str> = constitution
             .founders()
             .iter()
             .filter_map(|did| did.as_str())
             .collect();
-        let expected: Vec<&str> = says["top"]["founders"]
+        let expected: Vec<&str> = source["top"]["founders"]
             .as_array()
             .map(|list| list.iter().filter_map(Case::as_str).collect())
             .unwrap_or_default();
@@ -57,7 +57,7 @@ fn the_spaces_of_the_records_have_their_ids() {
             .iter()
             .map(|role| &*role.name)
             .collect();
-        let expected: Vec<&str> = says["roles"]
+        let expected: Vec<&str> = source["roles"]
             .as_array()
             .unwrap()
             .iter()
@@ -69,7 +69,7 @@ fn the_spaces_of_the_records_have_their_ids() {
             .iter()
             .map(|role| role.grants.len())
             .sum();
-        let expected: usize = says["roles"]
+        let expected: usize = source["roles"]
             .as_array()
             .unwrap()
             .iter()
@@ -78,13 +78,13 @@ fn the_spaces_of_the_records_have_their_ids() {
         assert_eq!(grants, expected);
         assert_eq!(
             constitution.assigned().len(),
-            says["assigned"].as_object().map_or(0, |all| all.len())
+            source["assigned"].as_object().map_or(0, |all| all.len())
         );
     }
 }
 
 #[test]
-fn the_spaces_of_the_network_have_their_ids() {
+fn constitutions_match_the_network_vectors() {
     let spaces = section("network.json", "spaces");
     for (name, visibility) in [
         ("public", Visibility::Public),
@@ -92,25 +92,25 @@ fn the_spaces_of_the_network_have_their_ids() {
     ] {
         let case = &spaces[name];
         let space = with_id(&case["constitution"], string(case, "id"));
-        let constitution = Constitution::check(space).expect("a good constitution");
+        let constitution = Constitution::check(space).expect("a valid constitution");
         assert_eq!(constitution.visibility(), visibility);
         assert_eq!(constitution.first_keys().is_some(), name == "private");
     }
 }
 
 #[test]
-fn constitutions_are_good_bad_or_not_judged() {
+fn constitution_verdicts_match_the_access_vectors() {
     let cases = section("access.json", "constitutions");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 99);
     for case in cases {
-        let (is, why) = match Constitution::check(read(&case["space"])) {
+        let (verdict, reason) = match Constitution::check(to_value(&case["space"])) {
             Ok(_) => ("good", None),
             Err(error @ ConstitutionError::NotJudged(_)) => ("not-judged", Some(error.reason())),
             Err(error @ ConstitutionError::Refused(_)) => ("bad", Some(error.reason())),
         };
         assert_eq!(
-            (is, why),
+            (verdict, reason),
             (string(case, "is"), case["why"].as_str()),
             "{}",
             case["name"]
@@ -119,20 +119,21 @@ fn constitutions_are_good_bad_or_not_judged() {
 }
 
 #[test]
-fn what_is_no_object_is_no_space() {
+fn non_object_is_rejected() {
     for value in [Value::Null, Value::from("x"), Value::from(vec![])] {
         let error = Constitution::check(value).unwrap_err();
         assert_eq!(error.reason(), "not-object");
     }
 }
 
-/// Why the chess club with these members set is no good, its id made to fit.
-fn reason(changes: &[(&str, Case)]) -> Option<&'static str> {
+/// Applies `changes` to the first vector constitution, recomputes its id and returns the rejection
+/// reason, if any.
+fn rejection_reason(changes: &[(&str, Case)]) -> Option<&'static str> {
     let mut space = section("records.json", "spaces")[0]["constitution"].clone();
     for (name, value) in changes {
         space[*name] = value.clone();
     }
-    let id = minca_record::content_id::ContentId::of(&read(&space).canonical());
+    let id = minca_record::content_id::ContentId::of(&to_value(&space).canonical());
     let checked = Constitution::check(with_id(&space, &id.to_string()));
     checked.err().map(|error| error.reason())
 }
@@ -152,7 +153,7 @@ fn accounts(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
+fn limits_are_enforced_at_their_boundaries() {
     let role = |name: &str, value: Case| {
         let mut role = json!({"name": "own", "grants": []});
         role[name] = value;
@@ -200,9 +201,13 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
         ("nonce", "A".repeat(16).into(), "A".repeat(17).into()),
     ];
     for (name, inside, outside) in limits {
-        assert_eq!(reason(&[(name, inside.clone())]), None, "{name} {inside}");
         assert_eq!(
-            reason(&[(name, outside.clone())]),
+            rejection_reason(&[(name, inside.clone())]),
+            None,
+            "{name} {inside}"
+        );
+        assert_eq!(
+            rejection_reason(&[(name, outside.clone())]),
             Some(name),
             "{name} {outside}"
         );
@@ -210,13 +215,13 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
 }
 
 #[test]
-fn up_to_64_accounts_are_assigned_up_to_16_roles_each() {
+fn assignments_are_limited_to_64_accounts_and_16_roles() {
     let assigned = |accounts_count: usize, roles_count: usize| {
         let all: serde_json::Map<String, Case> = accounts(accounts_count)
             .into_iter()
             .map(|did| (did, names(roles_count)))
             .collect();
-        reason(&[("roles", roles(64)), ("assigned", all.into())])
+        rejection_reason(&[("roles", roles(64)), ("assigned", all.into())])
     };
     assert_eq!(assigned(64, 16), None);
     assert_eq!(assigned(1, 1), None);
@@ -227,16 +232,16 @@ fn up_to_64_accounts_are_assigned_up_to_16_roles_each() {
 }
 
 #[test]
-fn a_lone_surrogate_in_a_constitution_is_hashed_and_kept() {
+fn lone_surrogate_is_hashed_and_preserved() {
     let mut space = section("records.json", "spaces")[0]["constitution"].clone();
     space["name"] = "NAME".into();
     let text = serde_json::to_string(&space)
         .unwrap()
         .replace("NAME", r"\ud800");
-    let mut space = minca_record::json::read(text.as_bytes(), 64).unwrap();
+    let mut space = minca_record::json::from_slice(text.as_bytes(), 64).unwrap();
     let id = minca_record::content_id::ContentId::of(&space.canonical());
     space.as_object_mut().unwrap().insert("id", id.to_string());
-    let constitution = Constitution::check(space.clone()).expect("a good constitution");
+    let constitution = Constitution::check(space.clone()).expect("a valid constitution");
     assert_eq!(constitution.name().as_str(), None);
-    assert_eq!(Value::from(constitution.as_handed_around()), space);
+    assert_eq!(Value::from(constitution.to_object_with_id()), space);
 }

@@ -1,7 +1,7 @@
-//! Definitions, the keys `onePer` derives, and topics (02 §6–§8).
+//! Definitions, `onePer` keys and topics (02 §6–§8).
 
-use crate::support::{id, list, read, section, string};
-use minca_record::definition::{Rules, read_definition};
+use crate::support::{id, list, section, string, to_value};
+use minca_record::definition::{Rules, parse_definition};
 use minca_record::derive::SpaceKey;
 use minca_record::hex;
 use minca_record::json::Value;
@@ -11,43 +11,46 @@ use minca_record::topics::{TagKey, Topic, tags};
 use serde_json::Value as Case;
 
 #[test]
-fn definitions_are_valid_or_count_as_none() {
+fn definition_validity_matches_the_vectors() {
     let cases = section("records.json", "definitions");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 34);
     for case in cases {
-        let read = read_definition(string(case, "key"), &read(&case["body"]));
-        assert_eq!(read.is_ok(), case["valid"] == true, "{}", case["name"]);
-        let reason = read.err().map(|error| error.reason());
+        let parsed = parse_definition(string(case, "key"), &to_value(&case["body"]));
+        assert_eq!(parsed.is_ok(), case["valid"] == true, "{}", case["name"]);
+        let reason = parsed.err().map(|error| error.reason());
         assert_eq!(reason, case["reason"].as_str(), "{}", case["name"]);
     }
 }
 
-fn links_of(list: &Value) -> Vec<Link<'_>> {
+fn parse_links(list: &Value) -> Vec<Link<'_>> {
     let links = list.as_array().unwrap().iter();
     links
-        .map(|link| Link::read(link).expect("a link"))
+        .map(|link| Link::from_json(link).expect("a link"))
         .collect()
 }
 
-fn key_of(hex: &str) -> SpaceKey {
+fn parse_space_key(hex: &str) -> SpaceKey {
     SpaceKey::new(hex::decode_exact(hex).expect("32 bytes"))
 }
 
 #[test]
-fn one_per_derives_the_key_of_a_record() {
+fn one_per_keys_match_the_vectors() {
     let cases = section("records.json", "onePer");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 11);
     for case in cases {
         let rules = Case::from_iter([("onePer", case["onePer"].clone())]);
-        let parts = Rules::read(&read(&rules)).unwrap().one_per.unwrap();
+        let parts = Rules::from_json(&to_value(&rules))
+            .unwrap()
+            .one_per
+            .unwrap();
         let key = match case["firstSpaceKey"].as_str() {
-            None => OnePerKey::of_public_space(id(case, "space")),
-            Some(first) => OnePerKey::of_first_space_key(&key_of(first)),
+            None => OnePerKey::for_public_space(id(case, "space")),
+            Some(first) => OnePerKey::from_first_space_key(&parse_space_key(first)),
         };
-        let (body, links) = (read(&case["body"]), read(&case["links"]));
-        let links = links_of(&links);
+        let (body, links) = (to_value(&case["body"]), to_value(&case["links"]));
+        let links = parse_links(&links);
         let derived = derived_key(
             &key,
             string(case, "collection"),
@@ -61,12 +64,12 @@ fn one_per_derives_the_key_of_a_record() {
 }
 
 #[test]
-fn topics_give_blind_tags() {
+fn tags_match_the_vectors() {
     let topics = section("records.json", "topics");
     let (public, private) = (&topics["public"], &topics["private"]);
-    let public_key = TagKey::of_public_space(id(public, "space"));
+    let public_key = TagKey::for_public_space(id(public, "space"));
     assert_eq!(hex::encode(public_key.as_bytes()), string(public, "tagKey"));
-    let private_key = TagKey::of_space_key(&key_of(string(private, "spaceKey")));
+    let private_key = TagKey::from_space_key(&parse_space_key(string(private, "spaceKey")));
     assert_eq!(
         hex::encode(private_key.as_bytes()),
         string(private, "tagKey")
@@ -79,8 +82,8 @@ fn topics_give_blind_tags() {
             .iter()
             .map(|topic| Topic::parse(topic.as_str().unwrap()).expect("a topic"))
             .collect();
-        let (body, links) = (read(&case["body"]), read(&case["links"]));
-        let links = links_of(&links);
+        let (body, links) = (to_value(&case["body"]), to_value(&case["links"]));
+        let links = parse_links(&links);
         for (key, expected) in [(&public_key, "publicTags"), (&private_key, "privateTags")] {
             let collection = string(case, "collection");
             let tags = tags(key, collection, &topics, &body, &links);
@@ -94,7 +97,7 @@ fn topics_give_blind_tags() {
 }
 
 #[test]
-fn topics_are_short_paths_or_roles() {
+fn topic_must_be_a_short_path_or_a_link_role() {
     let part = "a".repeat(64);
     for good in [
         "a",

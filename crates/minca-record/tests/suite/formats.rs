@@ -1,18 +1,18 @@
 //! Record keys, times, files, file names, store keys and segments (02 §4.1, §11, §12; 05 §10, §14.2,
 //! §16).
 
-use crate::support::{list, read, section, string};
+use crate::support::{list, section, string, to_value};
 use minca_record::file_name::{decode_file_name, encode_file_name};
 use minca_record::files::ChunkList;
 use minca_record::record_key::{is_record_key, is_shared_key, owner_part};
-use minca_record::segment::{SegmentName, SegmentWriter, read_segment};
+use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::time::item_timestamp;
 use minca_record::version::Version;
 use minca_record::{hex, store_key};
 use serde_json::Value;
 
 #[test]
-fn record_keys_and_their_owners() {
+fn record_keys_and_owner_parts_match_the_vectors() {
     let cases = section("records.json", "recordKeys");
     let (valid, invalid) = (list(&cases, "valid"), list(&cases, "invalid"));
     let owner = list(&cases, "owner");
@@ -31,7 +31,7 @@ fn record_keys_and_their_owners() {
 }
 
 #[test]
-fn created_at_gives_the_timestamp_of_an_item() {
+fn item_timestamps_match_the_vectors() {
     let cases = section("records.json", "createdAt");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 26);
@@ -54,7 +54,7 @@ fn file_names_are_percent_encoded_in_upper_case() {
 }
 
 #[test]
-fn store_entries_have_their_keys() {
+fn store_keys_match_the_vectors() {
     let cases = section("records.json", "entries");
     assert_eq!(cases.as_object().unwrap().len(), 3);
     let versions = section("records.json", "versions");
@@ -64,7 +64,7 @@ fn store_entries_have_their_keys() {
             .unwrap()
             .iter()
             .find(|case| case["name"] == name);
-        Version::shape(read(&case.unwrap()["version"])).unwrap()
+        Version::from_json(to_value(&case.unwrap()["version"])).unwrap()
     };
     let first = named("first");
     let timestamp = first.item().0;
@@ -73,7 +73,7 @@ fn store_entries_have_their_keys() {
     let odd = &cases["itemOddCollection"];
     let item = store_key::item(string(odd, "collection"), timestamp, first.id());
     assert_eq!(item, string(odd, "key"));
-    // The version it names is not in the file; its key is the first version's.
+    // This entry's version is not in the vector file, but it has the same record key as `first`.
     let expected = string(&cases, "history");
     let (_, id) = expected.rsplit_once('/').unwrap();
     let history = store_key::history(first.key(), 0, id.parse().unwrap());
@@ -83,21 +83,21 @@ fn store_entries_have_their_keys() {
 }
 
 #[test]
-fn segments_have_their_bytes_and_names() {
+fn segment_bytes_and_names_match_the_vectors() {
     let cases = section("records.json", "segments");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 3);
     for case in cases {
         let text = string(case, "text");
         let counter = case["counter"].as_u64().unwrap();
-        let name = SegmentName::of(counter, text.as_bytes());
+        let name = SegmentName::new(counter, text.as_bytes());
         assert_eq!(name.to_string(), string(case, "name"));
-        let read_name = SegmentName::parse(string(case, "name")).unwrap();
-        assert_eq!(read_name, name);
-        assert!(read_name.is_of(text.as_bytes()));
-        assert!(!read_name.is_of(&text.as_bytes()[1..]));
+        let parsed_name = SegmentName::parse(string(case, "name")).unwrap();
+        assert_eq!(parsed_name, name);
+        assert!(parsed_name.matches(text.as_bytes()));
+        assert!(!parsed_name.matches(&text.as_bytes()[1..]));
 
-        let versions = read_segment(text.as_bytes());
+        let versions = segment_versions(text.as_bytes());
         let parsed: Value = serde_json::from_str(text).unwrap();
         assert_eq!(versions.len(), list(&parsed, "versions").len());
         let mut writer = SegmentWriter::new();
@@ -111,19 +111,19 @@ fn segments_have_their_bytes_and_names() {
 }
 
 #[test]
-fn what_is_no_segment_holds_nothing() {
+fn invalid_segment_yields_no_versions() {
     let cases = section("records.json", "segmentsHoldingNothing");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 6);
     for case in cases {
-        assert!(read_segment(case.as_str().unwrap().as_bytes()).is_empty());
+        assert!(segment_versions(case.as_str().unwrap().as_bytes()).is_empty());
     }
     let mixed = br#"{"v":8,"versions":[null,7,{},{"id":7},{"id":"x"},"x"],"more":1}"#;
-    assert_eq!(read_segment(mixed).len(), 1);
+    assert_eq!(segment_versions(mixed).len(), 1);
 }
 
 #[test]
-fn names_of_other_files_are_no_names_of_segments() {
+fn invalid_segment_names_are_rejected() {
     for name in [
         "000001-10773071eecc244b.tmp",
         "000001-10773071EECC244B.seg",
@@ -144,7 +144,7 @@ fn names_of_other_files_are_no_names_of_segments() {
 }
 
 #[test]
-fn files_have_their_ids() {
+fn file_ids_match_the_vectors() {
     let files = section("records.json", "files");
     let cases = list(&files, "ids");
     assert_eq!((files.as_object().unwrap().len(), cases.len()), (2, 4));
@@ -158,7 +158,7 @@ fn files_have_their_ids() {
             other => panic!("unknown bytes {other}"),
         };
         assert_eq!(stored.len(), count);
-        let chunks = ChunkList::of_file(&stored).unwrap();
+        let chunks = ChunkList::from_file(&stored).unwrap();
         assert_eq!(Some(chunks.chunk_count()), case["chunks"].as_u64());
         assert_eq!(hex::encode(chunks.as_bytes()), string(case, "list"));
         assert_eq!(chunks.id().to_string(), string(case, "id"));
@@ -166,7 +166,7 @@ fn files_have_their_ids() {
 }
 
 #[test]
-fn versions_name_the_files_every_peer_takes() {
+fn file_refs_match_the_vectors() {
     let files = section("records.json", "files");
     let cases = list(&files, "taken");
     assert_eq!(cases.len(), 8);
@@ -181,8 +181,8 @@ fn versions_name_the_files_every_peer_takes() {
             object.remove("body");
             object.remove("bodyHash");
         }
-        let version = Version::shape(read(&version)).unwrap();
-        let taken: Vec<(String, u64)> = minca_record::files::named_files(&version)
+        let version = Version::from_json(to_value(&version)).unwrap();
+        let refs: Vec<(String, u64)> = minca_record::files::file_refs(&version)
             .iter()
             .map(|file| (file.id.to_string(), file.size))
             .collect();
@@ -195,6 +195,6 @@ fn versions_name_the_files_every_peer_takes() {
                 )
             })
             .collect();
-        assert_eq!(taken, expected, "{case}");
+        assert_eq!(refs, expected, "{case}");
     }
 }

@@ -1,6 +1,6 @@
-//! Every section of `identity.json` has a test.
+//! Checks that every section of `identity.json` has a test.
 
-/// Each section, and the file of the tests that read it.
+/// Each section and the source of the test file that reads it.
 const COVERED: [(&str, &str); 17] = [
     ("base64url", include_str!("keys.rs")),
     ("canonical", include_str!("json.rs")),
@@ -22,7 +22,7 @@ const COVERED: [(&str, &str); 17] = [
 ];
 
 #[test]
-fn every_section_is_read_by_a_test() {
+fn every_identity_section_has_a_test() {
     let file = crate::support::vectors("identity.json");
     for name in file
         .as_object()
@@ -35,7 +35,7 @@ fn every_section_is_read_by_a_test() {
         };
         assert!(
             tests.contains(&format!(r#"section("identity.json", "{name}")"#)),
-            "{name} is not read where it should be"
+            "{name} is not read by the listed test file"
         );
     }
     assert_eq!(COVERED.len(), file.as_object().unwrap().len() - 1);

@@ -1,21 +1,23 @@
-//! 02 §1 against the vectors, other readers and writers, and its own laws.
+//! Tests JSON parsing and canonicalization (02 §1) with vectors, properties and a comparison
+//! against `serde_json`.
 
 use crate::support::{section, string};
 use minca_record::json::{
-    self, GREATEST_DEPTH, MESSAGE_DEPTH, MOST_AT_ONCE, Object, ReadErrorKind, Text, Value,
+    self, JsonErrorKind, MAX_MESSAGE_DEPTH, MAX_OPEN_ITEMS, MAX_PARSE_DEPTH, Object, Text, Value,
 };
 use proptest::prelude::*;
 
-fn read(text: &str) -> Value {
-    json::read(text.as_bytes(), MESSAGE_DEPTH).unwrap_or_else(|error| panic!("{error} in {text}"))
+fn parse(text: &str) -> Value {
+    json::from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH)
+        .unwrap_or_else(|error| panic!("{error} in {text}"))
 }
 
 fn canonical(text: &str) -> String {
-    String::from_utf8(read(text).canonical()).expect("a canonical form is UTF-8")
+    String::from_utf8(parse(text).canonical()).expect("a canonical form is UTF-8")
 }
 
 #[test]
-fn canonical_forms_are_the_vectors() {
+fn canonical_forms_match_the_record_vectors() {
     let cases = section("records.json", "canonicalJson");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 20);
@@ -32,7 +34,7 @@ fn canonical_forms_are_the_vectors() {
 }
 
 #[test]
-fn canonical_forms_are_the_vectors_of_identity() {
+fn canonical_forms_match_the_identity_vectors() {
     let cases = section("identity.json", "canonical");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 6);
@@ -45,13 +47,14 @@ fn canonical_forms_are_the_vectors_of_identity() {
 }
 
 #[test]
-fn texts_that_are_no_json_are_refused() {
+fn invalid_json_is_rejected() {
     let cases = section("records.json", "notJson");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 11);
     for case in cases {
-        let error = json::read(string(case, "json").as_bytes(), MESSAGE_DEPTH).unwrap_err();
-        let overflow = error.kind == ReadErrorKind::NumberOverflow;
+        let error =
+            json::from_slice(string(case, "json").as_bytes(), MAX_MESSAGE_DEPTH).unwrap_err();
+        let overflow = error.kind == JsonErrorKind::NumberOverflow;
         assert_eq!(
             overflow,
             string(case, "reason") == "number-overflow",
@@ -61,13 +64,13 @@ fn texts_that_are_no_json_are_refused() {
 }
 
 #[test]
-fn numbers_are_read_and_written_as_the_vectors_say() {
+fn numbers_match_the_vectors() {
     let cases = section("records.json", "numbers");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 67);
     for case in cases {
         let bits = u64::from_str_radix(string(case, "binary64"), 16).unwrap();
-        let value = read(string(case, "json"));
+        let value = parse(string(case, "json"));
         assert_eq!(value, Value::Number(f64::from_bits(bits)), "{case}");
         assert_eq!(value.as_f64().unwrap().to_bits(), bits, "{case}");
         assert_eq!(
@@ -78,31 +81,31 @@ fn numbers_are_read_and_written_as_the_vectors_say() {
 }
 
 #[test]
-fn a_tie_between_two_shortest_forms_goes_to_the_even_digit() {
+fn shortest_form_ties_round_to_even() {
     assert_eq!(canonical("187193646132940.125"), "187193646132940.12");
 }
 
 #[test]
-fn an_error_says_what_and_where() {
-    let cases: [(&[u8], ReadErrorKind, usize); 24] = [
-        (b"", ReadErrorKind::End, 0),
-        (b" \t\r\n", ReadErrorKind::End, 4),
-        (b"[1", ReadErrorKind::End, 2),
-        (b"\"ab", ReadErrorKind::End, 3),
-        (b"\"a\\", ReadErrorKind::End, 3),
-        (b"\"\\u00", ReadErrorKind::End, 5),
-        (b"-", ReadErrorKind::End, 1),
-        (b"1.", ReadErrorKind::End, 2),
-        (b"1e+", ReadErrorKind::End, 3),
-        (b"tru", ReadErrorKind::End, 3),
-        (b"1 2", ReadErrorKind::Trailing, 2),
-        (b"01", ReadErrorKind::Trailing, 1),
-        (b"[1e400]", ReadErrorKind::NumberOverflow, 1),
-        (b"\"a\xff\"", ReadErrorKind::NotUtf8, 2),
-        (b"\"\xed\xa0\x80\"", ReadErrorKind::NotUtf8, 1),
+fn errors_report_kind_and_offset() {
+    let cases: [(&[u8], JsonErrorKind, usize); 24] = [
+        (b"", JsonErrorKind::UnexpectedEnd, 0),
+        (b" \t\r\n", JsonErrorKind::UnexpectedEnd, 4),
+        (b"[1", JsonErrorKind::UnexpectedEnd, 2),
+        (b"\"ab", JsonErrorKind::UnexpectedEnd, 3),
+        (b"\"a\\", JsonErrorKind::UnexpectedEnd, 3),
+        (b"\"\\u00", JsonErrorKind::UnexpectedEnd, 5),
+        (b"-", JsonErrorKind::UnexpectedEnd, 1),
+        (b"1.", JsonErrorKind::UnexpectedEnd, 2),
+        (b"1e+", JsonErrorKind::UnexpectedEnd, 3),
+        (b"tru", JsonErrorKind::UnexpectedEnd, 3),
+        (b"1 2", JsonErrorKind::Trailing, 2),
+        (b"01", JsonErrorKind::Trailing, 1),
+        (b"[1e400]", JsonErrorKind::NumberOverflow, 1),
+        (b"\"a\xff\"", JsonErrorKind::NotUtf8, 2),
+        (b"\"\xed\xa0\x80\"", JsonErrorKind::NotUtf8, 1),
         (
             b"\xef\xbb\xbf1",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "a value",
                 found: 0xEF,
             },
@@ -110,7 +113,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"\x0c1",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "a value",
                 found: 0x0C,
             },
@@ -118,7 +121,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"[1,]",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "a value",
                 found: b']',
             },
@@ -126,7 +129,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"+1",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "a value",
                 found: b'+',
             },
@@ -134,7 +137,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"trux",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "true",
                 found: b'x',
             },
@@ -142,7 +145,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"[1 2]",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "',' or ']'",
                 found: b'2',
             },
@@ -150,7 +153,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"{\"a\":1 2}",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "',' or '}'",
                 found: b'2',
             },
@@ -158,7 +161,7 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"{\"a\" 1}",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "':'",
                 found: b'1',
             },
@@ -166,18 +169,18 @@ fn an_error_says_what_and_where() {
         ),
         (
             b"\"\\u00g0\"",
-            ReadErrorKind::Unexpected {
+            JsonErrorKind::Unexpected {
                 expected: "a hex digit",
                 found: b'g',
             },
             5,
         ),
     ];
-    for (text, kind, at) in cases {
-        let error = json::read(text, MESSAGE_DEPTH).unwrap_err();
+    for (text, kind, offset) in cases {
+        let error = json::from_slice(text, MAX_MESSAGE_DEPTH).unwrap_err();
         assert_eq!(
-            (error.kind, error.at),
-            (kind, at),
+            (error.kind, error.offset),
+            (kind, offset),
             "{}",
             String::from_utf8_lossy(text)
         );
@@ -196,44 +199,48 @@ fn an_error_says_what_and_where() {
         "{\"a\":1",
     ] {
         assert!(
-            json::read(text.as_bytes(), MESSAGE_DEPTH).is_err(),
+            json::from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH).is_err(),
             "{text}"
         );
     }
 }
 
 #[test]
-fn depth_is_taken_up_to_the_limit_and_no_deeper() {
+fn depth_limit_is_enforced() {
     let nested = |depth: usize| [vec![b'['; depth], vec![b']'; depth]].concat();
     let in_objects =
         |depth: usize| [br#"{"a":"#.repeat(depth), b"1".to_vec(), vec![b'}'; depth]].concat();
     for build in [&nested as &dyn Fn(usize) -> Vec<u8>, &in_objects] {
-        for allowed in [0, 1, 5, MESSAGE_DEPTH] {
+        for allowed in [0, 1, 5, MAX_MESSAGE_DEPTH] {
             if allowed > 0 {
                 assert_eq!(
-                    json::read(&build(allowed), allowed).unwrap().depth(),
+                    json::from_slice(&build(allowed), allowed).unwrap().depth(),
                     allowed
                 );
             }
-            let error = json::read(&build(allowed + 1), allowed).unwrap_err();
-            assert_eq!(error.kind, ReadErrorKind::TooDeep { allowed });
+            let error = json::from_slice(&build(allowed + 1), allowed).unwrap_err();
+            assert_eq!(error.kind, JsonErrorKind::TooDeep { allowed });
         }
-        let deepest = json::read(&build(GREATEST_DEPTH), usize::MAX).unwrap();
+        let deepest = json::from_slice(&build(MAX_PARSE_DEPTH), usize::MAX).unwrap();
         assert_eq!(deepest.clone(), deepest);
-        assert!(json::read(&build(GREATEST_DEPTH + 1), usize::MAX).is_err());
-        assert!(json::read(&build(1_000_000), usize::MAX).is_err());
+        assert!(json::from_slice(&build(MAX_PARSE_DEPTH + 1), usize::MAX).is_err());
+        assert!(json::from_slice(&build(1_000_000), usize::MAX).is_err());
     }
-    assert_eq!(json::read(b"1", 0), Ok(Value::Number(1.0)));
+    assert_eq!(json::from_slice(b"1", 0), Ok(Value::Number(1.0)));
 }
 
 #[test]
-fn open_arrays_are_bounded_above_what_a_version_can_hold() {
-    let error = |text: String| json::read(text.as_bytes(), 2).err().map(|error| error.kind);
-    let half = "0,".repeat(MOST_AT_ONCE / 2);
-    let allowed = MOST_AT_ONCE;
+fn open_item_limit_is_enforced_and_fits_the_largest_version() {
+    let error = |text: String| {
+        json::from_slice(text.as_bytes(), 2)
+            .err()
+            .map(|error| error.kind)
+    };
+    let half = "0,".repeat(MAX_OPEN_ITEMS / 2);
+    let allowed = MAX_OPEN_ITEMS;
     assert_eq!(
         error(format!("[{half}[{half}0]]")),
-        Some(ReadErrorKind::TooMany { allowed })
+        Some(JsonErrorKind::TooMany { allowed })
     );
     // A closed array counts as one element.
     let densest = "0,".repeat(minca_record::version::MAX_VERSION_BYTES / 2);
@@ -255,14 +262,14 @@ fn values_are_counted_outside_strings_only() {
 }
 
 #[test]
-fn a_million_unfinished_arrays_and_names_are_refused() {
-    assert!(json::read(&vec![b'['; 1_000_000], MESSAGE_DEPTH).is_err());
-    assert!(json::read(&br#"{"":"#.repeat(1_000_000), MESSAGE_DEPTH).is_err());
+fn a_million_unclosed_containers_are_rejected() {
+    assert!(json::from_slice(&vec![b'['; 1_000_000], MAX_MESSAGE_DEPTH).is_err());
+    assert!(json::from_slice(&br#"{"":"#.repeat(1_000_000), MAX_MESSAGE_DEPTH).is_err());
 }
 
 #[test]
-fn the_signed_part_leaves_out_what_is_named_at_the_top_only() {
-    let value = read(r#"{"id":1,"b":{"id":2},"signature":3,"a":4,"body":5}"#);
+fn only_top_level_members_are_omitted() {
+    let value = parse(r#"{"id":1,"b":{"id":2},"signature":3,"a":4,"body":5}"#);
     let object = value.as_object().unwrap();
     let mut out = b">".to_vec();
     object.write_canonical_without(&["id", "signature", "body"], &mut out);
@@ -272,8 +279,9 @@ fn the_signed_part_leaves_out_what_is_named_at_the_top_only() {
     assert_eq!(out, b"{}");
 }
 
-/// 02 §1's rule for numbers, word for word, over the shortest digits another library finds.
-fn number_by_the_text(value: f64) -> String {
+/// A literal implementation of the number format of 02 §1, using the shortest digits from
+/// `serde_json`.
+fn reference_number(value: f64) -> String {
     if value == 0.0 {
         return "0".into();
     }
@@ -281,10 +289,10 @@ fn number_by_the_text(value: f64) -> String {
     let (mantissa, exponent) = shortest.split_once('e').unwrap_or((&shortest, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let all = format!("{whole}{fraction}");
-    let without_zeros_before = all.trim_start_matches('0');
-    let zeros_before = all.len() - without_zeros_before.len();
-    let digits = without_zeros_before.trim_end_matches('0');
-    let n = whole.len() as i32 - zeros_before as i32 + exponent.parse::<i32>().unwrap();
+    let trimmed = all.trim_start_matches('0');
+    let leading_zeros = all.len() - trimmed.len();
+    let digits = trimmed.trim_end_matches('0');
+    let n = whole.len() as i32 - leading_zeros as i32 + exponent.parse::<i32>().unwrap();
     let k = digits.len() as i32;
     let form = if k <= n && n <= 21 {
         format!("{digits}{}", "0".repeat((n - k) as usize))
@@ -354,8 +362,8 @@ fn values() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Values as another library has them: no lone surrogates.
-fn foreign_values() -> impl Strategy<Value = serde_json::Value> {
+/// `serde_json` values, which cannot contain lone surrogates.
+fn serde_values() -> impl Strategy<Value = serde_json::Value> {
     let scalar = prop_oneof![
         Just(serde_json::Value::Null),
         any::<bool>().prop_map(serde_json::Value::from),
@@ -392,8 +400,8 @@ fn same(ours: &Value, theirs: &serde_json::Value) -> bool {
     }
 }
 
-/// A text of the value as no tidy writer makes it: members turned round, white space, escapes.
-fn untidy(value: &Value, out: &mut String) {
+/// Serializes `value` non-canonically, with reversed members, extra whitespace and escapes.
+fn write_noncanonical(value: &Value, out: &mut String) {
     let text = |text: &Text, out: &mut String| {
         out.push('"');
         for unit in text.utf16_units() {
@@ -405,19 +413,19 @@ fn untidy(value: &Value, out: &mut String) {
         Value::String(string) => text(string, out),
         Value::Array(elements) => {
             out.push_str("[ ");
-            for (place, element) in elements.iter().enumerate() {
-                out.push_str(if place > 0 { "\t,\r" } else { "" });
-                untidy(element, out);
+            for (index, element) in elements.iter().enumerate() {
+                out.push_str(if index > 0 { "\t,\r" } else { "" });
+                write_noncanonical(element, out);
             }
             out.push_str("\n]");
         }
         Value::Object(object) => {
             out.push('{');
-            for (place, (name, value)) in object.iter().rev().enumerate() {
-                out.push_str(if place > 0 { " , " } else { "" });
+            for (index, (name, value)) in object.iter().rev().enumerate() {
+                out.push_str(if index > 0 { " , " } else { "" });
                 text(name, out);
                 out.push_str(" : ");
-                untidy(value, out);
+                write_noncanonical(value, out);
             }
             out.push_str(" } ");
         }
@@ -427,68 +435,68 @@ fn untidy(value: &Value, out: &mut String) {
 
 proptest! {
     #[test]
-    fn reading_the_canonical_form_gives_the_value_back(value in values()) {
+    fn canonical_form_round_trips(value in values()) {
         let form = value.canonical();
-        let back = json::read(&form, MESSAGE_DEPTH).unwrap();
-        prop_assert_eq!(&back, &value);
-        prop_assert_eq!(back.canonical(), form);
+        let reparsed = json::from_slice(&form, MAX_MESSAGE_DEPTH).unwrap();
+        prop_assert_eq!(&reparsed, &value);
+        prop_assert_eq!(reparsed.canonical(), form);
     }
 
     #[test]
-    fn how_it_was_written_does_not_matter(value in values()) {
+    fn formatting_does_not_affect_the_canonical_form(value in values()) {
         let mut text = String::new();
-        untidy(&value, &mut text);
-        prop_assert_eq!(read(&text).canonical(), value.canonical());
+        write_noncanonical(&value, &mut text);
+        prop_assert_eq!(parse(&text).canonical(), value.canonical());
     }
 
     #[test]
-    fn values_are_equal_exactly_when_their_forms_are(a in values(), b in values()) {
+    fn value_equality_matches_canonical_equality(a in values(), b in values()) {
         prop_assert_eq!(a == b, a.canonical() == b.canonical());
     }
 
     #[test]
-    fn another_writers_text_reads_as_its_value(theirs in foreign_values()) {
+    fn serde_json_output_parses_to_the_same_value(theirs in serde_values()) {
         for text in [serde_json::to_vec(&theirs).unwrap(), serde_json::to_vec_pretty(&theirs).unwrap()] {
-            let ours = json::read(&text, MESSAGE_DEPTH).unwrap();
+            let ours = json::from_slice(&text, MAX_MESSAGE_DEPTH).unwrap();
             prop_assert!(same(&ours, &theirs), "{} read as {:?}", theirs, ours);
         }
     }
 
     #[test]
-    fn another_reader_takes_the_canonical_form(theirs in foreign_values()) {
-        let ours = json::read(theirs.to_string().as_bytes(), MESSAGE_DEPTH).unwrap();
-        let back: serde_json::Value = serde_json::from_slice(&ours.canonical()).unwrap();
-        prop_assert!(same(&ours, &back), "{} written as {}", theirs, back);
+    fn serde_json_parses_the_canonical_form(theirs in serde_values()) {
+        let ours = json::from_slice(theirs.to_string().as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+        let reparsed: serde_json::Value = serde_json::from_slice(&ours.canonical()).unwrap();
+        prop_assert!(same(&ours, &reparsed), "{} written as {}", theirs, reparsed);
     }
 
     #[test]
-    fn numbers_are_written_as_the_text_says(number in numbers()) {
-        prop_assert_eq!(String::from_utf8(Value::Number(number).canonical()).unwrap(), number_by_the_text(number));
+    fn number_formatting_matches_the_specification(number in numbers()) {
+        prop_assert_eq!(String::from_utf8(Value::Number(number).canonical()).unwrap(), reference_number(number));
     }
 
     #[test]
-    fn numbers_are_read_as_the_standard_library_rounds_them(text in "-?(0|[1-9][0-9]{0,24})(\\.[0-9]{1,24})?([eE][+-]?[0-9]{1,2})?") {
-        prop_assert_eq!(read(&text).as_f64().unwrap().to_bits(), text.parse::<f64>().unwrap().to_bits());
+    fn number_parsing_matches_the_standard_library(text in "-?(0|[1-9][0-9]{0,24})(\\.[0-9]{1,24})?([eE][+-]?[0-9]{1,2})?") {
+        prop_assert_eq!(parse(&text).as_f64().unwrap().to_bits(), text.parse::<f64>().unwrap().to_bits());
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>(), value in values(), place in any::<prop::sample::Index>()) {
-        let _ = json::read(&bytes, MESSAGE_DEPTH);
-        let mut harmed = value.canonical();
-        let place = place.index(harmed.len());
-        harmed.splice(place..place + 1, bytes.into_iter().take(2));
-        if let Ok(value) = json::read(&harmed, MESSAGE_DEPTH) {
-            prop_assert_eq!(json::read(&value.canonical(), MESSAGE_DEPTH), Ok(value));
+    fn arbitrary_bytes_never_panic(bytes in any::<Vec<u8>>(), value in values(), index in any::<prop::sample::Index>()) {
+        let _ = json::from_slice(&bytes, MAX_MESSAGE_DEPTH);
+        let mut corrupted = value.canonical();
+        let index = index.index(corrupted.len());
+        corrupted.splice(index..index + 1, bytes.into_iter().take(2));
+        if let Ok(value) = json::from_slice(&corrupted, MAX_MESSAGE_DEPTH) {
+            prop_assert_eq!(json::from_slice(&value.canonical(), MAX_MESSAGE_DEPTH), Ok(value));
         }
     }
 
     #[test]
-    fn any_text_is_read_or_refused_as_another_reader_does(text in "[\\[\\]{}:,\" 0-9a-f\\\\ue.+-]{0,12}") {
+    fn parser_accepts_the_same_input_as_serde_json(text in "[\\[\\]{}:,\" 0-9a-f\\\\ue.+-]{0,12}") {
         let theirs = serde_json::from_str::<serde_json::Value>(&text);
-        match (json::read(text.as_bytes(), MESSAGE_DEPTH), theirs) {
+        match (json::from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH), theirs) {
             (Ok(ours), Ok(theirs)) => prop_assert!(same(&ours, &theirs)),
             (Err(_), Err(_)) => {}
-            // Lone surrogates are ours alone.
+            // Only this parser accepts lone surrogates.
             (Ok(_), Err(_)) => prop_assert!(text.contains("\\u")),
             (Err(error), Ok(_)) => prop_assert!(false, "{} refused: {}", text, error),
         }
@@ -496,7 +504,7 @@ proptest! {
 }
 
 #[test]
-fn an_object_made_in_code_is_written_in_order() {
+fn constructed_object_is_serialized_in_canonical_order() {
     let object = Object::from([
         ("b", Value::from(1u32)),
         ("a", Value::Null),
@@ -506,8 +514,8 @@ fn an_object_made_in_code_is_written_in_order() {
 }
 
 #[test]
-fn a_value_is_small_in_itself() {
-    // What `read` says of memory rests on this.
+fn value_size_is_as_documented() {
+    // The memory bounds documented on `from_slice` depend on these sizes.
     assert_eq!(size_of::<Value>(), 32);
     assert_eq!(size_of::<(Text, Value)>(), 56);
 }

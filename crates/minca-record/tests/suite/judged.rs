@@ -1,75 +1,79 @@
-//! Every case of `judged`: a version arriving at a blind host (02 §9).
+//! Runs the `judged` vectors, in which a version arrives at a host that has no keys (02 §9).
 //!
-//! Standing is thin here: the founder is the only member, and what is held of definitions and
-//! proofs of forks is in force. All else is the crate's.
+//! The access model is simplified: the founder is the only member, and all stored definitions and
+//! fork proofs are in force. Everything else uses the crate's own checks.
 
-use crate::support::{list, read, section, string};
+use crate::support::{list, section, string, to_value};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::definition::{DEFINITION_KEY, DEFINITIONS, DefinitionStatus};
+use minca_record::definition::{DEFINITION_KEY_PREFIX, DEFINITIONS, DefinitionStatus};
 use minca_record::fork::{LineProof, judge_pair};
 use minca_record::json::Text;
-use minca_record::required::is_access_collection;
-use minca_record::rules::{FirstVersion, Sight, check_final, check_rules};
+use minca_record::requirement::is_access_collection;
+use minca_record::rules::{BodyAccess, FirstVersion, check_final, check_rules};
 use minca_record::topics::TagKey;
-use minca_record::version::{Checked, Held, Missing, Version, check, follows};
+use minca_record::version::{
+    ChainEntry, ChainStatus, VerifiedVersion, Version, check, check_chain_links,
+};
 use serde_json::Value;
 
 const STANDS: (&str, Option<&str>) = ("stands", None);
 const FORKED: (&str, Option<&str>) = ("withdrawn", Some("line-forked"));
 
-type Answer = (&'static str, Option<&'static str>);
+type Verdict = (&'static str, Option<&'static str>);
 
-fn refused(reason: &'static str) -> Answer {
+fn refused(reason: &'static str) -> Verdict {
     ("refused", Some(reason))
 }
 
-fn later(reason: &'static str) -> Answer {
+fn later(reason: &'static str) -> Verdict {
     ("later", Some(reason))
 }
 
-/// A host that holds exactly these versions of one space.
+/// A host that stores exactly these versions of one space.
 struct Host {
     space: Constitution,
-    held: Vec<Version>,
+    stored: Vec<Version>,
 }
 
 impl Host {
-    fn held(&self, id: ContentId) -> Option<&Version> {
-        self.held.iter().find(|version| version.id() == id)
+    fn get(&self, id: ContentId) -> Option<&Version> {
+        self.stored.iter().find(|version| version.id() == id)
     }
 
     fn is_known(&self, seen: ContentId) -> bool {
         let is_access = |version: &Version| is_access_collection(&Text::from(version.collection()));
-        seen == self.space.id() || self.held(seen).is_some_and(is_access)
+        seen == self.space.id() || self.get(seen).is_some_and(is_access)
     }
 
     fn is_member(&self, root: &str) -> bool {
         self.space.founders().iter().any(|founder| founder == root)
     }
 
-    fn sight(&self) -> Sight {
+    fn body_access(&self) -> BodyAccess {
         if self.space.is_private() {
-            Sight::Blind
+            BodyAccess::Blind
         } else {
-            Sight::Public(TagKey::of_public_space(self.space.id()))
+            BodyAccess::Public(TagKey::for_public_space(self.space.id()))
         }
     }
 
-    /// The definition of the version's collection that it saw, if one counts.
+    /// The definition of the version's collection, resolved from its `seen`.
     fn definition(&self, version: &Version) -> DefinitionStatus {
-        let key = format!("{DEFINITION_KEY}{}", version.collection());
-        let seen = version.seen().iter().filter_map(|id| self.held(*id));
-        let candidates = seen.filter(|held| held.key() == key);
-        DefinitionStatus::resolve(candidates.map(|held| DefinitionStatus::read(held, held.body())))
+        let key = format!("{DEFINITION_KEY_PREFIX}{}", version.collection());
+        let seen = version.seen().iter().filter_map(|id| self.get(*id));
+        let candidates = seen.filter(|stored| stored.key() == key);
+        DefinitionStatus::resolve(
+            candidates.map(|stored| DefinitionStatus::from_version(stored, stored.body())),
+        )
     }
 
     fn proofs(&self) -> impl Iterator<Item = LineProof> {
         let proofs = self
-            .held
+            .stored
             .iter()
-            .filter(|held| held.collection() == "sys.fork");
-        proofs.map(|proof| self.proof(proof).expect("a held proof proves"))
+            .filter(|stored| stored.collection() == "sys.fork");
+        proofs.map(|proof| self.proof(proof).expect("a stored proof is valid"))
     }
 
     fn proof(&self, version: &Version) -> Option<LineProof> {
@@ -77,36 +81,36 @@ impl Host {
         judge_pair(body.get("a")?, body.get("b")?, self.space.id()).ok()
     }
 
-    fn judge(&self, value: &Value) -> Answer {
-        let checked = match check(read(value), self.space.id()) {
+    fn judge(&self, value: &Value) -> Verdict {
+        let verified = match check(to_value(value), self.space.id()) {
             Ok(checked) => checked,
-            Err(refusal) => return refused(refusal.reason()),
+            Err(error) => return refused(error.reason()),
         };
-        let version = &checked.version;
-        let held = |id: Option<ContentId>| Some(Held::from(self.held(id?)?));
-        let (prev, genesis) = (held(version.prev()), held(version.genesis()));
-        match follows(version, prev.as_ref(), genesis.as_ref()) {
-            Ok(Missing::Nothing) => {}
-            Ok(missing) => return later(missing.reason().unwrap()),
-            Err(refusal) => return refused(refusal.reason()),
+        let version = &verified.version;
+        let stored = |id: Option<ContentId>| Some(ChainEntry::from(self.get(id?)?));
+        let (prev, genesis) = (stored(version.prev()), stored(version.genesis()));
+        match check_chain_links(version, prev.as_ref(), genesis.as_ref()) {
+            Ok(ChainStatus::Complete) => {}
+            Ok(status) => return later(status.reason().unwrap()),
+            Err(error) => return refused(error.reason()),
         }
         if is_access_collection(&Text::from(version.collection())) {
-            self.judge_access(&checked)
+            self.judge_access(&verified)
         } else {
-            self.judge_ordinary(&checked)
+            self.judge_ordinary(&verified)
         }
     }
 
     /// 02 §9.4 A.
-    fn judge_access(&self, checked: &Checked) -> Answer {
+    fn judge_access(&self, checked: &VerifiedVersion) -> Verdict {
         let version = &checked.version;
         if !version.retain() {
             return refused("access-not-retained");
         }
         let yields_event = match version.collection() {
-            DEFINITIONS => version.key().starts_with(DEFINITION_KEY),
+            DEFINITIONS => version.key().starts_with(DEFINITION_KEY_PREFIX),
             "sys.fork" => self.proof(version).is_some(),
-            other => panic!("no case reaches an event of {other}"),
+            other => panic!("no vector case has an event in {other}"),
         };
         if !yields_event {
             return refused("no-event");
@@ -121,7 +125,7 @@ impl Host {
     }
 
     /// 02 §9.4 B.
-    fn judge_ordinary(&self, checked: &Checked) -> Answer {
+    fn judge_ordinary(&self, checked: &VerifiedVersion) -> Verdict {
         let version = &checked.version;
         if !version.seen().iter().all(|seen| self.is_known(*seen)) {
             return later("seen-missing");
@@ -132,48 +136,48 @@ impl Host {
         }
         let status = self.definition(version);
         let definition = status.definition();
-        if let Err(refusal) = status.check(version).and(check_final(definition, version)) {
-            return refused(refusal.reason());
+        if let Err(error) = status.check(version).and(check_final(definition, version)) {
+            return refused(error.reason());
         }
-        let on_its_line = |proof: &LineProof| {
+        let covers_version = |proof: &LineProof| {
             proof.writer == checked.author
                 && *proof.collection == *version.collection()
                 && proof.from <= version.log().n
         };
-        let standing = if self.proofs().any(|proof| on_its_line(&proof)) {
+        let standing = if self.proofs().any(|proof| covers_version(&proof)) {
             FORKED
         } else {
             STANDS
         };
-        let first = version.genesis().and_then(|genesis| self.held(genesis));
+        let first = version.genesis().and_then(|genesis| self.get(genesis));
         let first = first.map(FirstVersion::from).unwrap_or_default();
-        match check_rules(&self.sight(), definition, version, &root, first) {
+        match check_rules(&self.body_access(), definition, version, &root, first) {
             Ok(()) => standing,
-            Err(refusal) => refused(refusal.reason()),
+            Err(error) => refused(error.reason()),
         }
     }
 }
 
-/// A version named in `held`, or given there.
-fn held_version(named: &[Value], held: &Value) -> Version {
-    let value = match held.as_str() {
-        None => held,
+/// Resolves an entry of a case's `held` list, which is a version's name or an inline version.
+fn stored_version(named: &[Value], stored: &Value) -> Version {
+    let value = match stored.as_str() {
+        None => stored,
         Some(name) => {
             let case = named.iter().find(|case| case["name"] == name);
             &case.unwrap_or_else(|| panic!("no version {name}"))["version"]
         }
     };
-    Version::shape(read(value)).expect("a held version")
+    Version::from_json(to_value(value)).expect("a well-formed version")
 }
 
 fn space(case: &Value) -> Constitution {
     let mut space = case["constitution"].clone();
     space["id"] = case["id"].clone();
-    Constitution::check(read(&space)).expect("a good constitution")
+    Constitution::check(to_value(&space)).expect("a valid constitution")
 }
 
 #[test]
-fn every_arriving_version_gets_its_answer() {
+fn verdicts_match_the_vectors() {
     let spaces = section("records.json", "spaces");
     let (public, private) = (space(&spaces[0]), space(&spaces[1]));
     let mut named = section("records.json", "versions");
@@ -185,7 +189,7 @@ fn every_arriving_version_gets_its_answer() {
     let judged = section("records.json", "judged");
     let cases = list(&judged, "cases");
     assert_eq!(cases.len(), 239);
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for case in cases {
         let host = Host {
             space: match string(case, "space") {
@@ -193,29 +197,29 @@ fn every_arriving_version_gets_its_answer() {
                 "private" => private.clone(),
                 other => panic!("no space {other}"),
             },
-            held: list(case, "held")
+            stored: list(case, "held")
                 .iter()
-                .map(|held| held_version(named, held))
+                .map(|stored| stored_version(named, stored))
                 .collect(),
         };
-        let answer = host.judge(&case["version"]);
+        let verdict = host.judge(&case["version"]);
         let expected = (string(case, "answer"), case["reason"].as_str());
-        if answer != expected {
-            wrong.push(format!("{}: {answer:?}, not {expected:?}", case["name"]));
+        if verdict != expected {
+            mismatches.push(format!("{}: {verdict:?}, not {expected:?}", case["name"]));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn held_versions_pass_what_arriving_ones_must() {
+fn stored_vector_versions_pass_validation() {
     let spaces = section("records.json", "spaces");
     let ids = [space(&spaces[0]).id(), space(&spaces[1]).id()];
     for name in ["versions", "definitionVersions"] {
         for case in section("records.json", name).as_array().unwrap() {
             let passed = ids
                 .iter()
-                .filter(|id| check(read(&case["version"]), **id).is_ok());
+                .filter(|id| check(to_value(&case["version"]), **id).is_ok());
             assert_eq!(passed.count(), 1, "{}", case["name"]);
         }
     }

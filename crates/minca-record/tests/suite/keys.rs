@@ -11,7 +11,7 @@ use p256::ecdsa::signature::Verifier;
 use proptest::prelude::*;
 
 #[test]
-fn base64url_has_one_spelling() {
+fn base64url_accepts_only_canonical_input() {
     let cases = section("identity.json", "base64url");
     assert_eq!(
         (list(&cases, "valid").len(), list(&cases, "invalid").len()),
@@ -43,7 +43,7 @@ fn base64url_has_one_spelling() {
 }
 
 #[test]
-fn hex_is_lower_case_and_even() {
+fn hex_must_be_lowercase_and_of_even_length() {
     assert_eq!(hex::decode("00ff"), Some(vec![0, 255]));
     assert_eq!(hex::decode("00FF"), None);
     assert_eq!(hex::decode("00f"), None);
@@ -53,7 +53,7 @@ fn hex_is_lower_case_and_even() {
 }
 
 #[test]
-fn content_ids_have_one_spelling() {
+fn content_ids_accept_only_canonical_input() {
     let cases = section("records.json", "ids");
     let count = |name| list(&cases, name).len();
     assert_eq!(
@@ -79,16 +79,16 @@ fn content_ids_have_one_spelling() {
 }
 
 #[test]
-fn canonical_forms_have_the_ids_of_the_vectors() {
+fn content_ids_match_the_vectors() {
     for case in section("records.json", "canonicalJson").as_array().unwrap() {
-        let form = json::read(string(case, "json").as_bytes(), 128)
+        let form = json::from_slice(string(case, "json").as_bytes(), 128)
             .unwrap()
             .canonical();
         assert_eq!(hex::encode(&sha256(&form)), string(case, "sha256"));
         assert_eq!(ContentId::of(&form).to_string(), string(case, "id"));
     }
     for case in section("identity.json", "canonical").as_array().unwrap() {
-        let form = json::read(case["value"].to_string().as_bytes(), 128)
+        let form = json::from_slice(case["value"].to_string().as_bytes(), 128)
             .unwrap()
             .canonical();
         assert_eq!(ContentId::of(&form).to_string(), string(case, "cid"));
@@ -96,7 +96,7 @@ fn canonical_forms_have_the_ids_of_the_vectors() {
 }
 
 #[test]
-fn hex40_is_that_of_the_vectors() {
+fn hex40_matches_the_vectors() {
     let cases = section("records.json", "hex40");
     assert_eq!(cases.as_array().unwrap().len(), 4);
     for case in cases.as_array().unwrap() {
@@ -110,7 +110,7 @@ fn hex40_is_that_of_the_vectors() {
 }
 
 #[test]
-fn dids_have_one_spelling() {
+fn dids_accept_only_canonical_input() {
     let cases = section("identity.json", "dids");
     assert_eq!(
         (list(&cases, "valid").len(), list(&cases, "invalid").len()),
@@ -130,7 +130,7 @@ fn dids_have_one_spelling() {
 }
 
 #[test]
-fn did_keys_are_those_of_the_records_vectors() {
+fn dids_match_the_record_vectors() {
     let cases = section("records.json", "didKeys");
     assert_eq!(
         (list(&cases, "valid").len(), list(&cases, "invalid").len()),
@@ -148,7 +148,7 @@ fn did_keys_are_those_of_the_records_vectors() {
 }
 
 #[test]
-fn a_refused_did_says_what_was_expected() {
+fn invalid_did_is_rejected_with_a_reason() {
     let error = |did: &str| Did::parse(did).unwrap_err();
     assert_eq!(error("did:web:example.com"), DidError::Form);
     assert_eq!(
@@ -170,7 +170,7 @@ fn a_refused_did_says_what_was_expected() {
 }
 
 #[test]
-fn signing_keys_are_those_of_the_records_vectors() {
+fn signing_keys_match_the_record_vectors() {
     let cases = section("records.json", "signingKeys");
     assert_eq!(cases.as_array().unwrap().len(), 3);
     for case in cases.as_array().unwrap() {
@@ -186,18 +186,18 @@ fn signing_keys_are_those_of_the_records_vectors() {
 }
 
 #[test]
-fn scalars_are_from_1_to_n_less_1() {
+fn scalar_must_be_between_1_and_n_minus_1() {
     let scalar = |text: &str| SigningKey::from_scalar(&hex::decode_exact(text).unwrap());
     let n = "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551";
-    let n_less_1 = "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632550";
+    let n_minus_1 = "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632550";
     assert!(SigningKey::from_scalar(&[0; 32]).is_err());
     assert!(scalar(n).is_err());
-    assert!(scalar(n_less_1).is_ok());
+    assert!(scalar(n_minus_1).is_ok());
     assert!(SigningKey::from_scalar(&[0xFF; 32]).is_err());
 }
 
 #[test]
-fn signatures_are_judged_as_the_vectors_say() {
+fn signature_verification_matches_the_vectors() {
     let cases = section("identity.json", "signatures");
     assert_eq!(cases.as_array().unwrap().len(), 14);
     for case in cases.as_array().unwrap() {
@@ -215,9 +215,9 @@ fn signatures_are_judged_as_the_vectors_say() {
 }
 
 #[test]
-fn signing_gives_the_signatures_of_the_vectors() {
+fn signing_reproduces_the_vectors() {
     let people = section("identity.json", "keys");
-    let scalar_of = |did: &str| {
+    let scalar_for = |did: &str| {
         let person = people
             .as_array()
             .unwrap()
@@ -231,7 +231,7 @@ fn signing_gives_the_signatures_of_the_vectors() {
         if !case["valid"].as_bool().unwrap() || string(case, "why").contains("n - s") {
             continue;
         }
-        let key = SigningKey::from_scalar(&scalar_of(string(case, "did"))).unwrap();
+        let key = SigningKey::from_scalar(&scalar_for(string(case, "did"))).unwrap();
         let signature = key.sign(string(case, "message").as_bytes());
         assert_eq!(
             hex::encode(&signature),
@@ -245,7 +245,7 @@ fn signing_gives_the_signatures_of_the_vectors() {
 }
 
 #[test]
-fn the_invite_signature_verifies() {
+fn invite_signature_verifies() {
     let case = section("identity.json", "inviteSignature");
     let key = PublicKey::parse(string(&case, "invite")).unwrap();
     let signature = parse_signature(string(&case, "sig")).unwrap();
@@ -253,46 +253,47 @@ fn the_invite_signature_verifies() {
     assert!(!key.verify(b"another message", &signature));
 }
 
-/// A signing key from any 32 bytes; the few that are no scalar become 1.
+/// A signing key from any 32 bytes. Out-of-range scalars are replaced with 1.
 fn signing_key(bytes: [u8; 32]) -> SigningKey {
     let mut one = [0; 32];
     one[31] = 1;
     SigningKey::from_scalar(&bytes).unwrap_or_else(|_| SigningKey::from_scalar(&one).unwrap())
 }
 
-fn second_opinion(did: &Did, message: &[u8], signature: &[u8; 64]) -> bool {
+fn verify_with_p256(did: &Did, message: &[u8], signature: &[u8; 64]) -> bool {
     let key = p256::ecdsa::VerifyingKey::from_sec1_bytes(did.point()).unwrap();
     p256::ecdsa::Signature::from_slice(signature)
         .is_ok_and(|signature| key.verify(message, &signature).is_ok())
 }
 
-/// Signatures near good ones: a part zeroed, set to the order, or a byte changed.
+/// A modification of a valid signature: `s` negated, a byte changed, or `r` or `s` set to zero or
+/// to the group order.
 #[derive(Clone, Debug)]
-enum Harm {
+enum Mutation {
     None,
-    OtherHalf,
+    NegateS,
     Byte(usize, u8),
     Zero(usize),
     Order(usize),
 }
 
-fn harms() -> impl Strategy<Value = Harm> {
+fn mutations() -> impl Strategy<Value = Mutation> {
     prop_oneof![
-        Just(Harm::None),
-        Just(Harm::OtherHalf),
-        (0usize..64, 1u8..).prop_map(|(place, bits)| Harm::Byte(place, bits)),
-        (0usize..2).prop_map(Harm::Zero),
-        (0usize..2).prop_map(Harm::Order),
+        Just(Mutation::None),
+        Just(Mutation::NegateS),
+        (0usize..64, 1u8..).prop_map(|(index, bits)| Mutation::Byte(index, bits)),
+        (0usize..2).prop_map(Mutation::Zero),
+        (0usize..2).prop_map(Mutation::Order),
     ]
 }
 
-fn harmed(mut signature: [u8; 64], harm: &Harm) -> [u8; 64] {
+fn mutate(mut signature: [u8; 64], mutation: &Mutation) -> [u8; 64] {
     let order: [u8; 32] =
         hex::decode_exact("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551")
             .unwrap();
-    match *harm {
-        Harm::None => {}
-        Harm::OtherHalf => {
+    match *mutation {
+        Mutation::None => {}
+        Mutation::NegateS => {
             let parsed = p256::ecdsa::Signature::from_slice(&signature).unwrap();
             let (r, s) = parsed.split_scalars();
             signature = p256::ecdsa::Signature::from_scalars(r, -s)
@@ -300,9 +301,9 @@ fn harmed(mut signature: [u8; 64], harm: &Harm) -> [u8; 64] {
                 .to_bytes()
                 .into();
         }
-        Harm::Byte(place, bits) => signature[place] ^= bits,
-        Harm::Zero(part) => signature[part * 32..][..32].fill(0),
-        Harm::Order(part) => signature[part * 32..][..32].copy_from_slice(&order),
+        Mutation::Byte(index, bits) => signature[index] ^= bits,
+        Mutation::Zero(part) => signature[part * 32..][..32].fill(0),
+        Mutation::Order(part) => signature[part * 32..][..32].copy_from_slice(&order),
     }
     signature
 }
@@ -311,20 +312,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn verifying_agrees_with_another_library(scalar in any::<[u8; 32]>(), message in any::<Vec<u8>>(), harm in harms()) {
+    fn verification_agrees_with_the_p256_crate(scalar in any::<[u8; 32]>(), message in any::<Vec<u8>>(), mutation in mutations()) {
         let key = signing_key(scalar);
-        let signature = harmed(key.sign(&message), &harm);
+        let signature = mutate(key.sign(&message), &mutation);
         let verifies = key.did().public_key().verify(&message, &signature);
-        prop_assert_eq!(verifies, matches!(harm, Harm::None | Harm::OtherHalf));
-        prop_assert_eq!(verifies, second_opinion(&key.did(), &message, &signature));
+        prop_assert_eq!(verifies, matches!(mutation, Mutation::None | Mutation::NegateS));
+        prop_assert_eq!(verifies, verify_with_p256(&key.did(), &message, &signature));
     }
 
     #[test]
-    fn points_are_on_the_curve_when_another_library_says_so(x in any::<[u8; 32]>(), high in any::<bool>(), odd in any::<bool>()) {
+    fn point_validation_agrees_with_the_p256_crate(x in any::<[u8; 32]>(), high in any::<bool>(), odd in any::<bool>()) {
         let mut bytes = vec![0x80, 0x24, 2 + u8::from(odd)];
         bytes.extend(x);
         if high {
-            // Around the field prime, above which no x may be.
+            // Choose x near the field prime, which is its upper bound.
             bytes[3..15].copy_from_slice(&[0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 1, 0, 0, 0, 0]);
         }
         let text = format!("did:key:z{}", bs58::encode(&bytes).into_string());
@@ -342,14 +343,14 @@ proptest! {
     }
 
     #[test]
-    fn dids_are_ordered_as_their_strings(a in any::<[u8; 32]>(), b in any::<[u8; 32]>()) {
+    fn dids_sort_like_their_strings(a in any::<[u8; 32]>(), b in any::<[u8; 32]>()) {
         let (a, b) = (signing_key(a).did(), signing_key(b).did());
         prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()));
         prop_assert_eq!(Did::parse(&a.to_string()), Ok(a));
     }
 
     #[test]
-    fn what_parses_as_a_did_is_written_the_same(text in "did:key:zDn[1-9A-HJ-NP-Za-km-z]{46}") {
+    fn only_canonical_dids_parse(text in "did:key:zDn[1-9A-HJ-NP-Za-km-z]{46}") {
         if let Ok(did) = Did::parse(&text) {
             prop_assert_eq!(did.to_string(), text);
         }

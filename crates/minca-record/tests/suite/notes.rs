@@ -1,32 +1,32 @@
-//! Notes and what they must grant (01 §7, §8).
+//! Note verification and the permissions that notes must grant (01 §7, §8).
 
-use crate::support::{list, our_object, read, section, string};
+use crate::support::{list, section, string, to_object, to_value};
 use minca_record::did::Did;
 use minca_record::hex;
 use minca_record::json::{Object, Value};
 use minca_record::note::{NOTE_TYPE, Note, NoteError, UnverifiedNote, sign_note};
-use minca_record::required::{
-    Required, is_access_collection, required_for_account, required_of_version, required_to_invite,
-    required_to_read,
+use minca_record::requirement::{
+    Requirement, is_access_collection, required_for_account, required_for_version,
+    required_to_invite, required_to_read,
 };
 use minca_record::signing::SigningKey;
-use minca_record::version::{Refusal, Version, check_scope};
+use minca_record::version::{Version, VersionError, check_scope};
 use serde_json::json;
 
-fn did(of: &serde_json::Value, name: &str) -> Did {
-    Did::parse(string(of, name)).unwrap()
+fn did(case: &serde_json::Value, name: &str) -> Did {
+    Did::parse(string(case, name)).unwrap()
 }
 
 /// A well-formed version with these members replaced. Its signature is not valid.
 fn version_with(members: &serde_json::Value) -> Version {
-    let mut version = our_object(&section("records.json", "versions")[0]["stub"]);
+    let mut version = to_object(&section("records.json", "versions")[0]["stub"]);
     for (name, value) in members.as_object().unwrap() {
-        version.insert(name.as_str(), read(value));
+        version.insert(name.as_str(), to_value(value));
     }
     if version.contains("deleted") {
         version.remove("bodyHash");
     }
-    Version::shape(version.into()).unwrap()
+    Version::from_json(version.into()).unwrap()
 }
 
 fn person(name: &str) -> SigningKey {
@@ -41,31 +41,31 @@ fn person(name: &str) -> SigningKey {
 }
 
 #[test]
-fn good_notes_give_their_root_their_grants_and_their_times() {
+fn valid_notes_match_the_vectors() {
     let cases = section("identity.json", "notes");
     let cases = list(&cases, "valid");
     assert_eq!(cases.len(), 21);
     let (mut grants, mut times) = (0, 0);
     for case in cases {
-        let note = Note::check(&read(&case["note"]), &did(case, "author")).unwrap();
+        let note = Note::check(&to_value(&case["note"]), &did(case, "author")).unwrap();
         assert_eq!(note.root(), did(case, "root"), "{}", string(case, "name"));
         assert_eq!(note.audience(), did(case, "author"));
-        for asked in list(case, "grants") {
-            let granted = note.grants(&Required {
-                command: string(asked, "cmd"),
-                space: asked["inSpace"].as_str(),
-                arguments: our_object(&asked["args"]),
+        for query in list(case, "grants") {
+            let granted = note.grants(&Requirement {
+                command: string(query, "cmd"),
+                space: query["inSpace"].as_str(),
+                arguments: to_object(&query["args"]),
             });
             assert_eq!(
                 granted,
-                asked["grants"].as_bool().unwrap(),
-                "{}: {asked}",
+                query["grants"].as_bool().unwrap(),
+                "{}: {query}",
                 string(case, "name")
             );
             grants += 1;
         }
         for time in list(case, "times") {
-            let in_time = note.in_time(time["at"].as_u64().unwrap());
+            let in_time = note.is_valid_at(time["at"].as_u64().unwrap());
             assert_eq!(
                 in_time,
                 time["inTime"].as_bool().unwrap(),
@@ -79,35 +79,35 @@ fn good_notes_give_their_root_their_grants_and_their_times() {
 }
 
 #[test]
-fn signing_a_payload_of_the_vectors_gives_its_note() {
+fn signing_reproduces_the_vector_notes() {
     let alice = person("alice");
     let cases = section("identity.json", "notes");
     let mut signed = 0;
     for case in list(&cases, "valid") {
-        let note = read(&case["note"]);
+        let note = to_value(&case["note"]);
         if string(case, "root") != alice.did().to_string() {
             continue;
         }
-        let payload = our_object(&case["note"]["payload"]);
+        let payload = to_object(&case["note"]["payload"]);
         assert_eq!(sign_note(payload, &alice), note, "{}", string(case, "name"));
         let text = string(case, "signed");
-        let by_text = Object::from([
+        let unsigned = Object::from([
             ("type", Value::from(NOTE_TYPE)),
-            ("payload", read(&case["note"]["payload"])),
+            ("payload", to_value(&case["note"]["payload"])),
         ]);
-        assert_eq!(String::from_utf8(by_text.canonical()).unwrap(), text);
+        assert_eq!(String::from_utf8(unsigned.canonical()).unwrap(), text);
         signed += 1;
     }
     assert_eq!(signed, 19);
 }
 
 #[test]
-fn bad_notes_fail_at_the_step_of_the_vectors() {
+fn invalid_notes_fail_at_the_expected_step() {
     let cases = section("identity.json", "notes");
     let cases = list(&cases, "invalid");
     assert_eq!(cases.len(), 73);
     for case in cases {
-        let note = read(&case["note"]);
+        let note = to_value(&case["note"]);
         let failure = Note::check(&note, &did(case, "author")).unwrap_err();
         let step = match failure {
             NoteError::Shape(_) => "shape",
@@ -121,13 +121,13 @@ fn bad_notes_fail_at_the_step_of_the_vectors() {
             "{}: {failure}",
             string(case, "name")
         );
-        let form = UnverifiedNote::read(&note);
-        assert_eq!(form.is_err(), step == "shape", "{}", string(case, "name"));
+        let parsed = UnverifiedNote::from_json(&note);
+        assert_eq!(parsed.is_err(), step == "shape", "{}", string(case, "name"));
     }
 }
 
 #[test]
-fn a_note_is_taken_up_to_its_size() {
+fn note_size_limit_is_enforced() {
     let limits = section("identity.json", "notes")["limits"].take();
     let cases = list(&limits, "cases");
     assert_eq!(cases.len(), 2);
@@ -135,7 +135,7 @@ fn a_note_is_taken_up_to_its_size() {
         let mut payload = limits["payload"].clone();
         payload["meta"]["x"] = "a".repeat(case["n"].as_u64().unwrap() as usize).into();
         let author = did(&payload, "aud");
-        let note = read(&json!({ "type": NOTE_TYPE, "payload": payload, "sig": case["sig"] }));
+        let note = to_value(&json!({ "type": NOTE_TYPE, "payload": payload, "sig": case["sig"] }));
         let size = note.canonical().len();
         match case["fails"].as_str() {
             None => {
@@ -154,7 +154,7 @@ fn a_note_is_taken_up_to_its_size() {
 }
 
 #[test]
-fn a_note_is_taken_up_to_each_members_limit() {
+fn note_member_limits_are_enforced() {
     let alice = person("alice");
     let laptop = person("aliceLaptop").did();
     let check = |name: &str, value: Value| {
@@ -171,11 +171,11 @@ fn a_note_is_taken_up_to_each_members_limit() {
         payload.insert(name, value);
         Note::check(&sign_note(payload, &alice), &laptop).is_ok()
     };
-    let greatest = (1u64 << 53) - 1;
+    let max = (1u64 << 53) - 1;
     for name in ["exp", "nbf"] {
         assert!(check(name, 0u32.into()), "{name}");
-        assert!(check(name, greatest.into()), "{name}");
-        assert!(!check(name, (greatest + 1).into()), "{name}");
+        assert!(check(name, max.into()), "{name}");
+        assert!(!check(name, (max + 1).into()), "{name}");
         assert!(!check(name, Value::Number(-1.0)), "{name}");
     }
     assert!(check("nonce", "a".repeat(64).into()));
@@ -192,7 +192,7 @@ fn a_note_is_taken_up_to_each_members_limit() {
 }
 
 #[test]
-fn a_note_shown_by_its_own_issuer_or_another_key_is_not_for_it() {
+fn note_is_valid_only_for_its_audience() {
     let alice = person("alice");
     let laptop = person("aliceLaptop").did();
     let bob = person("bob").did();
@@ -213,42 +213,42 @@ fn a_note_shown_by_its_own_issuer_or_another_key_is_not_for_it() {
 }
 
 #[test]
-fn versions_need_what_the_vectors_say() {
+fn version_requirements_match_the_vectors() {
     let cases = section("identity.json", "required");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 20);
     for case in cases {
         let version = &case["version"];
         let (root, space) = (did(case, "root"), string(version, "space"));
-        let mut required = required_of_version(&version_with(version), &root, space).unwrap();
+        let mut required = required_for_version(&version_with(version), &root, space).unwrap();
         if case["accountsOwnSpace"] == true {
             required.push(required_for_account());
         }
         let found: Vec<_> = required
             .iter()
-            .map(|one| (one.command, one.arguments.clone()))
+            .map(|requirement| (requirement.command, requirement.arguments.clone()))
             .collect();
         let expected: Vec<_> = list(case, "requires")
             .iter()
-            .map(|one| (string(one, "cmd"), our_object(&one["args"])))
+            .map(|requirement| (string(requirement, "cmd"), to_object(&requirement["args"])))
             .collect();
         assert_eq!(found, expected, "{}", string(case, "why"));
     }
 }
 
 #[test]
-fn a_key_without_its_prefix_defines_nothing() {
+fn definition_key_requires_its_prefix() {
     for key in ["app.chess", "collection", "k1"] {
         let version = version_with(&json!({"collection": "sys.collection", "key": key}));
         assert!(
-            required_of_version(&version, &person("alice").did(), "b").is_err(),
+            required_for_version(&version, &person("alice").did(), "b").is_err(),
             "{key}"
         );
     }
 }
 
 #[test]
-fn every_access_collection_asks_to_change_access_or_to_define() {
+fn access_collections_require_access_change() {
     let names = [
         "sys.role",
         "sys.assign",
@@ -264,7 +264,7 @@ fn every_access_collection_asks_to_change_access_or_to_define() {
     ];
     for name in names {
         let version = version_with(&json!({"collection": name}));
-        let required = required_of_version(&version, &person("alice").did(), "b").unwrap();
+        let required = required_for_version(&version, &person("alice").did(), "b").unwrap();
         assert_eq!(required[1].command, "/access/change");
     }
     assert!(is_access_collection(&"sys.collection".into()));
@@ -281,20 +281,20 @@ fn every_access_collection_asks_to_change_access_or_to_define() {
 }
 
 #[test]
-fn inviting_and_reading_need_what_the_text_says() {
+fn invite_and_read_requirements_match_the_specification() {
     let invite = required_to_invite("b1");
     assert_eq!(invite.command, "/access/change");
     assert_eq!(
         invite.arguments,
-        our_object(&json!({ "collection": "sys.invite", "space": "b1" }))
+        to_object(&json!({ "collection": "sys.invite", "space": "b1" }))
     );
     let read = required_to_read("b1");
     assert_eq!(
         read,
-        Required {
+        Requirement {
             command: "/record/read",
             space: Some("b1"),
-            arguments: our_object(&json!({ "space": "b1" }))
+            arguments: to_object(&json!({ "space": "b1" }))
         }
     );
 }
@@ -302,7 +302,7 @@ fn inviting_and_reading_need_what_the_text_says() {
 #[test]
 fn created_at_under_a_note_is_refused_only_if_no_client_parses_it() {
     let case = &section("identity.json", "notes")["valid"][0];
-    let note = Note::check(&read(&case["note"]), &did(case, "author")).unwrap();
+    let note = Note::check(&to_value(&case["note"]), &did(case, "author")).unwrap();
     let check = |created_at| {
         let version = version_with(&json!({"createdAt": created_at}));
         check_scope(&version, &note, version.space().unwrap())
@@ -315,6 +315,6 @@ fn created_at_under_a_note_is_refused_only_if_no_client_parses_it() {
         assert_eq!(check(time), Ok(()), "{time}");
     }
     for text in ["", "now", "2026-13-01T00:00Z", "2026-01-01T25:00Z"] {
-        assert_eq!(check(text), Err(Refusal::NoteTime), "{text}");
+        assert_eq!(check(text), Err(VersionError::NoteTime), "{text}");
     }
 }

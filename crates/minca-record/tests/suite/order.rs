@@ -1,17 +1,17 @@
-//! Which version wins, where versions are placed, and lines (02 §4.3, §4.10; 05 §10.1).
+//! Conflict resolution, placement and lines (02 §4.3, §4.10; 05 §10.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::{id, list, section};
 use minca_record::content_id::ContentId;
 use minca_record::line::Line;
-use minca_record::placement::{Form, Placed, RecordRow, place};
-use minca_record::version::{LogPlace, supersedes};
+use minca_record::placement::{PlacedVersion, RecordRow, VersionForm, place};
+use minca_record::version::{LogPosition, supersedes};
 use proptest::prelude::*;
 use serde_json::Value;
 
 #[test]
-fn the_current_version_is_the_one_no_other_supersedes() {
+fn version_order_matches_the_vectors() {
     let cases = section("records.json", "winners");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 8);
@@ -39,42 +39,43 @@ fn the_current_version_is_the_one_no_other_supersedes() {
 
 #[test]
 fn no_version_supersedes_itself() {
-    let own = ContentId::of(b"own");
-    assert!(!supersedes(3, own, 3, own));
+    let version_id = ContentId::of(b"own");
+    assert!(!supersedes(3, version_id, 3, version_id));
 }
 
-/// One record at a host, kept as [`place`] says.
+/// An in-memory record that applies the results of [`place`].
 #[derive(Default)]
 struct Record {
-    kept: BTreeMap<ContentId, Placed>,
+    stored: BTreeMap<ContentId, PlacedVersion>,
     current: Option<ContentId>,
     first: Option<ContentId>,
     history: BTreeSet<ContentId>,
 }
 
 impl Record {
-    fn take(&mut self, arriving: Placed) {
+    fn apply(&mut self, incoming: PlacedVersion) {
         let row = self.current.map(|id| RecordRow {
-            current: self.kept[&id],
+            current: self.stored[&id],
             first: self.first,
         });
-        let held = self.kept.get(&arriving.id).map(|held| held.form);
-        let placement = place(row.as_ref(), &arriving, held);
-        if let Some(form) = placement.keep {
+        let stored = self.stored.get(&incoming.id).map(|stored| stored.form);
+        let placement = place(row.as_ref(), &incoming, stored);
+        if let Some(form) = placement.store_as {
             assert_ne!(
-                held,
+                stored,
                 Some(form),
-                "a copy is written over one in the same form"
+                "a copy must not be rewritten in the same form"
             );
-            self.kept.insert(arriving.id, Placed { form, ..arriving });
+            self.stored
+                .insert(incoming.id, PlacedVersion { form, ..incoming });
         }
         if placement.set_current {
-            self.current = Some(arriving.id);
+            self.current = Some(incoming.id);
         }
         if let Some(id) = placement.drop_body {
-            let demoted = self.kept.get_mut(&id).unwrap();
-            assert_eq!(demoted.form, Form::Whole);
-            demoted.form = Form::Stub;
+            let demoted = self.stored.get_mut(&id).unwrap();
+            assert_eq!(demoted.form, VersionForm::Whole);
+            demoted.form = VersionForm::Stub;
         }
         if placement.set_first.is_some() {
             self.first = placement.set_first;
@@ -82,10 +83,10 @@ impl Record {
         self.history.extend(placement.set_history);
     }
 
-    fn of(copies: &[Placed]) -> Record {
+    fn from_copies(copies: &[PlacedVersion]) -> Record {
         let mut record = Record::default();
         for copy in copies {
-            record.take(*copy);
+            record.apply(*copy);
         }
         record
     }
@@ -93,9 +94,9 @@ impl Record {
     fn rows(&self) -> Rows {
         Rows {
             forms: self
-                .kept
+                .stored
                 .iter()
-                .map(|(id, kept)| (*id, kept.form))
+                .map(|(id, version)| (*id, version.form))
                 .collect(),
             current: self.current,
             first: self.first,
@@ -106,31 +107,31 @@ impl Record {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rows {
-    forms: BTreeMap<ContentId, Form>,
+    forms: BTreeMap<ContentId, VersionForm>,
     current: Option<ContentId>,
     first: Option<ContentId>,
     history: BTreeSet<ContentId>,
 }
 
-/// What the rows must be, looking at all the copies at once.
-fn model(copies: &[Placed]) -> Rows {
+/// The expected rows, computed from the complete set of copies.
+fn model(copies: &[PlacedVersion]) -> Rows {
     let current = copies.iter().find(|a| {
         copies
             .iter()
             .all(|b| a.id == b.id || a.seq > b.seq || (a.seq == b.seq && a.id < b.id))
     });
-    let came_whole = |id| {
+    let has_whole_copy = |id| {
         copies
             .iter()
-            .any(|copy| copy.id == id && copy.form == Form::Whole)
+            .any(|copy| copy.id == id && copy.form == VersionForm::Whole)
     };
-    let form = |copy: &Placed| {
+    let form = |copy: &PlacedVersion| {
         let may_have_body =
             copy.retain || copy.deleted || current.is_some_and(|current| current.id == copy.id);
-        if may_have_body && came_whole(copy.id) {
-            Form::Whole
+        if may_have_body && has_whole_copy(copy.id) {
+            VersionForm::Whole
         } else {
-            Form::Stub
+            VersionForm::Stub
         }
     };
     let is_edited = current.is_some_and(|current| current.seq > 0);
@@ -150,15 +151,15 @@ fn model(copies: &[Placed]) -> Rows {
     }
 }
 
-fn orders<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
+fn permutations<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
     let Some((first, rest)) = items.split_first() else {
         return vec![Vec::new()];
     };
     let mut all = Vec::new();
-    for order in orders(rest) {
-        for place in 0..=order.len() {
+    for order in permutations(rest) {
+        for index in 0..=order.len() {
             let mut longer = order.clone();
-            longer.insert(place, first.clone());
+            longer.insert(index, first.clone());
             all.push(longer);
         }
     }
@@ -166,22 +167,26 @@ fn orders<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
 }
 
 #[test]
-fn versions_in_any_order_are_kept_the_same() {
+fn placement_matches_the_vectors_in_every_order() {
     let cases = section("records.json", "placement");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 8);
     for case in cases {
-        let copies: Vec<Placed> = list(case, "versions")
+        let copies: Vec<PlacedVersion> = list(case, "versions")
             .iter()
             .map(|version| {
                 let deleted = version["deleted"] == true;
                 let whole = deleted || version["body"] == true;
-                Placed {
+                PlacedVersion {
                     id: id(version, "id"),
                     seq: version["seq"].as_u64().unwrap(),
                     retain: version["retain"] == true,
                     deleted,
-                    form: if whole { Form::Whole } else { Form::Stub },
+                    form: if whole {
+                        VersionForm::Whole
+                    } else {
+                        VersionForm::Stub
+                    },
                 }
             })
             .collect();
@@ -190,8 +195,8 @@ fn versions_in_any_order_are_kept_the_same() {
                 .iter()
                 .any(|copy| copy.deleted && copy.id.to_string() == id)
         };
-        for order in orders(&copies) {
-            let rows = Record::of(&order).rows();
+        for order in permutations(&copies) {
+            let rows = Record::from_copies(&order).rows();
             assert_eq!(rows.current, Some(id(case, "r")), "{case}");
             assert_eq!(
                 rows.first.map(|id| id.to_string()).as_deref(),
@@ -206,9 +211,9 @@ fn versions_in_any_order_are_kept_the_same() {
                 .map(|(id, form)| {
                     let id = id.to_string();
                     let form = match form {
-                        Form::Whole if is_delete(&id) => "delete",
-                        Form::Whole => "whole",
-                        Form::Stub => "stub",
+                        VersionForm::Whole if is_delete(&id) => "delete",
+                        VersionForm::Whole => "whole",
+                        VersionForm::Stub => "stub",
                     };
                     (id, form)
                 })
@@ -225,7 +230,7 @@ fn versions_in_any_order_are_kept_the_same() {
 }
 
 /// Copies of up to eight versions of one record, some whole and some stubs.
-fn copies() -> impl Strategy<Value = Vec<Placed>> {
+fn copies() -> impl Strategy<Value = Vec<PlacedVersion>> {
     let version = (any::<u8>(), 0u64..4, any::<bool>(), any::<bool>());
     let copies = proptest::collection::vec(version, 1..8).prop_flat_map(|versions| {
         let count = versions.len();
@@ -236,12 +241,16 @@ fn copies() -> impl Strategy<Value = Vec<Placed>> {
         let copy = |(index, whole): (usize, bool)| {
             let (name, seq, retain, deleted) = versions[index];
             let whole = whole || deleted;
-            Placed {
+            PlacedVersion {
                 id: ContentId::of(&[index as u8, name]),
                 seq,
                 retain,
                 deleted,
-                form: if whole { Form::Whole } else { Form::Stub },
+                form: if whole {
+                    VersionForm::Whole
+                } else {
+                    VersionForm::Stub
+                },
             }
         };
         picks.into_iter().map(copy).collect()
@@ -250,37 +259,37 @@ fn copies() -> impl Strategy<Value = Vec<Placed>> {
 
 proptest! {
     #[test]
-    fn placing_any_copies_in_any_order_gives_the_rows_of_the_whole_set(
+    fn placement_matches_the_model_in_any_order(
         (copies, shuffled) in copies().prop_flat_map(|copies| {
             (Just(copies.clone()), Just(copies).prop_shuffle())
         })
     ) {
-        let rows = Record::of(&copies).rows();
+        let rows = Record::from_copies(&copies).rows();
         prop_assert_eq!(&rows, &model(&copies));
-        prop_assert_eq!(&Record::of(&shuffled).rows(), &rows);
+        prop_assert_eq!(&Record::from_copies(&shuffled).rows(), &rows);
     }
 
     #[test]
-    fn placing_everything_again_changes_nothing(copies in copies()) {
-        let mut record = Record::of(&copies);
+    fn placement_is_idempotent(copies in copies()) {
+        let mut record = Record::from_copies(&copies);
         let rows = record.rows();
         for copy in &copies {
-            record.take(*copy);
+            record.apply(*copy);
         }
         prop_assert_eq!(record.rows(), rows);
     }
 }
 
-fn log_of(version: &Value) -> LogPlace {
+fn parse_log(version: &Value) -> LogPosition {
     let log = &version["log"];
-    LogPlace {
+    LogPosition {
         n: log["n"].as_u64().unwrap(),
         prev: log["prev"].as_str().map(|prev| prev.parse().unwrap()),
     }
 }
 
 #[test]
-fn lines_end_where_they_break_and_show_what_they_lack() {
+fn lines_match_the_vectors() {
     let lines = section("records.json", "lines");
     let cases = list(&lines, "cases");
     assert_eq!(cases.len(), 11);
@@ -288,62 +297,67 @@ fn lines_end_where_they_break_and_show_what_they_lack() {
         let mut line = Line::new();
         for name in list(case, "held") {
             let version = &lines["versions"][name.as_str().unwrap()];
-            line.add(id(version, "id"), log_of(version));
+            line.add(id(version, "id"), parse_log(version));
         }
         assert_eq!(line.unbroken_end(), case["end"].as_u64(), "{case}");
-        let lacks: Vec<String> = line.lacks().iter().map(ContentId::to_string).collect();
+        let missing: Vec<String> = line
+            .missing_ids()
+            .iter()
+            .map(ContentId::to_string)
+            .collect();
         let mut expected: Vec<&str> = list(case, "lacks")
             .iter()
             .filter_map(Value::as_str)
             .collect();
         expected.sort_unstable();
-        assert_eq!(lacks, expected, "{case}");
-        let twice: Vec<u64> = line.held_twice().collect();
+        assert_eq!(missing, expected, "{case}");
+        let forked: Vec<u64> = line.forked_positions().collect();
         let expected: Vec<u64> = list(case, "twice")
             .iter()
             .filter_map(Value::as_u64)
             .collect();
-        assert_eq!(twice, expected, "{case}");
+        assert_eq!(forked, expected, "{case}");
     }
 }
 
-/// The unbroken line's end, by trying every run from place 0.
-fn longest_run(held: &[(ContentId, LogPlace)]) -> Option<u64> {
-    fn end_from(held: &[(ContentId, LogPlace)], id: ContentId, n: u64) -> u64 {
-        let next = |(_, log): &&(ContentId, LogPlace)| log.n == n + 1 && log.prev == Some(id);
-        let ends = held
+/// Finds the end of the unbroken prefix by trying every path from position 0.
+fn longest_run(stored: &[(ContentId, LogPosition)]) -> Option<u64> {
+    fn end_from(stored: &[(ContentId, LogPosition)], id: ContentId, n: u64) -> u64 {
+        let next = |(_, log): &&(ContentId, LogPosition)| log.n == n + 1 && log.prev == Some(id);
+        let ends = stored
             .iter()
             .filter(next)
-            .map(|(id, log)| end_from(held, *id, log.n));
+            .map(|(id, log)| end_from(stored, *id, log.n));
         ends.max().unwrap_or(n)
     }
-    let starts = held.iter().filter(|(_, log)| log.n == 0);
-    starts.map(|(id, _)| end_from(held, *id, 0)).max()
+    let starts = stored.iter().filter(|(_, log)| log.n == 0);
+    starts.map(|(id, _)| end_from(stored, *id, 0)).max()
 }
 
 proptest! {
     #[test]
-    fn a_line_ends_where_its_longest_run_from_place_0_does(
+    fn unbroken_end_matches_brute_force_search(
         versions in proptest::collection::vec((0u64..6, 0usize..3, 0usize..3), 0..14)
     ) {
-        // Up to three versions at each of six places, each naming one of the three before it.
-        let name = |n: u64, which: usize| ContentId::of(format!("{n}|{which}").as_bytes());
-        let mut held = BTreeMap::new();
-        for (n, which, prev) in versions {
+        // Up to three versions at each of six positions, each naming one of the three at the
+        // previous position.
+        let name = |n: u64, branch: usize| ContentId::of(format!("{n}|{branch}").as_bytes());
+        let mut stored = BTreeMap::new();
+        for (n, branch, prev) in versions {
             let prev = (n > 0).then(|| name(n.saturating_sub(1), prev));
-            held.entry(name(n, which)).or_insert(LogPlace { n, prev });
+            stored.entry(name(n, branch)).or_insert(LogPosition { n, prev });
         }
-        let held: Vec<(ContentId, LogPlace)> = held.into_iter().collect();
+        let stored: Vec<(ContentId, LogPosition)> = stored.into_iter().collect();
         let mut line = Line::new();
-        for (id, log) in &held {
+        for (id, log) in &stored {
             line.add(*id, *log);
         }
-        prop_assert_eq!(line.unbroken_end(), longest_run(&held));
-        let lacks: BTreeSet<ContentId> = held
+        prop_assert_eq!(line.unbroken_end(), longest_run(&stored));
+        let missing: BTreeSet<ContentId> = stored
             .iter()
             .filter_map(|(_, log)| log.prev)
-            .filter(|prev| held.iter().all(|(id, _)| id != prev))
+            .filter(|prev| stored.iter().all(|(id, _)| id != prev))
             .collect();
-        prop_assert_eq!(line.lacks(), lacks);
+        prop_assert_eq!(line.missing_ids(), missing);
     }
 }

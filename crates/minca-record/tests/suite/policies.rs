@@ -1,6 +1,6 @@
 //! Commands, selectors, patterns and policies (01 §7.3, §7.4).
 
-use crate::support::{list, our_object, read, section, string};
+use crate::support::{list, section, string, to_object, to_value};
 use minca_record::command::{covers, is_command};
 use minca_record::json::{Object, Text, Value};
 use minca_record::policy::{Outcome, Pattern, Policy, PolicyError, Selector};
@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use serde_json::json;
 
 #[test]
-fn command_paths_are_those_of_the_vectors() {
+fn command_syntax_matches_the_vectors() {
     let cases = section("identity.json", "commands");
     assert_eq!(
         (list(&cases, "valid").len(), list(&cases, "invalid").len()),
         (11, 20)
     );
-    let is_path = |value: &serde_json::Value| read(value).as_text().is_some_and(is_command);
+    let is_path = |value: &serde_json::Value| to_value(value).as_text().is_some_and(is_command);
     for case in list(&cases, "valid") {
         assert!(is_path(case), "{case}");
     }
@@ -24,7 +24,7 @@ fn command_paths_are_those_of_the_vectors() {
 }
 
 #[test]
-fn a_path_covers_itself_and_what_is_below_it() {
+fn path_covers_itself_and_its_descendants() {
     let cases = section("identity.json", "commands");
     assert_eq!(list(&cases, "covers").len(), 11);
     for case in list(&cases, "covers") {
@@ -34,7 +34,7 @@ fn a_path_covers_itself_and_what_is_below_it() {
 }
 
 #[test]
-fn selectors_find_what_the_vectors_say() {
+fn selectors_match_the_vectors() {
     let cases = section("identity.json", "selectors");
     assert_eq!(
         (
@@ -43,9 +43,9 @@ fn selectors_find_what_the_vectors_say() {
         ),
         (88, 25)
     );
-    let data = our_object(&cases["data"]);
+    let data = to_object(&cases["data"]);
     for case in list(&cases, "select") {
-        let selector = Selector::read(string(case, "selector"));
+        let selector = Selector::parse(string(case, "selector"));
         assert_eq!(
             selector.is_ok(),
             case["wellFormed"].as_bool().unwrap(),
@@ -54,26 +54,26 @@ fn selectors_find_what_the_vectors_say() {
         let Ok(selector) = selector else { continue };
         let expected = match case.get("noData") {
             Some(_) => None,
-            None => Some(read(&case["value"])),
+            None => Some(to_value(&case["value"])),
         };
         assert_eq!(selector.select(&data), expected, "{case}");
     }
     for case in list(&cases, "illFormed") {
         let policy = json!([["==", case, 1]]);
-        assert!(Policy::read(&read(&policy)).is_err(), "{case}");
+        assert!(Policy::from_json(&to_value(&policy)).is_err(), "{case}");
     }
 }
 
 #[test]
-fn a_quoted_name_may_hold_a_lone_surrogate() {
-    let parse = |text: &str| minca_record::json::read(text.as_bytes(), 4).unwrap();
-    let policy = Policy::read(&parse(r#"[["==", ".[\"\ud800\"]", 1]]"#)).unwrap();
+fn quoted_name_may_contain_a_lone_surrogate() {
+    let parse = |text: &str| minca_record::json::from_slice(text.as_bytes(), 4).unwrap();
+    let policy = Policy::from_json(&parse(r#"[["==", ".[\"\ud800\"]", 1]]"#)).unwrap();
     assert!(policy.holds(parse(r#"{"\ud800": 1}"#).as_object().unwrap()));
-    assert!(Policy::read(&parse(r#"[["==", ".\ud800", 1]]"#)).is_err());
+    assert!(Policy::from_json(&parse(r#"[["==", ".\ud800", 1]]"#)).is_err());
 }
 
 #[test]
-fn patterns_match_as_the_vectors_say() {
+fn patterns_match_the_vectors() {
     let cases = section("identity.json", "like");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 29);
@@ -88,7 +88,7 @@ fn patterns_match_as_the_vectors_say() {
 }
 
 #[test]
-fn policies_are_well_formed_as_the_vectors_say() {
+fn policy_syntax_matches_the_vectors() {
     let cases = section("identity.json", "policies");
     assert_eq!(
         (
@@ -98,21 +98,21 @@ fn policies_are_well_formed_as_the_vectors_say() {
         (13, 27)
     );
     for case in list(&cases, "wellFormed") {
-        assert!(Policy::read(&read(case)).is_ok(), "{case}");
+        assert!(Policy::from_json(&to_value(case)).is_ok(), "{case}");
     }
     for case in list(&cases, "illFormed") {
-        assert!(Policy::read(&read(case)).is_err(), "{case}");
+        assert!(Policy::from_json(&to_value(case)).is_err(), "{case}");
     }
 }
 
 #[test]
-fn policies_are_taken_up_to_their_limits() {
+fn policy_limits_are_enforced() {
     let cases = section("identity.json", "policies");
     let cases = list(&cases["limits"], "cases");
     assert_eq!(cases.len(), 7);
     for case in cases {
         let leaf = json!(["==", ".a", 1]);
-        let (statement, refusal) = match (case.get("nested"), case.get("many")) {
+        let (statement, limit_error) = match (case.get("nested"), case.get("many")) {
             (Some(nested), None) => {
                 let nots = nested.as_u64().unwrap() - 1;
                 (
@@ -126,20 +126,20 @@ fn policies_are_taken_up_to_their_limits() {
             }
             _ => panic!("an unknown limit: {case}"),
         };
-        let error = Policy::read(&read(&json!([statement]))).err();
-        let expected = (!case["wellFormed"].as_bool().unwrap()).then_some(refusal);
+        let error = Policy::from_json(&to_value(&json!([statement]))).err();
+        let expected = (!case["wellFormed"].as_bool().unwrap()).then_some(limit_error);
         assert_eq!(error, expected, "{case}");
     }
 }
 
 #[test]
-fn statements_come_to_what_the_vectors_say() {
+fn statement_outcomes_match_the_vectors() {
     let cases = section("identity.json", "policies");
     assert_eq!(list(&cases, "cases").len(), 67);
-    let mut unread = 0;
+    let mut unreadable_cases = 0;
     for case in list(&cases, "cases") {
-        let policy = Policy::read(&read(&case["policy"])).unwrap();
-        let arguments = our_object(&case["args"]);
+        let policy = Policy::from_json(&to_value(&case["policy"])).unwrap();
+        let arguments = to_object(&case["args"]);
         let outcomes: Vec<&str> = policy
             .outcomes(&arguments)
             .into_iter()
@@ -161,19 +161,19 @@ fn statements_come_to_what_the_vectors_say() {
             without.remove("body");
             for arguments in [arguments, without] {
                 assert_eq!(
-                    policy.holds_unread(&arguments),
+                    policy.holds_without_body(&arguments),
                     case["holdsUnread"].as_bool().unwrap(),
                     "{case}"
                 );
             }
-            unread += 1;
+            unreadable_cases += 1;
         }
     }
-    assert_eq!(unread, 12);
+    assert_eq!(unreadable_cases, 12);
 }
 
 #[test]
-fn a_hostile_pattern_takes_no_more_time_than_its_length() {
+fn adversarial_patterns_match_in_linear_time() {
     let text = Text::from("a".repeat(1_000_000));
     let pattern = Pattern::new(&Text::from(format!(
         "*{}b*{}c",
@@ -187,8 +187,9 @@ fn a_hostile_pattern_takes_no_more_time_than_its_length() {
 }
 
 #[test]
-fn a_policy_weighs_its_statements_and_their_steps() {
-    let weight = |policy: serde_json::Value| Policy::read(&read(&policy)).unwrap().weight();
+fn weight_counts_statements_and_selector_steps() {
+    let weight =
+        |policy: serde_json::Value| Policy::from_json(&to_value(&policy)).unwrap().weight();
     assert_eq!(weight(json!([])), 0);
     assert_eq!(weight(json!([["==", ".", 1]])), 1);
     assert_eq!(
@@ -205,23 +206,21 @@ fn a_policy_weighs_its_statements_and_their_steps() {
     );
 }
 
-/// The rule for patterns, word for word.
-fn matches_by_the_text(pattern: &[char], text: &[char]) -> bool {
+/// A literal, backtracking implementation of the pattern rule.
+fn reference_matches(pattern: &[char], text: &[char]) -> bool {
     match pattern {
         [] => text.is_empty(),
-        ['\\', '*', rest @ ..] => {
-            text.first() == Some(&'*') && matches_by_the_text(rest, &text[1..])
-        }
+        ['\\', '*', rest @ ..] => text.first() == Some(&'*') && reference_matches(rest, &text[1..]),
         ['*', rest @ ..] => {
-            (0..=text.len()).any(|skipped| matches_by_the_text(rest, &text[skipped..]))
+            (0..=text.len()).any(|skipped| reference_matches(rest, &text[skipped..]))
         }
         [character, rest @ ..] => {
-            text.first() == Some(character) && matches_by_the_text(rest, &text[1..])
+            text.first() == Some(character) && reference_matches(rest, &text[1..])
         }
     }
 }
 
-/// Arguments with a body, about which most policies below say something.
+/// Arguments, optionally with a body, that most of the generated statements select from.
 fn arguments() -> impl Strategy<Value = Object> {
     let scalar = prop_oneof![
         Just(Value::Null),
@@ -283,8 +282,8 @@ fn statements() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// The statement with the parts of `and` and `or` the other way round.
-fn turned_round(statement: &serde_json::Value) -> serde_json::Value {
+/// Reverses the operands of every `and` and `or`.
+fn reverse_operands(statement: &serde_json::Value) -> serde_json::Value {
     match statement.as_array().map(Vec::as_slice) {
         Some([operator, parts]) if parts[0].is_array() && operator != "not" => {
             let parts: Vec<_> = parts
@@ -292,58 +291,59 @@ fn turned_round(statement: &serde_json::Value) -> serde_json::Value {
                 .unwrap()
                 .iter()
                 .rev()
-                .map(turned_round)
+                .map(reverse_operands)
                 .collect();
             json!([operator, parts])
         }
-        Some([operator, inner]) if operator == "not" => json!([operator, turned_round(inner)]),
+        Some([operator, inner]) if operator == "not" => json!([operator, reverse_operands(inner)]),
         _ => statement.clone(),
     }
 }
 
 proptest! {
     #[test]
-    fn patterns_match_as_the_dumb_way_does(pattern in "[ab*\\\\é😀]{0,12}", text in "[ab*\\\\é😀]{0,10}") {
+    fn patterns_match_the_reference_implementation(pattern in "[ab*\\\\é😀]{0,12}", text in "[ab*\\\\é😀]{0,10}") {
         let chars = |text: &str| text.chars().collect::<Vec<_>>();
         prop_assert_eq!(
             Pattern::new(&pattern.as_str().into()).matches(&text.as_str().into()),
-            matches_by_the_text(&chars(&pattern), &chars(&text))
+            reference_matches(&chars(&pattern), &chars(&text))
         );
     }
 
     #[test]
-    fn selectors_are_read_or_refused_without_panic(selector in "\\.[.\\[\\]\"?:a0-9\\\\u-]{0,10}", arguments in arguments()) {
-        if let Ok(selector) = Selector::read(&selector) {
+    fn arbitrary_selectors_never_panic(selector in "\\.[.\\[\\]\"?:a0-9\\\\u-]{0,10}", arguments in arguments()) {
+        if let Ok(selector) = Selector::parse(&selector) {
             selector.select(&arguments);
         }
     }
 
     #[test]
-    fn the_order_of_statements_does_not_matter(statement in statements(), arguments in arguments()) {
+    fn operand_order_does_not_matter(statement in statements(), arguments in arguments()) {
         let outcome = |statement: &serde_json::Value| {
-            Policy::read(&read(&json!([statement]))).unwrap().outcomes(&arguments)
+            Policy::from_json(&to_value(&json!([statement]))).unwrap().outcomes(&arguments)
         };
-        prop_assert_eq!(outcome(&statement), outcome(&turned_round(&statement)));
+        prop_assert_eq!(outcome(&statement), outcome(&reverse_operands(&statement)));
     }
 
     #[test]
-    fn a_double_negation_changes_nothing(statement in statements(), arguments in arguments()) {
+    fn double_negation_changes_nothing(statement in statements(), arguments in arguments()) {
         let twice = json!(["not", ["not", statement]]);
         let outcome = |statement: &serde_json::Value| {
-            Policy::read(&read(&json!([statement]))).unwrap().outcomes(&arguments)
+            Policy::from_json(&to_value(&json!([statement]))).unwrap().outcomes(&arguments)
         };
         prop_assert_eq!(outcome(&twice), outcome(&statement));
     }
 
-    /// What a blind peer refuses, every reader refuses; and the body has no say in its verdict.
+    /// A peer that cannot read the body refuses only what every peer refuses, and its verdict does
+    /// not depend on the body.
     #[test]
-    fn a_blind_peer_never_refuses_what_a_reader_allows(statement in statements(), arguments in arguments()) {
-        let policy = Policy::read(&read(&json!([statement]))).unwrap();
+    fn blind_evaluation_accepts_whatever_full_evaluation_accepts(statement in statements(), arguments in arguments()) {
+        let policy = Policy::from_json(&to_value(&json!([statement]))).unwrap();
         if policy.holds(&arguments) {
-            prop_assert!(policy.holds_unread(&arguments));
+            prop_assert!(policy.holds_without_body(&arguments));
         }
         let mut other = arguments.clone();
         other.insert("body", "another body");
-        prop_assert_eq!(policy.holds_unread(&arguments), policy.holds_unread(&other));
+        prop_assert_eq!(policy.holds_without_body(&arguments), policy.holds_without_body(&other));
     }
 }

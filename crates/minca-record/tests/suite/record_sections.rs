@@ -1,10 +1,10 @@
-//! Every section of records.json is somebody's to test.
+//! Checks that every section of `records.json` has a test.
 
 use crate::support::vectors;
 
-/// The sections, and the test that goes through each.
+/// Each section and the test file that covers it.
 const COVERED: [(&str, &str); 32] = [
-    ("about", "nothing: it says what the file is"),
+    ("about", "none: describes the file"),
     ("canonicalJson", "json.rs"),
     ("createdAt", "formats.rs"),
     ("definitionVersions", "judged.rs"),
@@ -39,7 +39,7 @@ const COVERED: [(&str, &str); 32] = [
 ];
 
 #[test]
-fn every_section_of_the_records_has_a_test() {
+fn every_record_section_has_a_test() {
     let file = vectors("records.json");
     let mut sections: Vec<&str> = file
         .as_object()
@@ -53,7 +53,7 @@ fn every_section_of_the_records_has_a_test() {
 }
 
 #[test]
-fn the_tests_named_read_their_sections() {
+fn listed_test_files_read_their_sections() {
     for (section, test) in COVERED {
         if !test.ends_with(".rs") {
             continue;

@@ -1,9 +1,9 @@
-//! Rules as a reader and as a blind host judge by them (02 §7, §8.4, §9.4).
+//! Collection rules, checked both with and without access to record bodies (02 §7, §8.4, §9.4).
 
-use crate::support::{read, section, string};
+use crate::support::{section, string, to_value};
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Definition, DefinitionStatus, read_definition};
-use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules};
+use minca_record::definition::{Definition, DefinitionStatus, parse_definition};
+use minca_record::rules::{BodyAccess, FirstVersion, RuleError, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::Version;
 use serde_json::{Value, json};
@@ -14,18 +14,18 @@ fn sealed() -> Value {
     json!({"sealed": "AQ", "keyId": "bgk-m-Kq-gEGgJCOOEYNYw"})
 }
 
-fn public() -> Sight {
-    Sight::Public(TagKey::of_public_space(ContentId::of(b"a space")))
+fn public() -> BodyAccess {
+    BodyAccess::Public(TagKey::for_public_space(ContentId::of(b"a space")))
 }
 
 fn definition(rules: Value, topics: Value) -> Definition {
     let body = json!({
         "name": COLLECTION, "version": 1, "schema": {}, "rules": rules, "topics": topics,
     });
-    read_definition(&format!("collection:{COLLECTION}"), &read(&body)).expect("a definition")
+    parse_definition(&format!("collection:{COLLECTION}"), &to_value(&body)).expect("a definition")
 }
 
-/// The first version of the vectors with some members set, or taken away (`"absent"`).
+/// The first vector version with `changes` applied. The value `"absent"` removes a member.
 fn version(changes: &[(&str, Value)]) -> Version {
     let mut version = section("records.json", "versions")[0]["version"].clone();
     let object = version.as_object_mut().unwrap();
@@ -36,10 +36,10 @@ fn version(changes: &[(&str, Value)]) -> Version {
             object.insert((*name).to_owned(), value.clone());
         }
     }
-    Version::shape(read(&version)).expect("a version")
+    Version::from_json(to_value(&version)).expect("a version")
 }
 
-fn later(changes: &[(&str, Value)]) -> Version {
+fn edit(changes: &[(&str, Value)]) -> Version {
     let other = json!(ContentId::of(b"first").to_string());
     let mut all = vec![
         ("seq", json!(1)),
@@ -51,25 +51,25 @@ fn later(changes: &[(&str, Value)]) -> Version {
 }
 
 fn judge(
-    sight: &Sight,
+    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
     first: Option<&Version>,
-) -> Result<(), RuleRefusal> {
+) -> Result<(), RuleError> {
     let root = string(&section("records.json", "versions")[0]["version"], "author").to_owned();
     let first = first.map(FirstVersion::from).unwrap_or_default();
     check_final(Some(definition), version)?;
-    check_rules(sight, Some(definition), version, &root, first)
+    check_rules(access, Some(definition), version, &root, first)
 }
 
 #[test]
-fn final_takes_no_later_version_anywhere() {
+fn final_collection_accepts_only_first_versions() {
     let definition = definition(json!({"final": true}), json!([]));
-    for sight in [public(), Sight::Blind] {
-        assert_eq!(judge(&sight, &definition, &version(&[]), None), Ok(()));
+    for access in [public(), BodyAccess::Blind] {
+        assert_eq!(judge(&access, &definition, &version(&[]), None), Ok(()));
         assert_eq!(
-            judge(&sight, &definition, &later(&[]), None),
-            Err(RuleRefusal::Final)
+            judge(&access, &definition, &edit(&[]), None),
+            Err(RuleError::Final)
         );
         let delete = [
             ("deleted", json!(true)),
@@ -77,22 +77,28 @@ fn final_takes_no_later_version_anywhere() {
             ("bodyHash", "absent".into()),
         ];
         assert_eq!(
-            judge(&sight, &definition, &later(&delete), None),
-            Err(RuleRefusal::Final)
+            judge(&access, &definition, &edit(&delete), None),
+            Err(RuleError::Final)
         );
-        assert_eq!(judge(&sight, &definition, &version(&delete), None), Ok(()));
+        assert_eq!(judge(&access, &definition, &version(&delete), None), Ok(()));
     }
 }
 
 #[test]
-fn a_measure_must_be_retained_and_only_a_first_version_is_one() {
+fn first_version_under_fixed_or_one_per_must_be_retained() {
     for rules in [json!({"fixed": ["text"]}), json!({"onePer": ["text"]})] {
         let definition = definition(rules, json!([]));
-        let judged = judge(&Sight::Blind, &definition, &version(&[]), None);
-        assert_eq!(judged, Err(RuleRefusal::NotRetained));
+        let judged = judge(&BodyAccess::Blind, &definition, &version(&[]), None);
+        assert_eq!(judged, Err(RuleError::NotRetained));
         let retained = version(&[("retain", json!(true))]);
-        assert_eq!(judge(&Sight::Blind, &definition, &retained, None), Ok(()));
-        assert_eq!(judge(&Sight::Blind, &definition, &later(&[]), None), Ok(()));
+        assert_eq!(
+            judge(&BodyAccess::Blind, &definition, &retained, None),
+            Ok(())
+        );
+        assert_eq!(
+            judge(&BodyAccess::Blind, &definition, &edit(&[]), None),
+            Ok(())
+        );
         let delete = [
             ("deleted", json!(true)),
             ("body", "absent".into()),
@@ -106,66 +112,72 @@ fn a_measure_must_be_retained_and_only_a_first_version_is_one() {
 }
 
 #[test]
-fn a_derived_key_is_asked_of_a_readable_first_version_only() {
+fn one_per_applies_only_to_readable_first_versions() {
     let definition = definition(json!({"onePer": ["text"]}), json!([]));
     let first = version(&[("retain", json!(true))]);
     assert_eq!(
         judge(&public(), &definition, &first, None),
-        Err(RuleRefusal::OnePer)
+        Err(RuleError::OnePer)
     );
-    assert_eq!(judge(&Sight::Blind, &definition, &first, None), Ok(()));
+    assert_eq!(judge(&BodyAccess::Blind, &definition, &first, None), Ok(()));
     let stub = version(&[("retain", json!(true)), ("body", "absent".into())]);
     assert_eq!(judge(&public(), &definition, &stub, None), Ok(()));
-    assert_eq!(judge(&public(), &definition, &later(&[]), None), Ok(()));
+    assert_eq!(judge(&public(), &definition, &edit(&[]), None), Ok(()));
 }
 
 #[test]
-fn fixed_fields_are_compared_where_both_bodies_can_be_read() {
+fn fixed_applies_when_both_bodies_are_readable() {
     let definition = definition(json!({"fixed": ["a", "b"]}), json!([]));
     let body = |body: Value| ("body", body);
     let first = version(&[("retain", json!(true)), body(json!({"a": 1, "c": 1}))]);
-    let with = |sight: &Sight, value: Value, first: &Version| {
-        judge(sight, &definition, &later(&[body(value)]), Some(first))
+    let judge_edit = |access: &BodyAccess, value: Value, first: &Version| {
+        judge(access, &definition, &edit(&[body(value)]), Some(first))
     };
-    for sight in [public(), Sight::Blind] {
-        assert_eq!(with(&sight, json!({"a": 1.0, "c": 2}), &first), Ok(()));
+    for access in [public(), BodyAccess::Blind] {
+        assert_eq!(
+            judge_edit(&access, json!({"a": 1.0, "c": 2}), &first),
+            Ok(())
+        );
         for changed in [
             json!({"a": 2}),
             json!({}),
             json!({"a": 1, "b": null}),
             json!("a"),
         ] {
-            assert_eq!(with(&sight, changed, &first), Err(RuleRefusal::Fixed));
+            assert_eq!(judge_edit(&access, changed, &first), Err(RuleError::Fixed));
         }
-        // A first version that isn't retained, or whose body is gone, measures nothing.
-        let loose = version(&[body(json!({"a": 1}))]);
-        assert_eq!(with(&sight, json!({"a": 2}), &loose), Ok(()));
+        // `fixed` is not enforced if the first version is not retained or has no body.
+        let unretained = version(&[body(json!({"a": 1}))]);
+        assert_eq!(judge_edit(&access, json!({"a": 2}), &unretained), Ok(()));
         let stub = version(&[("retain", json!(true)), ("body", "absent".into())]);
-        assert_eq!(with(&sight, json!({"a": 2}), &stub), Ok(()));
+        assert_eq!(judge_edit(&access, json!({"a": 2}), &stub), Ok(()));
         assert_eq!(
             judge(
-                &sight,
+                &access,
                 &definition,
-                &later(&[("body", "absent".into())]),
+                &edit(&[("body", "absent".into())]),
                 Some(&first)
             ),
             Ok(())
         );
     }
     // A sealed body is unreadable in a public space too.
-    assert_eq!(with(&public(), sealed(), &first), Ok(()));
-    assert_eq!(with(&Sight::Blind, sealed(), &first), Ok(()));
+    assert_eq!(judge_edit(&public(), sealed(), &first), Ok(()));
+    assert_eq!(judge_edit(&BodyAccess::Blind, sealed(), &first), Ok(()));
 }
 
 #[test]
-fn tags_are_checked_where_the_body_and_the_key_are_at_hand() {
+fn tags_are_checked_when_body_and_key_are_available() {
     let definition = definition(json!({}), json!(["text"]));
     let untagged = version(&[]);
     assert_eq!(
         judge(&public(), &definition, &untagged, None),
-        Err(RuleRefusal::Tags)
+        Err(RuleError::Tags)
     );
-    assert_eq!(judge(&Sight::Blind, &definition, &untagged, None), Ok(()));
+    assert_eq!(
+        judge(&BodyAccess::Blind, &definition, &untagged, None),
+        Ok(())
+    );
     let stub = version(&[("body", "absent".into())]);
     assert_eq!(judge(&public(), &definition, &stub, None), Ok(()));
     let no_value = version(&[("body", json!({"text": null}))]);
@@ -173,15 +185,15 @@ fn tags_are_checked_where_the_body_and_the_key_are_at_hand() {
 }
 
 #[test]
-fn rules_apply_to_no_reserved_collection_and_without_a_definition_to_none() {
+fn rules_are_skipped_for_system_and_undefined_collections() {
     let all = definition(
         json!({"final": true, "fixed": ["a"], "onePer": ["a"]}),
         json!(["text"]),
     );
     let profile = [("collection", json!("sys.profile"))];
     assert_eq!(judge(&public(), &all, &version(&profile), None), Ok(()));
-    assert_eq!(judge(&public(), &all, &later(&profile), None), Ok(()));
-    let anything = later(&[("tags", json!(["AAAAAAAAAAAAAAAAAAAAAA"]))]);
+    assert_eq!(judge(&public(), &all, &edit(&profile), None), Ok(()));
+    let anything = edit(&[("tags", json!(["AAAAAAAAAAAAAAAAAAAAAA"]))]);
     assert_eq!(check_final(None, &anything), Ok(()));
     assert_eq!(
         check_rules(&public(), None, &anything, "", FirstVersion::default()),
@@ -199,7 +211,7 @@ fn definitions_are_valid_absent_unreadable_or_contested() {
         ];
         all.extend_from_slice(changes);
         let version = version(&all);
-        DefinitionStatus::read(&version, version.body())
+        DefinitionStatus::from_version(&version, version.body())
     };
     let valid = status(&[]);
     assert!(valid.definition().is_some());
@@ -230,13 +242,14 @@ fn definitions_are_valid_absent_unreadable_or_contested() {
 
 #[test]
 fn a_collection_has_at_most_8_topics() {
-    let with = |count: usize| {
+    let topic_count = |count: usize| {
         let topics: Vec<String> = (0..count).map(|i| format!("t{i}")).collect();
         let body = json!({"name": "app.a", "version": 1, "schema": {}, "topics": topics});
-        read_definition("collection:app.a", &read(&body)).map(|definition| definition.topics.len())
+        parse_definition("collection:app.a", &to_value(&body))
+            .map(|definition| definition.topics.len())
     };
-    assert_eq!(with(8), Ok(8));
-    assert!(with(9).is_err());
+    assert_eq!(topic_count(8), Ok(8));
+    assert!(topic_count(9).is_err());
 }
 
 #[test]

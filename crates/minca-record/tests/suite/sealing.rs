@@ -1,7 +1,7 @@
-//! Derived keys, envelopes and sealing to a key (01 §3, §5, §9–§11).
+//! Key derivation, envelopes and HPKE (01 §3, §5, §9–§11).
 
-use crate::support::{list, our_object, section, string};
-use minca_record::agreement::{AgreementKey, AgreementPublic};
+use crate::support::{list, section, string, to_object};
+use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::derive::{
     SpaceKey, account_key, contact_key, hkdf, identity_key, invite_key, invite_link_seal_key,
     invite_link_secret, invite_topic, local_key, member_key,
@@ -12,12 +12,12 @@ use minca_record::signing::SigningKey;
 use minca_record::{base64url, hex, hpke};
 use proptest::prelude::*;
 
-fn bytes<const LENGTH: usize>(of: &serde_json::Value, name: &str) -> [u8; LENGTH] {
-    hex::decode_exact(string(of, name)).unwrap()
+fn bytes<const LENGTH: usize>(case: &serde_json::Value, name: &str) -> [u8; LENGTH] {
+    hex::decode_exact(string(case, name)).unwrap()
 }
 
 #[test]
-fn key_pairs_are_derived_as_the_vectors_say() {
+fn key_derivation_matches_the_vectors() {
     let cases = section("identity.json", "keys");
     assert_eq!(cases.as_array().unwrap().len(), 9);
     for case in cases.as_array().unwrap() {
@@ -38,7 +38,7 @@ fn key_pairs_are_derived_as_the_vectors_say() {
 }
 
 #[test]
-fn hkdf_is_that_of_the_vectors() {
+fn hkdf_matches_the_vectors() {
     let cases = section("identity.json", "derive");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 4);
@@ -71,9 +71,9 @@ fn hkdf_is_that_of_the_vectors() {
 }
 
 #[test]
-fn the_invite_key_signs_as_the_vector_says() {
+fn invite_signature_matches_the_vector() {
     let case = section("identity.json", "inviteSignature");
-    let secret: [u8; 32] = std::array::from_fn(|place| place as u8);
+    let secret: [u8; 32] = std::array::from_fn(|index| index as u8);
     let key = invite_key(&secret);
     assert_eq!(key.did().to_string(), string(&case, "invite"));
     assert_eq!(
@@ -83,7 +83,7 @@ fn the_invite_key_signs_as_the_vector_says() {
 }
 
 #[test]
-fn short_links_are_those_of_the_vector() {
+fn short_link_derivation_matches_the_vector() {
     let case = section("identity.json", "inviteLink");
     let (link, pin): ([u8; 16], [u8; 16]) = (bytes(&case, "S"), bytes(&case, "pin"));
     assert_eq!(
@@ -105,7 +105,7 @@ fn short_links_are_those_of_the_vector() {
 }
 
 #[test]
-fn envelopes_open_as_the_vectors_say() {
+fn envelopes_match_the_vectors() {
     let cases = section("identity.json", "envelopes");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 21);
@@ -114,7 +114,7 @@ fn envelopes_open_as_the_vectors_say() {
         let (key, label, bound) = (
             bytes(case, "key"),
             string(case, "label"),
-            our_object(&case["bound"]),
+            to_object(&case["bound"]),
         );
         assert_eq!(
             hex::encode(&additional_data(label, &bound)),
@@ -144,7 +144,7 @@ fn envelopes_open_as_the_vectors_say() {
 }
 
 #[test]
-fn key_agreement_is_that_of_the_vectors() {
+fn key_agreement_matches_the_vectors() {
     let case = section("identity.json", "keyAgreement");
     let seed = bytes(&case, "accountSeed");
     assert_eq!(
@@ -172,7 +172,7 @@ fn key_agreement_is_that_of_the_vectors() {
     );
 
     let boxed = &case["box"];
-    let (label, bound) = (string(boxed, "label"), our_object(&boxed["bound"]));
+    let (label, bound) = (string(boxed, "label"), to_object(&boxed["bound"]));
     assert_eq!(
         hex::encode(&envelope::context(label, &bound)),
         string(boxed, "info")
@@ -209,17 +209,20 @@ fn key_agreement_is_that_of_the_vectors() {
     );
     for public in list(publics, "valid") {
         let public = public.as_str().unwrap();
-        assert_eq!(AgreementPublic::parse(public).unwrap().to_string(), public);
+        assert_eq!(
+            AgreementPublicKey::parse(public).unwrap().to_string(),
+            public
+        );
     }
     for public in list(publics, "invalid") {
         assert!(
-            AgreementPublic::parse(public.as_str().unwrap()).is_err(),
+            AgreementPublicKey::parse(public.as_str().unwrap()).is_err(),
             "{public}"
         );
     }
-    // A good point in SEC 1's compact form, which begins with 5.
+    // A valid point in SEC 1's compact form, whose first byte is 5.
     let compact = format!("B{}", "a".repeat(43));
-    assert!(AgreementPublic::parse(&compact).is_err());
+    assert!(AgreementPublicKey::parse(&compact).is_err());
 
     let weave = &case["weaveCheck"];
     let okm = hkdf(&bytes::<16>(weave, "seed"), string(weave, "identityInfo"));
@@ -238,28 +241,28 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn what_is_sealed_opens_and_nothing_near_it_does(
+    fn envelope_round_trips_and_detects_corruption(
         key in any::<[u8; 32]>(), nonce in any::<[u8; 12]>(), bound in bounds(), plaintext in any::<Vec<u8>>(),
-        place in any::<prop::sample::Index>(), bits in 1u8..,
+        index in any::<prop::sample::Index>(), bits in 1u8..,
     ) {
         let mut sealed = envelope::seal(&key, "label", &bound, &plaintext, nonce).unwrap();
         prop_assert_eq!(sealed.len(), 29 + plaintext.len());
         prop_assert_eq!(envelope::open(&key, "label", &bound, &sealed), Ok(plaintext));
-        let place = place.index(sealed.len());
-        sealed[place] ^= bits;
+        let index = index.index(sealed.len());
+        sealed[index] ^= bits;
         prop_assert_eq!(envelope::open(&key, "label", &bound, &sealed), Err(OpenError));
     }
 
     #[test]
-    fn what_is_sealed_to_a_key_opens_and_nothing_near_it_does(
-        own in any::<[u8; 16]>(), ephemeral in any::<[u8; 16]>(), bound in bounds(), plaintext in any::<Vec<u8>>(),
-        place in any::<prop::sample::Index>(), bits in 1u8..,
+    fn hpke_round_trips_and_detects_corruption(
+        recipient in any::<[u8; 16]>(), ephemeral in any::<[u8; 16]>(), bound in bounds(), plaintext in any::<Vec<u8>>(),
+        index in any::<prop::sample::Index>(), bits in 1u8..,
     ) {
-        let (own, ephemeral) = (contact_key(&own), contact_key(&ephemeral));
-        let mut sealed = hpke::seal(&own.public(), "label", &bound, &plaintext, &ephemeral).unwrap();
-        prop_assert_eq!(hpke::open(&own, "label", &bound, &sealed), Ok(plaintext));
-        let place = place.index(sealed.len());
-        sealed[place] ^= bits;
-        prop_assert_eq!(hpke::open(&own, "label", &bound, &sealed), Err(OpenError));
+        let (recipient, ephemeral) = (contact_key(&recipient), contact_key(&ephemeral));
+        let mut sealed = hpke::seal(&recipient.public(), "label", &bound, &plaintext, &ephemeral).unwrap();
+        prop_assert_eq!(hpke::open(&recipient, "label", &bound, &sealed), Ok(plaintext));
+        let index = index.index(sealed.len());
+        sealed[index] ^= bits;
+        prop_assert_eq!(hpke::open(&recipient, "label", &bound, &sealed), Err(OpenError));
     }
 }

@@ -1,13 +1,12 @@
-//! Every limit of a version's shape: one inside, one outside (02 §4.6, §10).
+//! Boundary tests for every limit on a version's shape (02 §4.6, §10).
 
-use crate::support::{read, section};
+use crate::support::{section, to_value};
 use minca_record::version::Version;
 use serde_json::{Value, json};
 
 const MAX_INTEGER: u64 = (1 << 53) - 1;
 
-/// The first version of the vectors with some members set, or taken away when `null` is given as
-/// `"absent"`.
+/// The first vector version with `changes` applied. The value `"absent"` removes a member.
 fn changed(changes: &[(&str, Value)]) -> Value {
     let mut version = section("records.json", "versions")[0]["version"].clone();
     let object = version.as_object_mut().unwrap();
@@ -21,9 +20,9 @@ fn changed(changes: &[(&str, Value)]) -> Value {
     version
 }
 
-/// Why a version with these changes has no good shape.
-fn reason(changes: &[(&str, Value)]) -> Option<&'static str> {
-    Version::shape(read(&changed(changes)))
+/// The shape error's reason code for a version with these changes, if any.
+fn rejection_reason(changes: &[(&str, Value)]) -> Option<&'static str> {
+    Version::from_json(to_value(&changed(changes)))
         .err()
         .map(|error| error.reason())
 }
@@ -34,15 +33,15 @@ fn id(name: &str) -> Value {
         .into()
 }
 
-fn many(count: usize, of: Value) -> Value {
-    Value::Array(vec![of; count])
+fn repeated(count: usize, element: Value) -> Value {
+    Value::Array(vec![element; count])
 }
 
-/// A name, what is inside its limit, what is outside, and why that is refused.
+/// A member name, a valid value, an invalid value and the expected reason code.
 type Limit = (&'static str, Value, Value, &'static str);
 
 #[test]
-fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
+fn limits_are_enforced_at_their_boundaries() {
     let link = json!({"rel": "about", "to": "x"});
     let link_with = |rel: &str, to: &str| json!([{"rel": rel, "to": to}]);
     let limits: Vec<Limit> = vec![
@@ -59,7 +58,12 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
             "k".repeat(129).into(),
             "bad-key",
         ),
-        ("seen", many(64, id("a")), many(65, id("a")), "bad-seen"),
+        (
+            "seen",
+            repeated(64, id("a")),
+            repeated(65, id("a")),
+            "bad-seen",
+        ),
         ("seen", json!(["x"]), json!([""]), "bad-seen"),
         ("bodyHash", "x".into(), "".into(), "bad-body"),
         (
@@ -68,7 +72,12 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
             "x".repeat(129).into(),
             "bad-body",
         ),
-        ("links", many(32, link.clone()), many(33, link), "bad-links"),
+        (
+            "links",
+            repeated(32, link.clone()),
+            repeated(33, link),
+            "bad-links",
+        ),
         (
             "links",
             link_with(&"r".repeat(64), "x"),
@@ -99,12 +108,16 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
         ("proof", json!({}), json!([]), "bad-proof"),
         ("space", "absent".into(), json!(1), "wrong-space"),
     ];
-    for (name, inside, outside, why) in limits {
-        assert_eq!(reason(&[(name, inside.clone())]), None, "{name} {inside}");
-        // That the space is the one at hand is no matter of shape.
-        let expected = (why != "wrong-space").then_some(why);
+    for (name, inside, outside, reason) in limits {
         assert_eq!(
-            reason(&[(name, outside.clone())]),
+            rejection_reason(&[(name, inside.clone())]),
+            None,
+            "{name} {inside}"
+        );
+        // The space is not part of the shape check.
+        let expected = (reason != "wrong-space").then_some(reason);
+        assert_eq!(
+            rejection_reason(&[(name, outside.clone())]),
             expected,
             "{name} {outside}"
         );
@@ -112,8 +125,9 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
 }
 
 #[test]
-fn a_later_version_counts_up_to_2_to_the_53_less_1() {
-    let with_seq = |seq: Value| reason(&[("seq", seq), ("prev", id("p")), ("genesis", id("g"))]);
+fn seq_is_limited_to_safe_integers() {
+    let with_seq =
+        |seq: Value| rejection_reason(&[("seq", seq), ("prev", id("p")), ("genesis", id("g"))]);
     assert_eq!(with_seq(json!(1)), None);
     assert_eq!(with_seq(json!(1.0)), None);
     assert_eq!(with_seq(json!(MAX_INTEGER)), None);
@@ -122,28 +136,28 @@ fn a_later_version_counts_up_to_2_to_the_53_less_1() {
 }
 
 #[test]
-fn a_version_names_none_but_others() {
-    let own = section("records.json", "versions")[0]["id"].clone();
+fn version_cannot_reference_itself() {
+    let own_id = section("records.json", "versions")[0]["id"].clone();
     let chain = |prev: &Value, genesis: &Value| {
-        reason(&[
+        rejection_reason(&[
             ("seq", json!(1)),
             ("prev", prev.clone()),
             ("genesis", genesis.clone()),
         ])
     };
     assert_eq!(chain(&id("p"), &id("g")), None);
-    assert_eq!(chain(&own, &id("g")), Some("bad-chain"));
-    assert_eq!(chain(&id("p"), &own), Some("bad-chain"));
+    assert_eq!(chain(&own_id, &id("g")), Some("bad-chain"));
+    assert_eq!(chain(&id("p"), &own_id), Some("bad-chain"));
     assert_eq!(
-        reason(&[("log", json!({"n": 1, "prev": own}))]),
+        rejection_reason(&[("log", json!({"n": 1, "prev": own_id}))]),
         Some("bad-log")
     );
 }
 
 #[test]
-fn a_delete_has_no_content() {
+fn delete_must_have_no_body() {
     let delete = |body: Value, hash: Value| {
-        reason(&[("deleted", json!(true)), ("body", body), ("bodyHash", hash)])
+        rejection_reason(&[("deleted", json!(true)), ("body", body), ("bodyHash", hash)])
     };
     assert_eq!(delete("absent".into(), "absent".into()), None);
     assert_eq!(delete(Value::Null, "absent".into()), None);
@@ -152,8 +166,8 @@ fn a_delete_has_no_content() {
 }
 
 #[test]
-fn the_first_check_that_fails_gives_the_reason() {
-    // Wrong in everything; put right one after the other, in the order of the checks.
+fn shape_checks_run_in_protocol_order() {
+    // Start with every member invalid, then fix them one at a time in check order.
     let mut changes: Vec<(&str, Value)> = [
         "id",
         "author",
@@ -189,27 +203,30 @@ fn the_first_check_that_fails_gives_the_reason() {
         "bad-signature-form",
     ];
     for expected in reasons {
-        assert_eq!(reason(&changes), Some(expected));
+        assert_eq!(rejection_reason(&changes), Some(expected));
         changes.remove(0);
     }
-    assert_eq!(reason(&changes), None);
+    assert_eq!(rejection_reason(&changes), None);
 }
 
 #[test]
-fn a_lone_surrogate_is_taken_where_any_string_is() {
+fn lone_surrogates_are_accepted_in_unrestricted_strings() {
     let text = serde_json::to_string(&changed(&[])).unwrap();
-    let with = |name: &str, value: &str| {
+    let parse_with = |name: &str, value: &str| {
         let text = format!(
             "{},\"{name}\":\"{value}\"}}",
             text.strip_suffix('}').unwrap()
         );
-        let value = minca_record::json::read(text.as_bytes(), 128).unwrap();
-        Version::shape(value).map_err(|error| error.reason())
+        let value = minca_record::json::from_slice(text.as_bytes(), 128).unwrap();
+        Version::from_json(value).map_err(|error| error.reason())
     };
-    assert!(with("author", r"did:key:\ud800").is_ok());
-    assert!(with("createdAt", r"\udfff").is_ok());
-    assert!(with("more", r"\ud800").is_ok());
-    assert_eq!(with("collection", r"a\ud800").err(), Some("bad-collection"));
-    assert_eq!(with("key", r"a\ud800").err(), Some("bad-key"));
-    assert_eq!(with("createdAt", r"\udfff").unwrap().item().0, 0);
+    assert!(parse_with("author", r"did:key:\ud800").is_ok());
+    assert!(parse_with("createdAt", r"\udfff").is_ok());
+    assert!(parse_with("more", r"\ud800").is_ok());
+    assert_eq!(
+        parse_with("collection", r"a\ud800").err(),
+        Some("bad-collection")
+    );
+    assert_eq!(parse_with("key", r"a\ud800").err(), Some("bad-key"));
+    assert_eq!(parse_with("createdAt", r"\udfff").unwrap().item().0, 0);
 }

@@ -1,8 +1,8 @@
-//! Signatures, loose versions and proofs of forks (02 §3.3, §3.5, §4.10).
+//! Signatures, loose versions and fork proofs (02 §3.3, §3.5, §4.10).
 
-use crate::support::{id, read, section, string};
-use minca_record::fork::{Kind, judge_pair};
-use minca_record::loose::Loose;
+use crate::support::{id, section, string, to_value};
+use minca_record::fork::{LineFault, judge_pair};
+use minca_record::loose::LooseVersion;
 use minca_record::version::{Version, check};
 
 fn space() -> minca_record::content_id::ContentId {
@@ -10,7 +10,7 @@ fn space() -> minca_record::content_id::ContentId {
 }
 
 #[test]
-fn signatures_verify_whichever_half_s_is_in() {
+fn signatures_verify_with_low_or_high_s() {
     let cases = section("records.json", "signatures");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 9);
@@ -19,34 +19,28 @@ fn signatures_verify_whichever_half_s_is_in() {
     for case in &cases[1..] {
         let mut version = first.clone();
         version["signature"] = string(case, "signature").into();
-        let checked = check(read(&version), space());
+        let checked = check(to_value(&version), space());
         assert_eq!(checked.is_ok(), case["verifies"] == true, "{case}");
-        let reason = checked.err().map(|refusal| refusal.reason());
+        let reason = checked.err().map(|error| error.reason());
         assert_eq!(reason, case["reason"].as_str(), "{case}");
     }
 }
 
 #[test]
-fn loose_versions_are_valid_or_not() {
+fn loose_version_validity_matches_the_vectors() {
     let cases = section("records.json", "loose");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 22);
     for case in cases {
-        let version = read(&case["version"]);
-        // One of them is judged as it arrives in a space's sync.
+        let version = to_value(&case["version"]);
+        // One case is validated as if it had been received in a space's sync.
         let in_a_space = string(case, "name").contains("sent into a space");
         let (is_valid, reason) = if in_a_space {
             let checked = check(version, space());
-            (
-                checked.is_ok(),
-                checked.err().map(|refusal| refusal.reason()),
-            )
+            (checked.is_ok(), checked.err().map(|error| error.reason()))
         } else {
-            let checked = Loose::check(version, case["nowSeconds"].as_u64().unwrap());
-            (
-                checked.is_ok(),
-                checked.err().map(|refusal| refusal.reason()),
-            )
+            let checked = LooseVersion::check(version, case["nowSeconds"].as_u64().unwrap());
+            (checked.is_ok(), checked.err().map(|error| error.reason()))
         };
         assert_eq!(is_valid, case["valid"] == true, "{}", case["name"]);
         assert_eq!(reason, case["reason"].as_str(), "{}", case["name"]);
@@ -54,7 +48,7 @@ fn loose_versions_are_valid_or_not() {
 }
 
 #[test]
-fn a_loose_version_speaks_for_its_root() {
+fn loose_version_resolves_its_root_account() {
     let cases = section("records.json", "loose");
     let case = |name: &str| {
         let case = cases
@@ -64,40 +58,39 @@ fn a_loose_version_speaks_for_its_root() {
             .find(|case| case["name"] == name);
         case.unwrap()["version"].clone()
     };
-    let alone = Loose::check(read(&case("an invitation")), u64::MAX).unwrap();
-    assert_eq!(alone.root(), alone.author());
-    assert!(alone.note().is_none());
-    assert_eq!(alone.collection(), minca_record::loose::INVITATIONS);
-    assert!(alone.body().as_object().is_some());
+    let without_note = LooseVersion::check(to_value(&case("an invitation")), u64::MAX).unwrap();
+    assert_eq!(without_note.root(), without_note.author());
+    assert!(without_note.note().is_none());
+    assert_eq!(without_note.collection(), minca_record::loose::INVITATIONS);
+    assert!(without_note.body().as_object().is_some());
 
     let version = case("author an uncompressed point");
-    let root = Loose::check(read(&version), u64::MAX).unwrap().root();
+    let root = LooseVersion::check(to_value(&version), u64::MAX)
+        .unwrap()
+        .root();
     assert_eq!(root.to_string(), string(&version, "author"));
-    assert_eq!(root.point(), alone.root().point());
-    assert_ne!(root, alone.root());
+    assert_eq!(root.point(), without_note.root().point());
+    assert_ne!(root, without_note.root());
 
     let version = case("under a note in time");
-    let under_a_note = Loose::check(read(&version), u64::MAX).unwrap();
+    let with_note = LooseVersion::check(to_value(&version), u64::MAX).unwrap();
     let issuer = string(&version["proof"]["payload"], "iss");
-    assert_eq!(under_a_note.root().to_string(), issuer);
-    assert_eq!(
-        under_a_note.author().to_string(),
-        string(&version, "author")
-    );
+    assert_eq!(with_note.root().to_string(), issuer);
+    assert_eq!(with_note.author().to_string(), string(&version, "author"));
 }
 
 #[test]
-fn two_versions_prove_a_fork_a_break_or_nothing() {
+fn fork_proofs_match_the_vectors() {
     let cases = section("records.json", "forks");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 16);
     for case in cases {
-        let (a, b) = (read(&case["a"]), read(&case["b"]));
+        let (a, b) = (to_value(&case["a"]), to_value(&case["b"]));
         match judge_pair(&a, &b, id(case, "space")) {
             Ok(proof) => {
                 let kind = match proof.kind {
-                    Kind::Fork => "fork",
-                    Kind::Break => "break",
+                    LineFault::Fork => "fork",
+                    LineFault::Break => "break",
                 };
                 assert_eq!(kind, string(case, "proof"), "{}", case["name"]);
                 assert_eq!(proof.writer.to_string(), string(case, "writer"));
@@ -118,12 +111,12 @@ fn two_versions_prove_a_fork_a_break_or_nothing() {
 }
 
 #[test]
-fn a_pair_of_anything_is_no_proof_and_no_panic() {
-    let first = read(&section("records.json", "versions")[0]["stub"]);
-    assert!(Version::shape(first.clone()).is_ok());
+fn malformed_pairs_are_rejected_without_panicking() {
+    let first = to_value(&section("records.json", "versions")[0]["stub"]);
+    assert!(Version::from_json(first.clone()).is_ok());
     for other in [
         minca_record::json::Value::Null,
-        read(&serde_json::json!({})),
+        to_value(&serde_json::json!({})),
         first.clone(),
     ] {
         assert!(judge_pair(&first, &other, space()).is_err());

@@ -1,22 +1,22 @@
-//! The example values that upstream publishes for parts 01 to 03.
+//! Runs the upstream example values for parts 01 to 03.
 
 use minca_record::command::{covers, is_command};
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Rules, read_definition};
+use minca_record::definition::{Rules, parse_definition};
 use minca_record::derive::{SpaceKey, account_key, contact_key, identity_key, member_key};
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::links::Link;
 use minca_record::note::Note;
 use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::policy::{Pattern, Policy, Selector};
 use minca_record::record_key::owned_key;
-use minca_record::required::Required;
+use minca_record::requirement::Requirement;
 use minca_record::topics::{TagKey, Topic, tags};
 use minca_record::{envelope, hex, version};
 use serde_json::Value as Case;
 
-use crate::support::{id, our_object, read, section, string};
+use crate::support::{id, section, string, to_object, to_value};
 
 #[test]
 fn every_published_example_is_reproduced() {
@@ -24,7 +24,7 @@ fn every_published_example_is_reproduced() {
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 124);
     for case in cases {
-        assert_eq!(evaluate(case), read(&case["expect"]), "{case}");
+        assert_eq!(evaluate(case), to_value(&case["expect"]), "{case}");
     }
 }
 
@@ -34,12 +34,12 @@ fn bytes<const LENGTH: usize>(case: &Case, name: &str) -> [u8; LENGTH] {
 
 fn evaluate(case: &Case) -> Value {
     let text = |name| string(case, name);
-    let value = |name: &str| read(&case[name]);
+    let value = |name: &str| to_value(&case[name]);
     let seed = || bytes::<16>(case, "seed");
-    let arguments = || our_object(&case["args"]);
+    let arguments = || to_object(&case["args"]);
     let note = || Note::check(&value("note"), &Did::parse(text("author")).unwrap());
-    let selector = || Selector::read(text("selector"));
-    let policy = || Policy::read(&value("policy"));
+    let selector = || Selector::parse(text("selector"));
+    let policy = || Policy::from_json(&value("policy"));
     match text("kind") {
         "rootDid" => identity_key(&seed()).did().to_string().into(),
         "rootScalar" => hex::encode(&identity_key(&seed()).scalar()).into(),
@@ -51,8 +51,11 @@ fn evaluate(case: &Case) -> Value {
         "didRoundTrip" => Did::parse(text("did")).unwrap().to_string().into(),
         "envelope" => seal(case).into(),
         "noteValid" => note().is_ok().into(),
-        "noteInTime" => note().unwrap().in_time(case["at"].as_u64().unwrap()).into(),
-        "noteGrants" => Value::from(note().unwrap().grants(&Required {
+        "noteInTime" => note()
+            .unwrap()
+            .is_valid_at(case["at"].as_u64().unwrap())
+            .into(),
+        "noteGrants" => Value::from(note().unwrap().grants(&Requirement {
             command: text("command"),
             space: case["inSpace"].as_str(),
             arguments: arguments(),
@@ -61,14 +64,14 @@ fn evaluate(case: &Case) -> Value {
             .to_string()
             .into(),
         "canonical" => {
-            let parsed = json::read(text("json").as_bytes(), MESSAGE_DEPTH).unwrap();
+            let parsed = json::from_slice(text("json").as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
             String::from_utf8(parsed.canonical()).unwrap().into()
         }
         "versionValid" => Value::from(version::check(value("version"), id(case, "space")).is_ok()),
         "ownedKey" => owned_key(text("root"), text("name")).into(),
         "onePerKey" => one_per_key(case, &links(&value("links"))).into(),
         "tag" => tag(case, &links(&value("links"))).into(),
-        "definitionValid" => read_definition(text("key"), &value("body")).is_ok().into(),
+        "definitionValid" => parse_definition(text("key"), &value("body")).is_ok().into(),
         "commandValid" => value("command").as_text().is_some_and(is_command).into(),
         "covers" => covers(&text("granted").into(), text("command")).into(),
         "select" => match selector().unwrap().select(&arguments()) {
@@ -85,14 +88,16 @@ fn evaluate(case: &Case) -> Value {
 
 fn links(list: &Value) -> Vec<Link<'_>> {
     let list = list.as_array().unwrap();
-    list.iter().map(|link| Link::read(link).unwrap()).collect()
+    list.iter()
+        .map(|link| Link::from_json(link).unwrap())
+        .collect()
 }
 
 fn seal(case: &Case) -> String {
     let sealed = envelope::seal(
         &bytes(case, "key"),
         string(case, "label"),
-        &our_object(&case["bound"]),
+        &to_object(&case["bound"]),
         string(case, "plaintext").as_bytes(),
         bytes(case, "nonce"),
     );
@@ -101,18 +106,29 @@ fn seal(case: &Case) -> String {
 
 fn one_per_key(case: &Case, links: &[Link<'_>]) -> String {
     let key = match case.get("firstSpaceKey") {
-        Some(_) => OnePerKey::of_first_space_key(&SpaceKey::new(bytes(case, "firstSpaceKey"))),
-        None => OnePerKey::of_public_space(id(case, "space")),
+        Some(_) => OnePerKey::from_first_space_key(&SpaceKey::new(bytes(case, "firstSpaceKey"))),
+        None => OnePerKey::for_public_space(id(case, "space")),
     };
-    let parts = Rules::read(&read(&case["rules"])).unwrap().one_per.unwrap();
+    let parts = Rules::from_json(&to_value(&case["rules"]))
+        .unwrap()
+        .one_per
+        .unwrap();
     let (collection, root) = (string(case, "collection"), string(case, "root"));
-    derived_key(&key, collection, &parts, root, &read(&case["body"]), links).unwrap()
+    derived_key(
+        &key,
+        collection,
+        &parts,
+        root,
+        &to_value(&case["body"]),
+        links,
+    )
+    .unwrap()
 }
 
 fn tag(case: &Case, links: &[Link<'_>]) -> String {
-    let key = TagKey::of_public_space(id(case, "space"));
+    let key = TagKey::for_public_space(id(case, "space"));
     let topics = [Topic::parse(string(case, "topic")).unwrap()];
-    let body = read(&case["body"]);
+    let body = to_value(&case["body"]);
     String::from_iter(tags(
         &key,
         string(case, "collection"),

@@ -1,14 +1,15 @@
-//! What holds of every version: signing, tampering, keeping, chains, times (02 §3, §4.7, §11).
+//! Properties of versions: signing, tampering, storage, chains and times (02 §3, §4.7, §11).
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
-use minca_record::json::{self, MESSAGE_DEPTH, Object, Text, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Text, Value};
 use minca_record::record_key::owned_key;
 use minca_record::signing::SigningKey;
 use minca_record::time::{is_iso_string, item_timestamp, parse_date_time};
 use minca_record::version::{
-    ChainRefusal, Held, MAX_VERSION_BYTES, Missing, Parts, Refusal, Version, check, follows, join,
+    ChainEntry, ChainError, ChainStatus, MAX_VERSION_BYTES, Version, VersionError, VersionParts,
+    check, check_chain_links, join,
 };
 use proptest::prelude::*;
 
@@ -20,7 +21,7 @@ fn author() -> SigningKey {
     identity_key(&[7; 16])
 }
 
-/// Sets what signing sets.
+/// Fills in `author`, `bodyHash`, `id` and `signature`.
 fn signed(mut version: Object, key: &SigningKey) -> Object {
     version.insert("author", key.did().to_string());
     if let Some(body) = version.get("body") {
@@ -34,7 +35,7 @@ fn signed(mut version: Object, key: &SigningKey) -> Object {
     version
 }
 
-/// Any string, lone surrogates and control characters among them.
+/// Arbitrary strings, including lone surrogates and control characters.
 fn texts() -> impl Strategy<Value = Text> {
     let unit = prop_oneof![0x00u16..0x80, 0xD800u16..0xE000, any::<u16>()];
     proptest::collection::vec(unit, 0..8).prop_map(|units| Text::from_utf16(&units))
@@ -58,8 +59,8 @@ fn values() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A version of the space, signed: a first or a later one, whole, a stub or a delete, with members
-/// nobody knows and perhaps something for a note.
+/// Signed versions: first or later, and whole, stub or delete, with unknown members and an optional
+/// arbitrary `proof`.
 fn versions() -> impl Strategy<Value = Object> {
     let kind = prop_oneof![
         Just("whole"),
@@ -67,11 +68,11 @@ fn versions() -> impl Strategy<Value = Object> {
         Just("delete"),
         Just("null delete")
     ];
-    let more = proptest::collection::vec((texts(), values()), 0..4);
+    let extra = proptest::collection::vec((texts(), values()), 0..4);
     let proof = proptest::option::of(proptest::collection::vec((texts(), values()), 0..3));
-    (kind, 0u32..3, any::<bool>(), values(), more, proof).prop_map(
-        |(kind, seq, retain, body, more, proof)| {
-            let mut version: Object = more.into_iter().collect();
+    (kind, 0u32..3, any::<bool>(), values(), extra, proof).prop_map(
+        |(kind, seq, retain, body, extra, proof)| {
+            let mut version: Object = extra.into_iter().collect();
             for (name, value) in [
                 ("collection", Value::from("app.todo.item")),
                 ("space", Value::from(space().to_string())),
@@ -116,40 +117,40 @@ fn versions() -> impl Strategy<Value = Object> {
     )
 }
 
-fn read_back(text: &[u8]) -> Version {
-    Version::shape(json::read(text, MESSAGE_DEPTH).unwrap()).unwrap()
+fn parse_version(text: &[u8]) -> Version {
+    Version::from_json(json::from_slice(text, MAX_MESSAGE_DEPTH).unwrap()).unwrap()
 }
 
 proptest! {
     #[test]
-    fn what_is_kept_in_parts_reads_back_equal(object in versions()) {
-        let version = Version::shape(object.clone().into()).unwrap();
-        let parts = Parts::split(&version);
-        let joined = read_back(&parts.join());
+    fn split_and_join_round_trip(object in versions()) {
+        let version = Version::from_json(object.clone().into()).unwrap();
+        let parts = VersionParts::split(&version);
+        let joined = parse_version(&parts.join());
         prop_assert_eq!(&joined, &version);
         prop_assert_eq!(joined.canonical(), object.canonical());
-        prop_assert_eq!(Parts::split(&joined), parts.clone());
+        prop_assert_eq!(VersionParts::split(&joined), parts.clone());
         prop_assert_eq!(parts.proof.is_some(), version.proof().is_some());
         prop_assert_eq!(parts.body.is_some(), version.body().is_some());
 
-        // Without the body it is the stub, with the same id and signature.
+        // Joining without the body gives the stub, with the same id and signature.
         let mut stub = object;
         stub.remove("body");
-        let cut = read_back(&join(&parts.envelope, parts.proof.as_deref(), None));
-        prop_assert_eq!(cut.object(), &stub);
-        prop_assert_eq!(cut.is_stub(), !version.deleted());
-        prop_assert_eq!((cut.id(), cut.signature()), (version.id(), version.signature()));
-        prop_assert_eq!(cut.signed_part(), version.signed_part());
+        let joined_stub = parse_version(&join(&parts.envelope, parts.proof.as_deref(), None));
+        prop_assert_eq!(joined_stub.object(), &stub);
+        prop_assert_eq!(joined_stub.is_stub(), !version.deleted());
+        prop_assert_eq!((joined_stub.id(), joined_stub.signature()), (version.id(), version.signature()));
+        prop_assert_eq!(joined_stub.signed_part(), version.signed_part());
     }
 
     #[test]
-    fn a_signed_version_passes_and_a_changed_one_does_not(
+    fn tampering_with_a_signed_version_is_detected(
         object in versions().prop_filter("no note", |version| !version.contains("proof")),
         change in (texts(), values()),
         other_body in values(),
     ) {
         let is_retained_stub = {
-            let version = Version::shape(object.clone().into()).unwrap();
+            let version = Version::from_json(object.clone().into()).unwrap();
             version.retain() && version.is_stub()
         };
         match check(object.clone().into(), space()) {
@@ -159,61 +160,61 @@ proptest! {
                 prop_assert_eq!(checked.author, author().did());
                 prop_assert_eq!(checked.version.object(), &object);
             }
-            Err(refusal) => {
+            Err(error) => {
                 prop_assert!(is_retained_stub);
-                prop_assert_eq!(refusal, Refusal::RetainedStub);
+                prop_assert_eq!(error, VersionError::RetainedStub);
                 return Ok(());
             }
         }
-        prop_assert_eq!(check(object.clone().into(), ContentId::of(b"another")), Err(Refusal::WrongSpace));
+        prop_assert_eq!(check(object.clone().into(), ContentId::of(b"another")), Err(VersionError::WrongSpace));
 
-        // Any signed member changed or added: the id is another.
+        // Changing or adding a signed member invalidates the id.
         let (name, value) = change;
         let mut changed = object.clone();
         let before = changed.insert(name.clone(), value.clone());
         let is_signed = !["id", "signature", "body"].iter().any(|unsigned| name == *unsigned);
         if is_signed && before != Some(value) {
             prop_assert!(check(changed.clone().into(), space()).is_err());
-            // And with the id made to fit, the signature is another's.
+            // Recomputing the id leaves the signature invalid.
             let mut payload = Vec::new();
             changed.write_canonical_without(&["id", "signature", "body"], &mut payload);
             changed.insert("id", ContentId::of(&payload).to_string());
             prop_assert!(check(changed.into(), space()).is_err());
         }
-        // Another body under the same signature.
+        // A different body under the same signature.
         if object.get("body").is_some_and(|body| *body != other_body) && !object.contains("deleted") {
             let mut swapped = object.clone();
             swapped.insert("body", other_body);
-            prop_assert_eq!(check(swapped.into(), space()), Err(Refusal::BodyMismatch));
+            prop_assert_eq!(check(swapped.into(), space()), Err(VersionError::BodyMismatch));
         }
-        // Another key.
-        let mut stolen = object;
-        stolen.insert("signature", base64url::encode(&identity_key(&[8; 16]).sign(b"x")));
-        prop_assert_eq!(check(stolen.into(), space()), Err(Refusal::SignatureInvalid));
+        // A signature by a different key.
+        let mut forged = object;
+        forged.insert("signature", base64url::encode(&identity_key(&[8; 16]).sign(b"x")));
+        prop_assert_eq!(check(forged.into(), space()), Err(VersionError::SignatureInvalid));
     }
 
     #[test]
-    fn any_value_is_judged_without_a_panic(value in values(), object in versions(), name in texts()) {
+    fn arbitrary_values_never_panic(value in values(), object in versions(), name in texts()) {
         let _ = check(value.clone(), space());
-        let _ = minca_record::loose::Loose::check(value.clone(), 0);
+        let _ = minca_record::loose::LooseVersion::check(value.clone(), 0);
         let _ = minca_record::constitution::Constitution::check(value.clone());
-        let _ = minca_record::definition::read_definition("collection:a.b", &value);
+        let _ = minca_record::definition::parse_definition("collection:a.b", &value);
         let mut object = object;
         object.insert(name, value.clone());
         let _ = check(object.clone().into(), space());
         for known in ["links", "tags", "seen", "log", "files", "proof", "prev", "body"] {
-            let mut with = object.clone();
-            with.insert(known, value.clone());
-            if let Ok(version) = Version::shape(with.into()) {
-                let _ = minca_record::files::named_files(&version);
+            let mut modified = object.clone();
+            modified.insert(known, value.clone());
+            if let Ok(version) = Version::from_json(modified.into()) {
+                let _ = minca_record::files::file_refs(&version);
                 let _ = (version.links().count(), version.tags().count());
             }
         }
     }
 }
 
-/// A version of one record at this `seq`, following `prev` in the chain of `genesis`.
-fn in_chain(
+/// A signed version with the given `seq` and `(prev, genesis)` links.
+fn chained_version(
     key: &str,
     collection: &str,
     seq: u32,
@@ -232,43 +233,43 @@ fn in_chain(
         version.insert("prev", prev.to_string());
         version.insert("genesis", genesis.to_string());
     }
-    Version::shape(signed(version, &author()).into()).unwrap()
+    Version::from_json(signed(version, &author()).into()).unwrap()
 }
 
 #[test]
-fn a_chain_is_followed_or_waited_for_or_refused() {
-    let first = in_chain("k", "app.a", 0, None);
-    let second = in_chain("k", "app.a", 1, Some((first.id(), first.id())));
-    let third = in_chain("k", "app.a", 2, Some((second.id(), first.id())));
-    let (first_held, second_held) = (Held::from(&first), Held::from(&second));
-    let judge = |version: &Version, prev: Option<&Held>, genesis: Option<&Held>| {
-        follows(version, prev, genesis)
+fn chain_is_complete_incomplete_or_invalid() {
+    let first = chained_version("k", "app.a", 0, None);
+    let second = chained_version("k", "app.a", 1, Some((first.id(), first.id())));
+    let third = chained_version("k", "app.a", 2, Some((second.id(), first.id())));
+    let (first_entry, second_entry) = (ChainEntry::from(&first), ChainEntry::from(&second));
+    let judge = |version: &Version, prev: Option<&ChainEntry>, genesis: Option<&ChainEntry>| {
+        check_chain_links(version, prev, genesis)
     };
-    assert_eq!(judge(&first, None, None), Ok(Missing::Nothing));
+    assert_eq!(judge(&first, None, None), Ok(ChainStatus::Complete));
     assert_eq!(
-        judge(&third, Some(&second_held), Some(&first_held)),
-        Ok(Missing::Nothing)
+        judge(&third, Some(&second_entry), Some(&first_entry)),
+        Ok(ChainStatus::Complete)
     );
     assert_eq!(
-        judge(&third, None, Some(&first_held)),
-        Ok(Missing::Prev(second.id()))
+        judge(&third, None, Some(&first_entry)),
+        Ok(ChainStatus::MissingPrev(second.id()))
     );
     assert_eq!(
-        judge(&third, Some(&second_held), None),
-        Ok(Missing::Genesis(first.id()))
+        judge(&third, Some(&second_entry), None),
+        Ok(ChainStatus::MissingGenesis(first.id()))
     );
-    // What is held under another id is not what is named.
+    // An entry with a different id counts as missing.
     assert_eq!(
-        judge(&third, Some(&first_held), Some(&first_held)),
-        Ok(Missing::Prev(second.id()))
+        judge(&third, Some(&first_entry), Some(&first_entry)),
+        Ok(ChainStatus::MissingPrev(second.id()))
     );
     assert_eq!(
-        judge(&third, Some(&second_held), Some(&second_held)),
-        Ok(Missing::Genesis(first.id()))
+        judge(&third, Some(&second_entry), Some(&second_entry)),
+        Ok(ChainStatus::MissingGenesis(first.id()))
     );
 
-    // In order: key before collection before `seq` before `genesis`.
-    let wrong = Held {
+    // The checks run in the order key, collection, `seq`, `genesis`.
+    let wrong = ChainEntry {
         id: second.id(),
         key: "l".into(),
         collection: "app.b".into(),
@@ -276,59 +277,56 @@ fn a_chain_is_followed_or_waited_for_or_refused() {
         genesis: Some(ContentId::of(b"other")),
     };
     assert_eq!(
-        judge(&third, Some(&wrong), Some(&first_held)),
-        Err(ChainRefusal::Key)
+        judge(&third, Some(&wrong), Some(&first_entry)),
+        Err(ChainError::Key)
     );
-    let wrong = Held {
+    let wrong = ChainEntry {
         key: "k".into(),
         ..wrong
     };
     assert_eq!(
-        judge(&third, Some(&wrong), Some(&first_held)),
-        Err(ChainRefusal::Collection)
+        judge(&third, Some(&wrong), Some(&first_entry)),
+        Err(ChainError::Collection)
     );
-    let wrong = Held {
+    let wrong = ChainEntry {
         collection: "app.a".into(),
         ..wrong
     };
     assert_eq!(
-        judge(&third, Some(&wrong), Some(&first_held)),
-        Err(ChainRefusal::Seq)
+        judge(&third, Some(&wrong), Some(&first_entry)),
+        Err(ChainError::Seq)
     );
-    let wrong = Held { seq: 1, ..wrong };
+    let wrong = ChainEntry { seq: 1, ..wrong };
     assert_eq!(
-        judge(&third, Some(&wrong), Some(&first_held)),
-        Err(ChainRefusal::Genesis)
+        judge(&third, Some(&wrong), Some(&first_entry)),
+        Err(ChainError::Genesis)
     );
-    // A wrong chain is refused though its first version isn't held.
-    assert_eq!(
-        judge(&third, Some(&wrong), None),
-        Err(ChainRefusal::Genesis)
-    );
+    // An invalid chain is refused even if its first version is missing.
+    assert_eq!(judge(&third, Some(&wrong), None), Err(ChainError::Genesis));
 
     for not_first in [
-        Held {
+        ChainEntry {
             seq: 1,
-            ..first_held.clone()
+            ..first_entry.clone()
         },
-        Held {
+        ChainEntry {
             key: "l".into(),
-            ..first_held.clone()
+            ..first_entry.clone()
         },
-        Held {
+        ChainEntry {
             collection: "app.b".into(),
-            ..first_held.clone()
+            ..first_entry.clone()
         },
     ] {
-        let judged = judge(&third, Some(&second_held), Some(&not_first));
-        assert_eq!(judged, Err(ChainRefusal::GenesisNotFirst));
+        let judged = judge(&third, Some(&second_entry), Some(&not_first));
+        assert_eq!(judged, Err(ChainError::GenesisNotFirst));
     }
 }
 
 #[test]
-fn every_day_of_four_thousand_years_is_a_day_after_the_one_before() {
+fn consecutive_dates_differ_by_one_day_over_4000_years() {
     let is_leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let spelled = |year: i64| match year {
+    let format_year = |year: i64| match year {
         0..=9999 => format!("{year:04}"),
         _ => format!("{}{:06}", if year < 0 { '-' } else { '+' }, year.abs()),
     };
@@ -342,11 +340,11 @@ fn every_day_of_four_thousand_years_is_a_day_after_the_one_before() {
                 _ => 31,
             };
             for day in 1..=days {
-                let text = format!("{}-{month:02}-{day:02}", spelled(year));
+                let text = format!("{}-{month:02}-{day:02}", format_year(year));
                 assert_eq!(parse_date_time(&text), Some(expected), "{text}");
                 expected += 86_400_000;
             }
-            let text = format!("{}-{month:02}-{:02}", spelled(year), days + 1);
+            let text = format!("{}-{month:02}-{:02}", format_year(year), days + 1);
             assert_eq!(parse_date_time(&text), None, "{text}");
         }
     }
@@ -354,7 +352,7 @@ fn every_day_of_four_thousand_years_is_a_day_after_the_one_before() {
 }
 
 #[test]
-fn only_whole_and_real_times_are_iso_strings() {
+fn iso_string_must_be_a_complete_valid_time() {
     assert!(is_iso_string("2026-02-28T23:59:59.999Z"));
     for text in [
         "2026-02-29T00:00:00.000Z",
@@ -373,18 +371,18 @@ fn only_whole_and_real_times_are_iso_strings() {
 
 proptest! {
     #[test]
-    fn an_offset_moves_a_time_by_itself(
+    fn utc_offset_shifts_the_time(
         hour in 0i64..24, minute in 0i64..60, east in any::<bool>(), utc_hour in 0i64..24
     ) {
         let sign = if east { '+' } else { '-' };
         let at = |zone: String| parse_date_time(&format!("2026-09-26T{utc_hour:02}:00{zone}")).unwrap();
-        let moved = (hour * 60 + minute) * 60_000 * if east { -1 } else { 1 };
-        prop_assert_eq!(at(format!("{sign}{hour:02}:{minute:02}")), at("Z".to_owned()) + moved);
+        let shift = (hour * 60 + minute) * 60_000 * if east { -1 } else { 1 };
+        prop_assert_eq!(at(format!("{sign}{hour:02}:{minute:02}")), at("Z".to_owned()) + shift);
         prop_assert_eq!(at(String::new()), at("Z".to_owned()));
     }
 
     #[test]
-    fn any_text_has_a_timestamp(text in "[-+0-9TZ:. é]{0,30}") {
+    fn item_timestamp_never_panics(text in "[-+0-9TZ:. é]{0,30}") {
         let _ = item_timestamp(&text);
     }
 }
@@ -394,14 +392,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn the_size_that_is_checked_is_that_of_the_canonical_form(object in versions(), letters in 0usize..40) {
-        // Just around the limit, whatever else the version holds.
+    fn size_limit_applies_to_the_canonical_form(object in versions(), letters in 0usize..40) {
+        // Pad the version to just under or just over the limit.
         let mut object = object;
         object.insert("padding", "");
-        let room = MAX_VERSION_BYTES.saturating_sub(object.canonical().len()) + letters;
-        object.insert("padding", "a".repeat(room.saturating_sub(20)));
+        let padding = MAX_VERSION_BYTES.saturating_sub(object.canonical().len()) + letters;
+        object.insert("padding", "a".repeat(padding.saturating_sub(20)));
         let size = object.canonical().len();
-        let is_too_large = Version::shape(object.into()).is_err_and(|error| error.reason() == "too-large");
+        let is_too_large = Version::from_json(object.into()).is_err_and(|error| error.reason() == "too-large");
         prop_assert_eq!(is_too_large, size > MAX_VERSION_BYTES);
     }
 }

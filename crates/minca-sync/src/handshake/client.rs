@@ -1,4 +1,4 @@
-//! A client's part: is this the node that was meant? (04 §5.2)
+//! Client side of the handshake: authenticates the node and checks the pin (04 §5.2).
 
 use minca_record::{
     did::Did,
@@ -7,23 +7,23 @@ use minca_record::{
     signature::parse_signature,
 };
 
-use super::{MAX_HANDSHAKE_BYTES, Nonce, object, welcome_label};
+use super::{MAX_HANDSHAKE_BYTES, Nonce, parse_object, welcome_label};
 use crate::{close::Close, frame::Frame};
 
-/// What a client knows as it dials.
+/// The client's inputs to the handshake.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientView<'a> {
-    /// Its session DID.
+    /// The client's session DID.
     pub did: &'a Did,
-    /// The space it asks for.
+    /// The requested space.
     pub space: &'a str,
-    /// The nonce of its hello.
+    /// The nonce in the client's hello.
     pub nonce: &'a Nonce,
-    /// The node's DID or that of its account; `None` accepts any node.
+    /// The expected DID of the node or of its account. `None` accepts any node.
     pub pin: Option<&'a Did>,
 }
 
-/// A challenge that was taken: the node names itself, unproven yet.
+/// A parsed challenge. The node's identity is unverified until the welcome is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Challenge {
     /// The node's DID.
@@ -34,12 +34,13 @@ pub struct Challenge {
     pub read_key: Option<Did>,
 }
 
-/// Reads the node's first message. Nothing was sent before it was taken.
+/// Parses the node's first message. The client must send nothing before this succeeds.
 ///
 /// # Errors
-/// [`Close::ProtocolError`]: it is not a challenge, or names the client itself.
-pub fn read_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Challenge, Close> {
-    let challenge = challenge(message).ok_or(Close::ProtocolError)?;
+/// Returns [`Close::ProtocolError`] if the message is not a challenge or contains the client's own
+/// DID.
+pub fn parse_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Challenge, Close> {
+    let challenge = challenge_from_frame(message).ok_or(Close::ProtocolError)?;
     if challenge.node != *client.did {
         Ok(challenge)
     } else {
@@ -47,7 +48,7 @@ pub fn read_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Cha
     }
 }
 
-/// Why a welcome is refused. Either way the client closes with [`Close::ProtocolError`].
+/// An unacceptable welcome. The client closes with [`Close::ProtocolError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WelcomeError {
     /// Malformed, from a different node than the challenge, or badly signed.
@@ -58,11 +59,11 @@ pub enum WelcomeError {
     PinMismatch,
 }
 
-/// Checks the node's second message and the pin (04 §5.2). After it the session is open.
+/// Checks the node's second message and the pin (04 §5.2). On success, the session is open.
 /// `now_seconds` is Unix time, at which the node's note must be valid if an account is pinned.
 ///
 /// # Errors
-/// [`WelcomeError`].
+/// Returns [`WelcomeError`] if the welcome is invalid or the node does not satisfy the pin.
 pub fn check_welcome(
     message: Frame<'_>,
     client: &ClientView<'_>,
@@ -70,17 +71,17 @@ pub fn check_welcome(
     now_seconds: u64,
 ) -> Result<(), WelcomeError> {
     let node = challenge.node;
-    let welcome = small_object(message, "welcome").ok_or(WelcomeError::Invalid)?;
+    let welcome = parse_bounded_object(message, "welcome").ok_or(WelcomeError::Invalid)?;
     let label = welcome_label(client.space, &node, client.nonce);
     let signature = welcome.get("sig").and_then(Value::as_str);
     let signature = signature.and_then(|text| parse_signature(text).ok());
     let is_signed = signature.is_some_and(|signature| node.public_key().verify(&label, &signature));
-    if did(&welcome, "did") != Some(node) || !is_signed {
+    if did_field(&welcome, "did") != Some(node) || !is_signed {
         return Err(WelcomeError::Invalid);
     }
     let account = || {
         let note = Note::check(welcome.get("note")?, &node).ok()?;
-        (note.in_time(now_seconds) && note.is_unrestricted()).then(|| note.root())
+        (note.is_valid_at(now_seconds) && note.is_unrestricted()).then(|| note.root())
     };
     match client.pin {
         Some(pin) if *pin != node && account() != Some(*pin) => Err(WelcomeError::PinMismatch),
@@ -88,23 +89,23 @@ pub fn check_welcome(
     }
 }
 
-fn challenge(message: Frame<'_>) -> Option<Challenge> {
-    let object = small_object(message, "challenge")?;
+fn challenge_from_frame(message: Frame<'_>) -> Option<Challenge> {
+    let object = parse_bounded_object(message, "challenge")?;
     Some(Challenge {
-        node: did(&object, "did")?,
-        read_key: did(&object, "readKey"),
+        node: did_field(&object, "did")?,
+        read_key: did_field(&object, "readKey"),
         nonce: Nonce::parse(object.get("nonce")?.as_str()?)?,
     })
 }
 
-fn small_object(message: Frame<'_>, kind: &str) -> Option<Object> {
+fn parse_bounded_object(message: Frame<'_>, kind: &str) -> Option<Object> {
     let (Frame::Text(bytes) | Frame::Binary(bytes)) = message;
     if bytes.len() > MAX_HANDSHAKE_BYTES {
         return None;
     }
-    object(message, kind)
+    parse_object(message, kind)
 }
 
-fn did(object: &Object, name: &str) -> Option<Did> {
+fn did_field(object: &Object, name: &str) -> Option<Did> {
     Did::parse(object.get(name)?.as_str()?).ok()
 }

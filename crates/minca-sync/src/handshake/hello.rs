@@ -1,56 +1,57 @@
-//! The client's hello, read by a host (04 §5.3 step 4, §6.1).
+//! Host-side parsing of the client's hello (04 §5.3 step 4, §6.1).
 
 use minca_record::json::{Object, Value};
 
-use super::{MAX_EARLIER_READ_KEYS, Nonce, object};
+use super::{MAX_EARLIER_READ_KEYS, Nonce, parse_object};
 use crate::{close::Close, frame::Frame};
 
-/// The largest message of the handshake, either way (04 §7.1).
+/// Maximum size of a handshake message in either direction (04 §7.1).
 pub const MAX_HANDSHAKE_BYTES: usize = 65_536;
 
-/// Characters a `did` may have behind `did:key:z`.
+/// Maximum length of a `did` after the `did:key:z` prefix.
 const MAX_DID_CHARACTERS: usize = 250;
 
-/// A well-formed hello. Nothing of it is proven yet.
+/// A well-formed hello whose signatures have not been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// The client's session DID, as it spells it; it may be no DID at all.
+    /// The client's session DID as sent. It may not be a valid DID.
     pub did: Box<str>,
-    /// The client's nonce: the welcome is signed over it.
+    /// The client's nonce, which the welcome signs.
     pub nonce: Nonce,
     pub(super) sig: Option<Box<str>>,
     pub(super) read: Option<Box<str>>,
     pub(super) read_key: ReadKey,
-    /// The first four entries that are objects with a string `readKey`, with
-    /// their `read`.
+    /// `(readKey, read)` pairs from the first four entries of `earlier`. Entries without a string
+    /// `readKey` are skipped.
     pub(super) earlier: Vec<(Box<str>, Option<Box<str>>)>,
 }
 
 /// The read key a hello claims to prove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReadKey {
-    /// None is named: the host's current one is meant.
+    /// No key is named, which implies the host's current read key.
     Current,
-    /// This one.
+    /// An explicitly named key.
     Named(Box<str>),
-    /// A string no key is named by.
-    Nobodys,
+    /// A string with lone surrogates, which matches no key.
+    Invalid,
 }
 
-/// Reads the first message of a socket.
+/// Parses the client's first message.
 ///
 /// # Errors
-/// [`Close::TooBig`] over [`MAX_HANDSHAKE_BYTES`], and [`Close::ExpectedHello`].
-pub fn read_hello(message: Frame<'_>) -> Result<Hello, Close> {
+/// Returns [`Close::TooBig`] above [`MAX_HANDSHAKE_BYTES`], or [`Close::ExpectedHello`] if the
+/// message is not a well-formed hello.
+pub fn parse_hello(message: Frame<'_>) -> Result<Hello, Close> {
     let (Frame::Text(bytes) | Frame::Binary(bytes)) = message;
     if bytes.len() > MAX_HANDSHAKE_BYTES {
         return Err(Close::TooBig);
     }
-    let object = object(message, "hello").ok_or(Close::ExpectedHello)?;
-    hello(&object).ok_or(Close::ExpectedHello)
+    let object = parse_object(message, "hello").ok_or(Close::ExpectedHello)?;
+    hello_from_json(&object).ok_or(Close::ExpectedHello)
 }
 
-fn hello(object: &Object) -> Option<Hello> {
+fn hello_from_json(object: &Object) -> Option<Hello> {
     let did = object.get("did")?.as_str()?;
     let nonce = Nonce::parse(object.get("nonce")?.as_str()?)?;
     if !looks_like_a_did(did) {
@@ -60,13 +61,13 @@ fn hello(object: &Object) -> Option<Hello> {
     Some(Hello {
         did: did.into(),
         nonce,
-        sig: string(object, "sig"),
-        read: string(object, "read"),
+        sig: string_field(object, "sig"),
+        read: string_field(object, "read"),
         read_key: match object.get("readKey").and_then(Value::as_text) {
             None => ReadKey::Current,
             Some(text) => text
                 .as_str()
-                .map_or(ReadKey::Nobodys, |text| ReadKey::Named(text.into())),
+                .map_or(ReadKey::Invalid, |text| ReadKey::Named(text.into())),
         },
         earlier: earlier
             .unwrap_or_default()
@@ -74,7 +75,7 @@ fn hello(object: &Object) -> Option<Hello> {
             .take(MAX_EARLIER_READ_KEYS)
             .filter_map(|entry| {
                 let entry = entry.as_object()?;
-                Some((string(entry, "readKey")?, string(entry, "read")))
+                Some((string_field(entry, "readKey")?, string_field(entry, "read")))
             })
             .collect(),
     })
@@ -91,6 +92,6 @@ fn looks_like_a_did(text: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() && !matches!(byte, b'0' | b'I' | b'O' | b'l'))
 }
 
-fn string(object: &Object, name: &str) -> Option<Box<str>> {
+fn string_field(object: &Object, name: &str) -> Option<Box<str>> {
     object.get(name)?.as_str().map(Box::from)
 }

@@ -1,4 +1,4 @@
-//! Whether a client is admitted (04 §5.3 steps 5 and 6, §6.3).
+//! Host side of the handshake: decides whether to admit a client (04 §5.3 steps 5 and 6, §6.3).
 
 use minca_record::{
     did::Did,
@@ -8,29 +8,29 @@ use minca_record::{
 use super::{Hello, Nonce, hello::ReadKey, hello_label};
 use crate::close::Close;
 
-/// What a host knows as it judges a hello.
+/// The host's inputs to the admission decision.
 #[derive(Debug, Clone, Copy)]
 pub struct HostView<'a> {
     /// The node's own DID.
     pub node: &'a Did,
     /// The nonce of this socket's challenge.
     pub nonce: &'a Nonce,
-    /// The `space` of the request, which may be no space id.
+    /// The request's `space` parameter. It may not be a valid space id.
     pub space: &'a str,
-    /// What the host holds under that id.
-    pub held: Held,
+    /// The access rule of that space.
+    pub access: SpaceAccess,
 }
 
-/// What a host holds of a space.
+/// Determines which clients a host admits to a space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
-    /// Nothing: the client is refused, at the cost of a private space.
-    Nothing,
-    /// A public space: whoever proves the key they name is admitted.
+pub enum SpaceAccess {
+    /// The space is not hosted. The client is rejected after the same work as for a private space.
+    NotHosted,
+    /// A public space. Any client that proves its session key is admitted.
     Public,
-    /// A private space.
+    /// A private space. The client must also prove the read key.
     Private {
-        /// Its read key now (03 §4.1).
+        /// The space's current read key (03 §4.1).
         current_read_key: Did,
     },
 }
@@ -38,87 +38,90 @@ pub enum Held {
 /// A signature to verify.
 #[derive(Debug, Clone)]
 pub struct SignatureCheck {
-    /// The key, ready to verify with.
+    /// The parsed public key.
     pub key: PublicKey,
     /// The signature over [`Proof::label`].
     pub signature: Signature,
 }
 
-/// A client that is let in.
+/// An admitted client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admitted {
-    /// Its session DID.
+    /// The client's session DID.
     pub client: Did,
-    /// The read key it was admitted on; `None` in a public space.
-    pub on: Option<Did>,
+    /// The read key that the client proved, or `None` in a public space.
+    pub read_key: Option<Did>,
 }
 
-/// A hello being judged: the signatures to verify, and what follows from them.
+/// The signatures to verify for a hello, and the rule that turns the results into a decision.
 ///
-/// How many there are doesn't tell whether the space is held: where it is not,
-/// or no read proof fits, another signature is checked in its place.
+/// The number of checks does not reveal whether the space is hosted. If it is not hosted, or the
+/// hello has no usable read proof, a decoy signature is verified instead.
 #[derive(Debug)]
 pub struct Proof {
     label: Vec<u8>,
     checks: Vec<SignatureCheck>,
     client: Option<Did>,
-    needs: Needs,
+    requirement: Requirement,
 }
 
-/// Which of the checks must hold, besides the first.
+/// The condition for admission, in addition to a valid session signature (the first check).
 #[derive(Debug)]
-enum Needs {
-    /// Whatever they say, the client is refused.
-    Refused,
-    NoMore,
-    /// Any of those behind the first: admitted on this key.
-    AnyOther(Did),
+enum Requirement {
+    /// The client is rejected regardless of the results.
+    Unsatisfiable,
+    SessionOnly,
+    /// At least one of the remaining checks, which use this read key, must pass.
+    ReadProof(Did),
 }
 
-/// What it takes to admit the client. No signature is verified yet.
-pub fn proof(hello: &Hello, host: &HostView<'_>) -> Proof {
-    session(hello, host).unwrap_or_else(|| Proof {
+/// Collects the checks required to admit the client, without verifying any signature.
+pub fn prepare_proof(hello: &Hello, host: &HostView<'_>) -> Proof {
+    try_prepare_proof(hello, host).unwrap_or_else(|| Proof {
         label: Vec::new(),
         checks: Vec::new(),
         client: None,
-        needs: Needs::Refused,
+        requirement: Requirement::Unsatisfiable,
     })
 }
 
 impl Proof {
-    /// What all the signatures are over.
+    /// The message that all the signatures cover.
     pub fn label(&self) -> &[u8] {
         &self.label
     }
 
-    /// The signatures to verify, all of them and whatever each says: at most
-    /// three.
+    /// The signatures to verify, at most three. Verify all of them, even after one fails.
     pub fn checks(&self) -> &[SignatureCheck] {
         &self.checks
     }
 
-    /// Decides, by whether each of [`checks`](Self::checks) verifies, in order.
+    /// Decides admission. `verified` has the result of each of the [`checks`](Self::checks), in
+    /// order.
     ///
     /// # Errors
-    /// [`Close::NotAReader`], whatever is missing.
+    /// Returns [`Close::NotAReader`] for every kind of failure.
     pub fn decide(&self, verified: &[bool]) -> Result<Admitted, Close> {
         let (Some(client), [true, others @ ..]) = (self.client, verified) else {
             return Err(Close::NotAReader);
         };
-        match self.needs {
-            Needs::NoMore => Ok(Admitted { client, on: None }),
-            Needs::AnyOther(read_key) if others.contains(&true) => Ok(Admitted {
+        match self.requirement {
+            Requirement::SessionOnly => Ok(Admitted {
                 client,
-                on: Some(read_key),
+                read_key: None,
             }),
-            Needs::AnyOther(_) | Needs::Refused => Err(Close::NotAReader),
+            Requirement::ReadProof(read_key) if others.contains(&true) => Ok(Admitted {
+                client,
+                read_key: Some(read_key),
+            }),
+            Requirement::ReadProof(_) | Requirement::Unsatisfiable => Err(Close::NotAReader),
         }
     }
 
-    /// Verifies all and decides, here and now.
+    /// Verifies all signatures on the calling thread and decides admission.
     ///
     /// # Errors
-    /// [`Close::NotAReader`].
+    /// Returns [`Close::NotAReader`] for every kind of failure.
     pub fn verify(&self) -> Result<Admitted, Close> {
         let verified: Vec<bool> = self
             .checks
@@ -129,38 +132,39 @@ impl Proof {
     }
 }
 
-/// `None`: refused for what is so whatever the space, so nothing need be hidden.
-fn session(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
+/// Returns `None` if the hello would be rejected for any space. That reveals nothing about the
+/// space, so it needs no decoy check.
+fn try_prepare_proof(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
     let key = PublicKey::parse(&hello.did).ok()?;
     let client = key.did();
     if client == *host.node {
         return None;
     }
-    let signature = signature(hello.sig.as_deref())?;
+    let signature = optional_signature(hello.sig.as_deref())?;
     let mut checks = vec![SignatureCheck { key, signature }];
-    // Its key is made ready anew, as a read key is.
-    let stand_in = || SignatureCheck {
+    // Parse the key again so that the decoy costs as much as a read key check.
+    let decoy = || SignatureCheck {
         key: client.public_key(),
         signature,
     };
-    let needs = match host.held {
-        Held::Public => Needs::NoMore,
-        Held::Nothing => {
-            checks.push(stand_in());
-            Needs::Refused
+    let requirement = match host.access {
+        SpaceAccess::Public => Requirement::SessionOnly,
+        SpaceAccess::NotHosted => {
+            checks.push(decoy());
+            Requirement::Unsatisfiable
         }
-        Held::Private { current_read_key } => {
+        SpaceAccess::Private { current_read_key } => {
             let proofs = read_proofs(hello, &current_read_key);
             if proofs.is_empty() {
-                checks.push(stand_in());
-                Needs::Refused
+                checks.push(decoy());
+                Requirement::Unsatisfiable
             } else {
                 let key = current_read_key.public_key();
                 checks.extend(proofs.into_iter().map(|signature| SignatureCheck {
                     key: key.clone(),
                     signature,
                 }));
-                Needs::AnyOther(current_read_key)
+                Requirement::ReadProof(current_read_key)
             }
         }
     };
@@ -168,29 +172,28 @@ fn session(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
         label: hello_label(host.space, &client, host.node, host.nonce),
         checks,
         client: Some(client),
-        needs,
+        requirement,
     })
 }
 
-/// The signatures the hello gives by the current read key, at most two: `read`,
-/// if that is the key it claims, and the first of `earlier` that names it (04
-/// §6.3).
+/// The hello's signatures for the current read key, at most two: `read` if it claims that key, and
+/// the first entry of `earlier` that names it (04 §6.3).
 fn read_proofs(hello: &Hello, current: &Did) -> Vec<Signature> {
     let current = current.to_string();
     let claimed = match &hello.read_key {
         ReadKey::Current => true,
         ReadKey::Named(named) => **named == *current,
-        ReadKey::Nobodys => false,
+        ReadKey::Invalid => false,
     };
     let newest = hello.read.as_deref().filter(|_| claimed);
     let earlier = hello.earlier.iter().find(|(named, _)| **named == *current);
     let earlier = earlier.and_then(|(_, read)| read.as_deref());
     [newest, earlier]
         .into_iter()
-        .filter_map(signature)
+        .filter_map(optional_signature)
         .collect()
 }
 
-fn signature(text: Option<&str>) -> Option<Signature> {
+fn optional_signature(text: Option<&str>) -> Option<Signature> {
     parse_signature(text?).ok()
 }

@@ -1,13 +1,13 @@
-//! Nonces (04 §2).
+//! Handshake nonces (04 §2).
 
 use minca_record::base64url;
 
-/// 16 bytes from the system's secure source, used once.
+/// A single-use value of 16 bytes from a cryptographically secure generator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Nonce(pub [u8; 16]);
 
 impl Nonce {
-    /// Reads 22 characters of base64url; `None` for any other text.
+    /// Parses exactly 22 characters of base64url. Returns `None` for any other input.
     pub fn parse(text: &str) -> Option<Self> {
         base64url::decode_exact(text).ok().map(Self)
     }

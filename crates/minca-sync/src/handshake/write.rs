@@ -1,28 +1,29 @@
-//! The handshake's messages, written: text messages (04 §6.1).
+//! Serialization of the handshake messages, which are sent as text (04 §6.1).
 
 use minca_record::{base64url, did::Did, json::Value, signature::Signature, signing::SigningKey};
 
 use super::{Challenge, ClientView, MAX_EARLIER_READ_KEYS, Nonce, hello_label};
 
-/// The node's challenge, which is the first message on every socket.
-/// `read_key` is the current read key of a private space (04 §5.3).
+/// Serializes the challenge, which the node sends first on every socket. `read_key` is the current
+/// read key of a private space (04 §5.3).
 pub fn write_challenge(node: &Did, nonce: &Nonce, read_key: Option<&Did>) -> String {
     let read_key = read_key.map_or(String::new(), |key| format!(r#","readKey":"{key}""#));
     format!(r#"{{"type":"challenge","nonce":"{nonce}","did":"{node}"{read_key}}}"#)
 }
 
-/// The node's welcome; `signature` is over
-/// [`welcome_label`](super::welcome_label).
+/// Serializes the node's welcome. `signature` covers [`welcome_label`](super::welcome_label).
 pub fn write_welcome(node: &Did, signature: &Signature) -> String {
     let signature = base64url::encode(signature);
     format!(r#"{{"type":"welcome","did":"{node}","sig":"{signature}"}}"#)
 }
 
-/// The client's hello, signed with `session`, whose DID the view has.
-/// `read_keys` are those the client holds of a private space, newest first: the
-/// first proves, up to four more stand behind it. `member` is the client's note
-/// sealed for peers that hold the newest. An older key that the challenge names
-/// goes first in `earlier`, however old it is (04 §6.3).
+/// Signs and serializes the client's hello. `session` must be the key of `client.did`.
+///
+/// `read_keys` are the client's read keys for a private space, newest first. The first signs
+/// `read`, and up to four more go in `earlier`. An older key that the challenge names goes first in
+/// `earlier`, regardless of its age (04 §6.3).
+///
+/// `member` is the client's note, sealed for peers that have the newest key.
 pub fn write_hello(
     client: &ClientView<'_>,
     challenge: &Challenge,

@@ -1,4 +1,4 @@
-//! `want-file`, `file` and `file-done`: files travel by chunks (05 §16.6).
+//! Parsing of `want-file`, `file` and `file-done`, which transfer files in chunks (05 §16.6).
 
 use std::ops::RangeInclusive;
 
@@ -8,19 +8,19 @@ use minca_record::{
     json::{Object, Value},
 };
 
-use super::{NotTaken, RequestId, request_id};
+use super::{MessageError, RequestId, parse_request_id};
 
-/// Chunks one `want-file` may ask for (05 §16.6).
-pub const MAX_CHUNKS_ASKED: u32 = 64;
+/// Maximum number of chunks in one `want-file` (05 §16.6).
+pub const MAX_CHUNKS_PER_REQUEST: u32 = 64;
 
-/// Chunks sent in one reply, as by the reference node. The rest are listed as `missing`, and the
-/// requester asks again.
+/// Maximum number of chunks in one reply, matching the reference node. The rest are listed as
+/// `missing`, and the requester asks again.
 pub const MAX_CHUNKS_PER_REPLY: u32 = 4;
 
-/// Bytes of one `file` message, before base64url (05 §16.6).
+/// Maximum payload of one `file` message, before base64url encoding (05 §16.6).
 pub const MAX_FILE_BYTES: usize = 24_000;
 
-/// A part of a file that travels: a chunk, or its chunk list.
+/// A transferable part of a file: one chunk or the chunk list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The chunk with this index.
@@ -29,56 +29,55 @@ pub enum Part {
     List,
 }
 
-/// What a `want-file` asks for.
+/// The parts that a `want-file` requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
-    /// Chunks, both ends included: at most [`MAX_CHUNKS_ASKED`].
+pub enum PartSelection {
+    /// A range of at most [`MAX_CHUNKS_PER_REQUEST`] chunks.
     Chunks(RangeInclusive<u32>),
     /// The chunk list.
     List,
 }
 
-/// A peer asks for parts of a file. It is always answered, with a `file-done`
-/// at the end.
+/// A request for parts of a file. It always gets a reply, which ends with a `file-done`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantFile {
-    /// The request, echoed in every answer.
+    /// The request id, echoed in every message of the reply.
     pub id: RequestId,
     /// The file.
     pub file: FileId,
-    /// What of it.
-    pub asked: Asked,
+    /// The requested parts.
+    pub selection: PartSelection,
 }
 
-/// Some bytes of a part of a file.
+/// A `file` message: a slice of one part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileBytes {
-    /// The `want-file` it answers.
+    /// The id of the `want-file` request.
     pub id: RequestId,
     /// The file.
     pub file: FileId,
     /// The part.
     pub part: Part,
-    /// Where in the part the bytes begin.
-    pub at: u64,
+    /// Byte offset of `bytes` within the part (`at` on the wire).
+    pub offset: u64,
     /// At most [`MAX_FILE_BYTES`].
     pub bytes: Vec<u8>,
 }
 
-/// The last answer to a `want-file`.
+/// The last message of the reply to a `want-file`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileDone {
-    /// The `want-file` it answers.
+    /// The id of the `want-file` request.
     pub id: RequestId,
     /// The file.
     pub file: FileId,
-    /// What was asked for and not sent; other entries are left out, as are any
-    /// past as many as can be asked for.
+    /// Requested parts that were not sent. Parsing skips invalid entries and keeps at most
+    /// [`MAX_CHUNKS_PER_REQUEST`].
     pub missing: Vec<Part>,
 }
 
-impl Asked {
-    /// The parts asked for.
+impl PartSelection {
+    /// Iterates over the selected parts.
     pub fn parts(&self) -> impl Iterator<Item = Part> + use<> {
         let (chunks, list) = match self {
             Self::Chunks(range) => (Some(range.clone()), None),
@@ -96,7 +95,7 @@ impl Asked {
         Self::Chunks(*range.start()..=last.min(*range.end()))
     }
 
-    /// Whether `part` was asked for.
+    /// Whether `part` is selected.
     pub fn includes(&self, part: Part) -> bool {
         match (self, part) {
             (Self::Chunks(range), Part::Chunk(index)) => range.contains(&index),
@@ -105,8 +104,8 @@ impl Asked {
         }
     }
 
-    /// `chunks` counts where there is one, and must then be right.
-    fn read(object: &Object) -> Option<Self> {
+    /// If `chunks` is present, it takes precedence over `list` and must be valid.
+    fn from_json(object: &Object) -> Option<Self> {
         let Some(chunks) = object.get("chunks") else {
             let list = object.get("list").and_then(Value::as_bool);
             return (list == Some(true)).then_some(Self::List);
@@ -114,71 +113,73 @@ impl Asked {
         let [from, to] = chunks.as_array()? else {
             return None;
         };
-        let (from, to) = (index(from)?, index(to)?);
-        (from <= to && to - from < MAX_CHUNKS_ASKED).then_some(Self::Chunks(from..=to))
+        let (from, to) = (parse_chunk_index(from)?, parse_chunk_index(to)?);
+        (from <= to && to - from < MAX_CHUNKS_PER_REQUEST).then_some(Self::Chunks(from..=to))
     }
 }
 
 impl WantFile {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
         Ok(Self {
-            id: request_id(object)?,
-            file: file(object)?,
-            asked: Asked::read(object).ok_or(NotTaken::Chunks)?,
+            id: parse_request_id(object)?,
+            file: parse_file_id(object)?,
+            selection: PartSelection::from_json(object).ok_or(MessageError::InvalidChunks)?,
         })
     }
 }
 
 impl FileBytes {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
-        let at = object.get("at").and_then(Value::whole_number);
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
+        let offset = object.get("at").and_then(Value::as_u64);
         Ok(Self {
-            id: request_id(object)?,
-            file: file(object)?,
-            part: object.get("chunk").and_then(part).ok_or(NotTaken::Chunks)?,
-            at: at.ok_or(NotTaken::At)?,
-            bytes: bytes(object).ok_or(NotTaken::Bytes)?,
+            id: parse_request_id(object)?,
+            file: parse_file_id(object)?,
+            part: object
+                .get("chunk")
+                .and_then(parse_part)
+                .ok_or(MessageError::InvalidChunks)?,
+            offset: offset.ok_or(MessageError::InvalidOffset)?,
+            bytes: parse_bytes(object).ok_or(MessageError::InvalidBytes)?,
         })
     }
 }
 
 impl FileDone {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
         let missing = object.get("missing").and_then(Value::as_array);
         Ok(Self {
-            id: request_id(object)?,
-            file: file(object)?,
+            id: parse_request_id(object)?,
+            file: parse_file_id(object)?,
             missing: missing
                 .unwrap_or_default()
                 .iter()
-                .filter_map(part)
-                .take(MAX_CHUNKS_ASKED as usize)
+                .filter_map(parse_part)
+                .take(MAX_CHUNKS_PER_REQUEST as usize)
                 .collect(),
         })
     }
 }
 
-fn file(object: &Object) -> Result<FileId, NotTaken> {
+fn parse_file_id(object: &Object) -> Result<FileId, MessageError> {
     let hash = object.get("hash").and_then(Value::as_str);
-    hash.and_then(FileId::parse).ok_or(NotTaken::Hash)
+    hash.and_then(FileId::parse)
+        .ok_or(MessageError::InvalidHash)
 }
 
-fn part(value: &Value) -> Option<Part> {
+fn parse_part(value: &Value) -> Option<Part> {
     if value.as_str() == Some("list") {
         return Some(Part::List);
     }
-    index(value).map(Part::Chunk)
+    parse_chunk_index(value).map(Part::Chunk)
 }
 
-/// An index some file could have.
-fn index(value: &Value) -> Option<u32> {
-    let index = value
-        .whole_number()
-        .filter(|index| *index < MAX_FILE_CHUNKS)?;
+/// Rejects indices beyond the largest possible file.
+fn parse_chunk_index(value: &Value) -> Option<u32> {
+    let index = value.as_u64().filter(|index| *index < MAX_FILE_CHUNKS)?;
     u32::try_from(index).ok()
 }
 
-fn bytes(object: &Object) -> Option<Vec<u8>> {
+fn parse_bytes(object: &Object) -> Option<Vec<u8>> {
     let text = object.get("bytes")?.as_str()?;
     if text.len() > MAX_FILE_BYTES * 4 / 3 {
         return None;

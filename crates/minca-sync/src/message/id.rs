@@ -2,18 +2,18 @@
 
 use minca_record::json::Value;
 
-/// The `id` of a request or a session: any JSON number, echoed as it is.
+/// The `id` of a request or session. Any JSON number is allowed, and replies echo it.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub struct RequestId(f64);
 
 impl RequestId {
-    /// An id from a number; `None` where JSON has no such number.
+    /// Returns `None` for NaN and infinities, which JSON cannot represent.
     pub fn new(number: f64) -> Option<Self> {
-        // Adding zero makes −0, which JSON's readers write as 0, into 0.
+        // Adding zero normalizes −0 to 0, which is how JSON serializes it.
         number.is_finite().then_some(Self(number + 0.0))
     }
 
-    /// The number.
+    /// The id's numeric value.
     pub fn number(self) -> f64 {
         self.0
     }
@@ -29,7 +29,7 @@ impl From<u32> for RequestId {
     }
 }
 
-// Never NaN, and one zero: equality is an equivalence and agrees with the bits.
+// `new` excludes NaN and −0, so equality is reflexive and consistent with `Hash`.
 impl Eq for RequestId {}
 
 impl std::hash::Hash for RequestId {

@@ -1,5 +1,4 @@
-//! The sync messages (05 §4, §16.6): read with every check the text names, and
-//! written.
+//! Parsing, validation and serialization of sync messages (05 §4, §16.6).
 
 mod file;
 mod hello;
@@ -14,14 +13,14 @@ mod write_file;
 use minca_record::json::{Object, Value};
 
 pub use file::{
-    Asked, FileBytes, FileDone, MAX_CHUNKS_ASKED, MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Part,
-    WantFile,
+    FileBytes, FileDone, MAX_CHUNKS_PER_REPLY, MAX_CHUNKS_PER_REQUEST, MAX_FILE_BYTES, Part,
+    PartSelection, WantFile,
 };
 pub use hello::{Hello, Holds, MAX_HELLO_COLLECTIONS, is_system};
 pub use id::RequestId;
-pub use reconcile::{MAX_NEGENTROPY_BYTES, Reconcile, Reconciled, Says};
+pub use reconcile::{MAX_NEGENTROPY_BYTES, Reconcile, ReconcileReply, Reconciled};
 pub use stored::{MAX_STORED_IDS, Stored};
-pub use versions::{PushUpdate, Versions, arrange};
+pub use versions::{PushUpdate, Versions, prepare_batch};
 pub use want::{MAX_IDS, Want};
 pub use write::{
     write_hello, write_not_held, write_push_update, write_reconcile, write_reconciled,
@@ -30,113 +29,116 @@ pub use write::{
 
 pub use write_file::{write_file_bytes, write_file_done, write_want_file};
 
-/// `SYNC_PROTOCOL_VERSION`: `v` on every sync message.
+/// The `v` field of every sync message (`SYNC_PROTOCOL_VERSION` in the specification).
 pub const SYNC_VERSION: u64 = 8;
 
-/// A sync message a peer sent.
+/// A sync message received from a peer.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Message {
-    /// What the peer holds, and its sums.
+    /// The peer's collections and their fingerprints.
     Hello(Hello),
-    /// A round of a session the peer initiates.
+    /// A reconciliation round in a session that the peer initiated.
     Reconcile(Reconcile),
-    /// The peer's answer to a round of ours.
+    /// The reply to a round in a session that we initiated.
     Reconciled(Reconciled),
-    /// The peer asks for versions.
+    /// A request for versions.
     Want(Want),
-    /// Versions: an answer, or what the peer found is lacking here.
+    /// Versions, either in reply to a `want` or because the peer found that we lack them.
     Versions(Versions),
     /// A version the peer just wrote.
     PushUpdate(PushUpdate),
-    /// The peer took versions in.
+    /// An acknowledgement that the peer stored versions.
     Stored(Stored),
-    /// The peer asks for parts of a file.
+    /// A request for parts of a file.
     WantFile(WantFile),
-    /// Bytes of a file we asked for.
+    /// File data in reply to our `want-file`.
     File(FileBytes),
-    /// The end of the peer's answer to a `want-file`.
+    /// The end of the reply to our `want-file`.
     FileDone(FileDone),
 }
 
-/// Why a sync message is dropped, unanswered (05 §4).
+/// An invalid sync message. It is dropped without a reply (05 §4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotTaken {
-    /// The payload is no object.
+pub enum MessageError {
+    /// The payload is not a JSON object.
     #[error("expected an object")]
     NotAnObject,
     /// `v` is not [`SYNC_VERSION`].
     #[error("unsupported sync version; expected `v` 8")]
-    OtherVersion,
-    /// `type` is no string.
+    UnsupportedVersion,
+    /// `type` is missing or not a string.
     #[error("`type` must be a string")]
-    NoType,
-    /// A type nobody here knows.
+    MissingType,
+    /// `type` is not a known message type.
     #[error("unknown message type")]
     UnknownType,
-    /// `id` is not what it must be: there is nothing to answer under.
+    /// `id` is missing or not a number, so no reply is possible.
     #[error("`id` must be a number")]
-    Id,
-    /// A hello's `sums` is no object.
+    InvalidId,
+    /// A hello's `sums` is not an object.
     #[error("`sums` must be an object")]
-    Sums,
+    InvalidSums,
     /// A hello names more than [`MAX_HELLO_COLLECTIONS`] collections.
     #[error("expected at most {MAX_HELLO_COLLECTIONS} collections, got {0}")]
     TooManyCollections(usize),
-    /// A `reconcile` names no collection.
+    /// A `reconcile` has no string `collection`.
     #[error("`collection` must be a string")]
-    Collection,
-    /// `versions` is no array, or `version` no object with a collection.
+    InvalidCollection,
+    /// `versions` is not an array, or `version` is not an object with a `collection`.
     #[error("`versions` or `version` is missing or malformed")]
-    Versions,
-    /// A `stored` whose `ids` is no array.
+    InvalidVersions,
+    /// The `ids` of a `stored` is not an array.
     #[error("`ids` must be an array")]
-    Ids,
-    /// A `hash` that is no file's id.
+    InvalidIds,
+    /// `hash` is not a file id.
     #[error("`hash` must be 64 lower-case hex characters")]
-    Hash,
-    /// `chunks` is no range of indices, or `chunk` names no part.
+    InvalidHash,
+    /// `chunks` is not a valid index range, or `chunk` does not identify a part.
     #[error("expected at most 64 chunk indices below 8192, or a request for the chunk list")]
-    Chunks,
-    /// An `at` that is no offset.
+    InvalidChunks,
+    /// `at` is not a valid offset.
     #[error("`at` must be a non-negative integer")]
-    At,
-    /// `bytes` is no base64url, or of more than [`MAX_FILE_BYTES`].
+    InvalidOffset,
+    /// `bytes` is not base64url or exceeds [`MAX_FILE_BYTES`].
     #[error("expected at most {MAX_FILE_BYTES} bytes in base64url")]
-    Bytes,
+    InvalidBytes,
 }
 
 impl Message {
-    /// Reads the payload of a `sync` envelope. Whether the message belongs to
-    /// anything in flight is not looked at.
+    /// Parses the payload of a `sync` envelope. The caller must match replies to in-flight
+    /// requests.
     ///
     /// # Errors
-    /// [`NotTaken`]: the message is dropped, and never answered.
-    pub fn read(payload: Value) -> Result<Self, NotTaken> {
-        let mut object = payload.into_object().ok_or(NotTaken::NotAnObject)?;
-        if object.get("v").and_then(Value::whole_number) != Some(SYNC_VERSION) {
-            return Err(NotTaken::OtherVersion);
+    /// Returns [`MessageError`] if the message must be dropped without a reply.
+    pub fn from_json(payload: Value) -> Result<Self, MessageError> {
+        let mut object = payload.into_object().ok_or(MessageError::NotAnObject)?;
+        if object.get("v").and_then(Value::as_u64) != Some(SYNC_VERSION) {
+            return Err(MessageError::UnsupportedVersion);
         }
         let kind = object.get("type").and_then(Value::as_text);
-        let kind = kind.ok_or(NotTaken::NoType)?.as_str().unwrap_or_default();
+        let kind = kind
+            .ok_or(MessageError::MissingType)?
+            .as_str()
+            .unwrap_or_default();
         match kind {
-            "hello" => Hello::read(&object).map(Self::Hello),
-            "reconcile" => Reconcile::read(&object).map(Self::Reconcile),
-            "reconciled" => Reconciled::read(&object).map(Self::Reconciled),
-            "want" => Want::read(&object).map(Self::Want),
-            "versions" => Versions::read(&mut object).map(Self::Versions),
-            "push-update" => PushUpdate::read(&mut object).map(Self::PushUpdate),
-            "stored" => Stored::read(&object).map(Self::Stored),
-            "want-file" => WantFile::read(&object).map(Self::WantFile),
-            "file" => FileBytes::read(&object).map(Self::File),
-            "file-done" => FileDone::read(&object).map(Self::FileDone),
-            _ => Err(NotTaken::UnknownType),
+            "hello" => Hello::from_json(&object).map(Self::Hello),
+            "reconcile" => Reconcile::from_json(&object).map(Self::Reconcile),
+            "reconciled" => Reconciled::from_json(&object).map(Self::Reconciled),
+            "want" => Want::from_json(&object).map(Self::Want),
+            "versions" => Versions::from_json(&mut object).map(Self::Versions),
+            "push-update" => PushUpdate::from_json(&mut object).map(Self::PushUpdate),
+            "stored" => Stored::from_json(&object).map(Self::Stored),
+            "want-file" => WantFile::from_json(&object).map(Self::WantFile),
+            "file" => FileBytes::from_json(&object).map(Self::File),
+            "file-done" => FileDone::from_json(&object).map(Self::FileDone),
+            _ => Err(MessageError::UnknownType),
         }
     }
 }
 
-/// The limit a sync message goes over, if it does: entries beyond it are passed over, or all of
-/// the message is (05 §4).
-pub fn limit_passed(payload: &Value) -> Option<&'static str> {
+/// Returns the name of the entry limit that a sync message exceeds, if any. Parsing ignores the
+/// excess entries or rejects the whole message (05 §4).
+pub fn exceeded_limit(payload: &Value) -> Option<&'static str> {
     let object = payload.as_object()?;
     let entries = |name| {
         let entries = object.get(name).and_then(Value::as_array);
@@ -161,7 +163,9 @@ pub fn limit_passed(payload: &Value) -> Option<&'static str> {
     is_over.then_some(limit)
 }
 
-fn request_id(object: &Object) -> Result<RequestId, NotTaken> {
+fn parse_request_id(object: &Object) -> Result<RequestId, MessageError> {
     let number = object.get("id").and_then(Value::as_f64);
-    number.and_then(RequestId::new).ok_or(NotTaken::Id)
+    number
+        .and_then(RequestId::new)
+        .ok_or(MessageError::InvalidId)
 }

@@ -1,80 +1,80 @@
-//! `reconcile` and `reconciled`: the rounds of a session (05 §4, §6).
+//! Parsing of `reconcile` and `reconciled`, which carry the rounds of a Negentropy session (05 §4,
+//! §6).
 
 use minca_record::{
     base64url,
     json::{Object, Value},
 };
 
-use super::{NotTaken, RequestId, request_id};
+use super::{MessageError, RequestId, parse_request_id};
 use crate::shallow::Depth;
 
-/// Bytes of a Negentropy message, before base64url (05 §4).
+/// Maximum size of a Negentropy message, before base64url encoding (05 §4).
 pub const MAX_NEGENTROPY_BYTES: usize = 32_000;
 
-/// One round of a session the peer initiates.
+/// One round of a session that the peer initiated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reconcile {
-    /// The session, echoed in the answer.
+    /// The session id, echoed in the reply.
     pub id: RequestId,
-    /// The collection; `None` where the name holds lone surrogates, as no
-    /// collection's does: it isn't held. Whether it is comes before anything
-    /// else.
+    /// The collection, or `None` if the name has lone surrogates and so cannot be held. Check
+    /// whether the collection is held before checking `message`.
     pub collection: Option<Box<str>>,
-    /// The Negentropy message; `None` where there is none that could be read:
-    /// it is answered [so](super::write_unreadable).
+    /// The Negentropy message, or `None` if it is missing or cannot be decoded. In that case, reply
+    /// with [`write_unreadable`](super::write_unreadable).
     pub message: Option<Vec<u8>>,
     /// The item set to compare (05 §5.1).
     pub depth: Depth,
 }
 
-/// A peer's answer to a round of ours.
+/// The reply to a round in a session that we initiated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reconciled {
-    /// The session.
+    /// The session id.
     pub id: RequestId,
-    /// The answer.
-    pub says: Says,
+    /// The reply's content.
+    pub reply: ReconcileReply,
 }
 
-/// What a `reconciled` says.
+/// The content of a `reconciled` message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Says {
-    /// The peer doesn't hold the collection: the session ends.
+pub enum ReconcileReply {
+    /// The peer does not hold the collection. The session ends.
     NotHeld,
-    /// The peer's Negentropy message. An empty one fails to parse, as it
-    /// should: the peer couldn't read ours.
+    /// The peer's Negentropy message. It is empty if the peer could not parse ours; an empty
+    /// message fails to parse in turn, which fails the session.
     Message(Vec<u8>),
-    /// No message that could be read: the session fails.
+    /// The message is missing or cannot be decoded. The session fails.
     Unreadable,
 }
 
 impl Reconcile {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
-        let id = request_id(object)?;
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
+        let id = parse_request_id(object)?;
         let collection = object.get("collection").and_then(Value::as_text);
-        let collection = collection.ok_or(NotTaken::Collection)?;
+        let collection = collection.ok_or(MessageError::InvalidCollection)?;
         Ok(Self {
             id,
             collection: collection.as_str().map(Box::from),
-            message: message(object),
-            depth: Depth::read(object),
+            message: decode_message(object),
+            depth: Depth::from_json(object),
         })
     }
 }
 
 impl Reconciled {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
-        let id = request_id(object)?;
-        let says = if object.get("held").and_then(Value::as_bool) == Some(false) {
-            Says::NotHeld
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
+        let id = parse_request_id(object)?;
+        let reply = if object.get("held").and_then(Value::as_bool) == Some(false) {
+            ReconcileReply::NotHeld
         } else {
-            message(object).map_or(Says::Unreadable, Says::Message)
+            decode_message(object).map_or(ReconcileReply::Unreadable, ReconcileReply::Message)
         };
-        Ok(Self { id, says })
+        Ok(Self { id, reply })
     }
 }
 
-fn message(object: &Object) -> Option<Vec<u8>> {
+fn decode_message(object: &Object) -> Option<Vec<u8>> {
     let text = object.get("message")?.as_str()?;
     if text.len() > (MAX_NEGENTROPY_BYTES * 4).div_ceil(3) {
         return None;

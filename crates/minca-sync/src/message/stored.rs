@@ -1,16 +1,16 @@
-//! `stored`: a peer took versions in (05 §4).
+//! Parsing of `stored`, with which a peer acknowledges versions (05 §4).
 
 use minca_record::{
     content_id::ContentId,
     json::{Object, Value},
 };
 
-use super::NotTaken;
+use super::MessageError;
 
-/// Entries of a `stored` that are considered (05 §4).
+/// Maximum number of entries processed in a `stored` (05 §4).
 pub const MAX_STORED_IDS: usize = 2000;
 
-/// The peer has these versions now.
+/// An acknowledgement that the peer has stored these versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     /// The version ids among the first [`MAX_STORED_IDS`] strings.
@@ -18,11 +18,11 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
         let entries = object.get("ids").and_then(Value::as_array);
         Ok(Self {
             ids: entries
-                .ok_or(NotTaken::Ids)?
+                .ok_or(MessageError::InvalidIds)?
                 .iter()
                 .filter_map(Value::as_text)
                 .take(MAX_STORED_IDS)

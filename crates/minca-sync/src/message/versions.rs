@@ -1,34 +1,35 @@
-//! `versions` and `push-update`: versions come in (05 §4, §8).
+//! Parsing of `versions` and `push-update`, and ordering of inbound batches (05 §4, §8).
 
 use minca_record::json::{Object, Value};
 
-use super::{Holds, MAX_IDS, NotTaken, RequestId, request_id};
+use super::{Holds, MAX_IDS, MessageError, RequestId, parse_request_id};
 
-/// Versions a peer sends.
+/// A batch of versions from a peer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Versions {
-    /// The `want` they answer: they count only if it is in flight, and of them
-    /// only what it asked for. `None`: what the peer found lacking here.
+    /// The id of the `want` being answered. The caller must ignore the message unless that request
+    /// is in flight, and ignore versions that it did not request. `None` if the peer sent the
+    /// versions because it found that we lack them.
     pub id: Option<RequestId>,
-    /// The entries, anything at all; without an id the first [`MAX_IDS`].
+    /// Unvalidated entries. If there is no `id`, they are truncated to [`MAX_IDS`].
     pub versions: Vec<Value>,
 }
 
 /// A version a peer just wrote.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PushUpdate {
-    /// The version: an object with a `collection` that is a string.
+    /// The version, validated only as an object with a string `collection`.
     pub version: Object,
 }
 
 impl Versions {
-    pub(super) fn read(object: &mut Object) -> Result<Self, NotTaken> {
+    pub(super) fn from_json(object: &mut Object) -> Result<Self, MessageError> {
         let id = match object.contains("id") {
-            true => Some(request_id(object)?),
+            true => Some(parse_request_id(object)?),
             false => None,
         };
         let Some(Value::Array(mut versions)) = object.remove("versions") else {
-            return Err(NotTaken::Versions);
+            return Err(MessageError::InvalidVersions);
         };
         if id.is_none() {
             versions.truncate(MAX_IDS);
@@ -38,33 +39,33 @@ impl Versions {
 }
 
 impl PushUpdate {
-    pub(super) fn read(object: &mut Object) -> Result<Self, NotTaken> {
+    pub(super) fn from_json(object: &mut Object) -> Result<Self, MessageError> {
         let version = object.remove("version").and_then(Value::into_object);
-        let version = version.ok_or(NotTaken::Versions)?;
+        let version = version.ok_or(MessageError::InvalidVersions)?;
         match collection(&version) {
             Some(_) => Ok(Self { version }),
-            None => Err(NotTaken::Versions),
+            None => Err(MessageError::InvalidVersions),
         }
     }
 }
 
-/// The entries of a batch that are tried, in the order they are tried in (05
-/// §8, steps 1 to 3): objects with a string `collection` that is held, those
-/// of `sys.collection` first, then by `seq`. One without a number there comes
-/// last.
-pub fn arrange(versions: Vec<Value>, holds: &Holds) -> Vec<Object> {
-    let mut taken: Vec<Object> = versions
+/// Filters and orders an inbound batch for ingest (05 §8, steps 1 to 3).
+///
+/// Keeps objects whose `collection` is a string included in `holds`. Sorts `sys.collection`
+/// versions first, then by `seq`. A missing or non-numeric `seq` sorts last.
+pub fn prepare_batch(versions: Vec<Value>, holds: &Holds) -> Vec<Object> {
+    let mut batch: Vec<Object> = versions
         .into_iter()
         .filter_map(Value::into_object)
         .filter(|version| collection(version).is_some_and(|name| holds.includes(name)))
         .collect();
-    taken.sort_by(|a, b| {
-        let first = |version| collection(version) != Some("sys.collection");
-        first(a)
-            .cmp(&first(b))
+    batch.sort_by(|a, b| {
+        let rank = |version| collection(version) != Some("sys.collection");
+        rank(a)
+            .cmp(&rank(b))
             .then_with(|| seq(a).total_cmp(&seq(b)))
     });
-    taken
+    batch
 }
 
 fn collection(version: &Object) -> Option<&str> {

@@ -1,4 +1,4 @@
-//! `want`: a peer asks for versions (05 §4).
+//! Parsing of `want`, a request for versions by id (05 §4).
 
 use std::collections::HashSet;
 
@@ -7,24 +7,24 @@ use minca_record::{
     json::{Object, Value},
 };
 
-use super::{NotTaken, RequestId, request_id};
+use super::{MessageError, RequestId, parse_request_id};
 
-/// `MAX_IDS_PER_REQUEST`: ids in a `want`, versions in a `versions` (05 §4).
+/// Maximum number of ids in a `want` or versions in a `versions` (`MAX_IDS_PER_REQUEST` in 05 §4).
 pub const MAX_IDS: usize = 200;
 
-/// A peer asks for versions. It is always answered.
+/// A request for versions. It always gets a reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Want {
-    /// The request, echoed in the answer.
+    /// The request id, echoed in the reply.
     pub id: RequestId,
-    /// The version ids among the first [`MAX_IDS`] entries, each once, in the
-    /// order they came.
+    /// The valid version ids among the first [`MAX_IDS`] entries, deduplicated and in request
+    /// order.
     pub ids: Vec<ContentId>,
 }
 
 impl Want {
-    pub(super) fn read(object: &Object) -> Result<Self, NotTaken> {
-        let id = request_id(object)?;
+    pub(super) fn from_json(object: &Object) -> Result<Self, MessageError> {
+        let id = parse_request_id(object)?;
         let entries = object.get("ids").and_then(Value::as_array);
         let mut seen = HashSet::new();
         let ids = entries

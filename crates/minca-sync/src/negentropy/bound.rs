@@ -1,18 +1,17 @@
-//! Bounds: where one range of items ends and the next begins (05 §3.2).
+//! Bounds, which delimit the ranges of a Negentropy message (05 §3.2).
 
 use crate::item::Item;
 
-/// The timestamp that stands for infinity: past every real one.
+/// The timestamp that represents infinity.
 const INFINITY: u64 = u64::MAX;
 
-/// A place between items: a timestamp and the first 0 to 32 bytes of an id.
-/// An item is before it if it is before it by timestamp, then prefix, where a
-/// shorter prefix sorts first (05 §3.2).
+/// A position between items: a timestamp and an id prefix of 0 to 32 bytes. Items compare with a
+/// bound by timestamp, then by prefix, and a shorter prefix sorts first (05 §3.2).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Bound {
     timestamp: u64,
-    /// Zeros behind the prefix: no id sorts between the prefix and itself with
-    /// zeros behind it, so comparing the whole gives the order of prefixes.
+    /// The prefix, zero-padded. No id sorts between a prefix and its padded form, so comparing the
+    /// whole array gives the same order.
     id: [u8; 32],
     length: u8,
 }
@@ -32,8 +31,8 @@ impl Bound {
         length: 0,
     };
 
-    /// A bound from its parts; `None` where the prefix is over 32 bytes.
-    /// `u64::MAX` as a timestamp is infinity.
+    /// Returns `None` if `prefix` is longer than 32 bytes. A timestamp of `u64::MAX` means
+    /// infinity.
     pub fn new(timestamp: u64, prefix: &[u8]) -> Option<Self> {
         let mut id = [0; 32];
         id.get_mut(..prefix.len())?.copy_from_slice(prefix);
@@ -44,7 +43,7 @@ impl Bound {
         })
     }
 
-    /// Just before `item`.
+    /// The bound immediately before `item`.
     pub fn before(item: &Item) -> Self {
         Self {
             timestamp: item.timestamp,
@@ -53,7 +52,7 @@ impl Bound {
         }
     }
 
-    /// Just after `item`: no other item is between them.
+    /// The bound immediately after `item`.
     pub(super) fn after(item: &Item) -> Self {
         let mut bound = Self::before(item);
         for byte in bound.id.iter_mut().rev() {
@@ -66,8 +65,7 @@ impl Bound {
         bound
     }
 
-    /// The shortest bound after `last` and not after `next`, its neighbour
-    /// (05 §3.2).
+    /// The shortest bound that separates the adjacent items `last` and `next` (05 §3.2).
     pub fn between(last: &Item, next: &Item) -> Self {
         if last.timestamp != next.timestamp {
             return Self {
@@ -91,7 +89,6 @@ impl Bound {
         }
     }
 
-    /// The higher of two.
     pub(super) fn max(self, other: Self) -> Self {
         if (other.timestamp, &other.id) > (self.timestamp, &self.id) {
             other
@@ -105,7 +102,7 @@ impl Bound {
         self.timestamp
     }
 
-    /// Whether it is at infinity.
+    /// Whether the timestamp is infinity.
     pub fn is_infinite(&self) -> bool {
         self.timestamp == INFINITY
     }
@@ -115,7 +112,7 @@ impl Bound {
         &self.id[..usize::from(self.length)]
     }
 
-    /// The least item that isn't before it.
+    /// The smallest possible item that is not before this bound.
     pub(super) fn as_item(&self) -> Item {
         Item {
             timestamp: self.timestamp,

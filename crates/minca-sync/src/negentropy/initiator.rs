@@ -1,79 +1,78 @@
-//! The asking side of reconciling (05 §3.4).
+//! The initiator role, which starts a session and learns the differences (05 §3.4).
 
 use std::ops::Range;
 
 use super::{
-    Bound, Found, FrameLimit, ItemSet, Malformed, NotLoaded,
-    answer::{Answer, Progress, checked_version},
+    Bound, FrameLimit, IdDiff, ItemSet, NegentropyError, NotLoaded,
     message::{VERSION, Writer},
+    reconciler::{Progress, Reconciler, checked_version},
     split::split,
 };
 
-/// The first message of a session: the whole set.
+/// Builds the first message of a session, which covers the whole set.
 ///
 /// # Errors
-/// [`NotLoaded`]: it is called again once those are loaded besides what is now.
+/// Returns [`NotLoaded`] if items are needed. Load them without evicting others, then call again.
 pub fn initiate(set: &impl ItemSet) -> Result<Vec<u8>, NotLoaded> {
     let mut out = Writer::new();
     split(&mut out, set, 0..set.len(), &Bound::END)?;
     Ok(out.into_bytes())
 }
 
-/// One round of an initiator: what it makes of one answer. Nothing need be kept
-/// between rounds but what was found.
+/// Processes one reply from the responder. Rounds are independent: the caller only needs to
+/// accumulate the differences.
 #[derive(Debug)]
 pub struct Initiator {
-    answer: Answer,
+    reconciler: Reconciler,
 }
 
-/// What an [`Initiator`] came to.
+/// The result of [`Initiator::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InitiatorStep {
-    /// Load the items in these ranges of indices, keep them loaded, and call
-    /// [`step`](Initiator::step) again.
-    Needs(Vec<Range<usize>>),
-    /// Many ids were found; call [`step`](Initiator::step) again for the rest.
-    Found(Found),
+    /// Load the items in these index ranges, keep them loaded, and call [`step`](Initiator::step)
+    /// again.
+    NeedsItems(Vec<Range<usize>>),
+    /// A batch of differences. Call [`step`](Initiator::step) again for the rest.
+    Found(IdDiff),
     /// The round is over.
     Done {
-        /// What was found since the last step.
-        found: Found,
-        /// The next message to send; `None` where there is nothing more to say
-        /// and the session is over.
+        /// Differences found since the last batch.
+        diff: IdDiff,
+        /// The next message to send, or `None` if the session is complete.
         next: Option<Vec<u8>>,
     },
 }
 
 impl Initiator {
-    /// Begins a round with the responder's `message`, reading it to its end.
+    /// Validates the responder's `message` and starts a round.
     ///
     /// # Errors
-    /// [`Malformed`], also for a version not spoken here.
-    pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, Malformed> {
+    /// Returns [`NegentropyError`] if the message is malformed or has an unsupported version.
+    pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, NegentropyError> {
         let version = checked_version(&message)?;
         if version != VERSION {
-            return Err(Malformed::OtherVersion(version));
+            return Err(NegentropyError::UnsupportedVersion(version));
         }
         Ok(Self {
-            answer: Answer::new(message, limit, true),
+            reconciler: Reconciler::new(message, limit, true),
         })
     }
 
-    /// Bytes it takes in memory, about.
-    pub fn bytes(&self) -> usize {
-        self.answer.bytes()
+    /// Approximate memory use in bytes.
+    pub fn memory_usage(&self) -> usize {
+        self.reconciler.memory_usage()
     }
 
-    /// Goes on with the round, from where it stood also if the set changed since the
-    /// last call. Once done, it isn't called again.
+    /// Resumes the round. The set may change between calls. Do not call this again after
+    /// [`InitiatorStep::Done`].
     pub fn step(&mut self, set: &impl ItemSet) -> InitiatorStep {
-        match self.answer.run(set) {
-            Progress::Needs(ranges) => InitiatorStep::Needs(ranges),
-            Progress::Pause => InitiatorStep::Found(self.answer.take_found()),
+        match self.reconciler.run(set) {
+            Progress::NeedsItems(ranges) => InitiatorStep::NeedsItems(ranges),
+            Progress::Pause => InitiatorStep::Found(self.reconciler.take_diff()),
             Progress::Done => {
-                let message = self.answer.take_output();
+                let message = self.reconciler.take_output();
                 InitiatorStep::Done {
-                    found: self.answer.take_found(),
+                    diff: self.reconciler.take_diff(),
                     next: (message.len() > 1).then_some(message),
                 }
             }

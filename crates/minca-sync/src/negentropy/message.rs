@@ -1,4 +1,4 @@
-//! Negentropy messages: read range by range, and written (05 §3.2).
+//! The Negentropy wire format: a zero-copy range reader and a writer with rollback (05 §3.2).
 
 use super::{Bound, varint};
 use crate::sum::FINGERPRINT_BYTES;
@@ -11,18 +11,18 @@ const SKIP: u64 = 0;
 const FINGERPRINT: u64 = 1;
 const ID_LIST: u64 = 2;
 
-/// Why a message can't be read (05 §3.2).
+/// A malformed Negentropy message (05 §3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// It ends where more must come.
+pub enum NegentropyError {
+    /// The message ends unexpectedly.
     #[error("the message is truncated")]
-    EndsEarly,
-    /// Its first byte is outside `0x60..=0x6f`.
+    Truncated,
+    /// The first byte is outside `0x60..=0x6f`.
     #[error("expected a first byte of 0x60 to 0x6f, got {0:#04x}")]
     NotNegentropy(u8),
-    /// An initiator was answered in another protocol version.
+    /// The responder replied with a different protocol version.
     #[error("expected version 0x61, got {0:#04x}")]
-    OtherVersion(u8),
+    UnsupportedVersion(u8),
     /// A mode other than 0, 1 and 2.
     #[error("expected mode 0, 1 or 2, got {0}")]
     UnknownMode(u64),
@@ -34,35 +34,35 @@ pub enum Malformed {
     VarintTooLarge,
 }
 
-/// What a message says of one range of items.
+/// The mode and content of one range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Says<'a> {
+pub(super) enum RangePayload<'a> {
     Skip,
     Fingerprint(&'a [u8]),
     Ids(&'a [u8]),
 }
 
-/// One range of a message: up to `bound`, from where the range before ended.
+/// One range of a message. It extends from the previous range's bound to `bound`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WireRange<'a> {
     pub(super) bound: Bound,
-    pub(super) says: Says<'a>,
+    pub(super) payload: RangePayload<'a>,
 }
 
-/// The version a message is in: its first byte.
-pub(super) fn version(message: &[u8]) -> Result<u8, Malformed> {
+/// Returns the version, which is the first byte.
+pub(super) fn version(message: &[u8]) -> Result<u8, NegentropyError> {
     match message.first() {
-        None => Err(Malformed::EndsEarly),
+        None => Err(NegentropyError::Truncated),
         Some(byte @ 0x60..=0x6f) => Ok(*byte),
-        Some(byte) => Err(Malformed::NotNegentropy(*byte)),
+        Some(byte) => Err(NegentropyError::NotNegentropy(*byte)),
     }
 }
 
-/// Where reading has come to: the first range begins behind the version byte.
+/// A read position in a message, initially just after the version byte.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reader {
     offset: usize,
-    /// Bounds' timestamps are given as differences.
+    /// The last timestamp read. Timestamps are delta-encoded.
     timestamp: u64,
 }
 
@@ -74,52 +74,53 @@ impl Reader {
         }
     }
 
-    /// The next range, or `None` at the end. Nothing is copied.
+    /// Returns the next range, or `None` at the end of the message.
     pub(super) fn next<'a>(
         &mut self,
         message: &'a [u8],
-    ) -> Result<Option<WireRange<'a>>, Malformed> {
+    ) -> Result<Option<WireRange<'a>>, NegentropyError> {
         if self.offset >= message.len() {
             return Ok(None);
         }
         let bound = self.bound(message)?;
-        let says = match varint::read(message, &mut self.offset)? {
-            SKIP => Says::Skip,
-            FINGERPRINT => Says::Fingerprint(self.take(message, FINGERPRINT_BYTES as u64)?),
+        let payload = match varint::read(message, &mut self.offset)? {
+            SKIP => RangePayload::Skip,
+            FINGERPRINT => RangePayload::Fingerprint(self.take(message, FINGERPRINT_BYTES as u64)?),
             ID_LIST => {
                 let count = varint::read(message, &mut self.offset)?;
                 // A count is at most 2^53 − 1, so this can't overflow.
-                Says::Ids(self.take(message, count * ID_BYTES as u64)?)
+                RangePayload::Ids(self.take(message, count * ID_BYTES as u64)?)
             }
-            other => return Err(Malformed::UnknownMode(other)),
+            other => return Err(NegentropyError::UnknownMode(other)),
         };
-        Ok(Some(WireRange { bound, says }))
+        Ok(Some(WireRange { bound, payload }))
     }
 
-    fn bound(&mut self, message: &[u8]) -> Result<Bound, Malformed> {
+    fn bound(&mut self, message: &[u8]) -> Result<Bound, NegentropyError> {
         let encoded = varint::read(message, &mut self.offset)?;
-        let ahead = if encoded == 0 { u64::MAX } else { encoded - 1 };
-        self.timestamp = self.timestamp.saturating_add(ahead);
+        let delta = if encoded == 0 { u64::MAX } else { encoded - 1 };
+        self.timestamp = self.timestamp.saturating_add(delta);
         let length = varint::read(message, &mut self.offset)?;
         if length > ID_BYTES as u64 {
-            return Err(Malformed::PrefixTooLong(length));
+            return Err(NegentropyError::PrefixTooLong(length));
         }
         let prefix = self.take(message, length)?;
-        Bound::new(self.timestamp, prefix).ok_or(Malformed::PrefixTooLong(length))
+        Bound::new(self.timestamp, prefix).ok_or(NegentropyError::PrefixTooLong(length))
     }
 
-    fn take<'a>(&mut self, message: &'a [u8], length: u64) -> Result<&'a [u8], Malformed> {
-        let rest = message.get(self.offset..).ok_or(Malformed::EndsEarly)?;
-        let length = usize::try_from(length).map_err(|_| Malformed::EndsEarly)?;
-        let taken = rest.get(..length).ok_or(Malformed::EndsEarly)?;
+    fn take<'a>(&mut self, message: &'a [u8], length: u64) -> Result<&'a [u8], NegentropyError> {
+        let rest = message
+            .get(self.offset..)
+            .ok_or(NegentropyError::Truncated)?;
+        let length = usize::try_from(length).map_err(|_| NegentropyError::Truncated)?;
+        let bytes = rest.get(..length).ok_or(NegentropyError::Truncated)?;
         self.offset += length;
-        Ok(taken)
+        Ok(bytes)
     }
 }
 
-/// Reads a message to its end, so that what is wrong with it is known before
-/// any work is done for it.
-pub(super) fn check(message: &[u8]) -> Result<(), Malformed> {
+/// Parses the whole message, so that a malformed one is rejected before any work is done for it.
+pub(super) fn validate(message: &[u8]) -> Result<(), NegentropyError> {
     let mut reader = Reader::new();
     while reader.next(message)?.is_some() {}
     Ok(())
@@ -134,7 +135,7 @@ pub(super) fn ids(list: &[u8]) -> impl Iterator<Item = [u8; 32]> + '_ {
     })
 }
 
-/// A message being written.
+/// Builds an outgoing message.
 #[derive(Debug, Clone)]
 pub(super) struct Writer {
     bytes: Vec<u8>,
@@ -142,7 +143,7 @@ pub(super) struct Writer {
     timestamp: u64,
 }
 
-/// A place in a message being written, to go back to.
+/// A checkpoint for [`Writer::rewind`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mark {
     length: usize,
@@ -168,12 +169,12 @@ impl Writer {
         }
     }
 
-    /// Whether anything was written behind `mark`.
+    /// Whether anything was written after `mark`.
     pub(super) fn is_past(&self, mark: Mark) -> bool {
         self.bytes.len() > mark.length
     }
 
-    pub(super) fn back_to(&mut self, mark: Mark) {
+    pub(super) fn rewind(&mut self, mark: Mark) {
         self.bytes.truncate(mark.length);
         self.timestamp = mark.timestamp;
     }
@@ -206,8 +207,8 @@ impl Writer {
         let encoded = if bound.is_infinite() {
             0
         } else {
-            let ahead = bound.timestamp().saturating_sub(self.timestamp);
-            ahead.saturating_add(1)
+            let delta = bound.timestamp().saturating_sub(self.timestamp);
+            delta.saturating_add(1)
         };
         self.timestamp = bound.timestamp();
         varint::write(&mut self.bytes, encoded);

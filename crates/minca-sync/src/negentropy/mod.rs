@@ -1,16 +1,15 @@
 //! Negentropy range-based set reconciliation, protocol version 1 (05 §3).
 //!
-//! Its bytes are those of the `negentropy` crate 0.5.3. It parts from that
-//! crate in being strict: a message that ends early or holds a varint over
-//! 2^53 − 1 is [`Malformed`], wherever in it that stands.
+//! The output is byte-for-byte identical to that of the `negentropy` crate 0.5.3. Parsing is
+//! stricter: truncation or a varint above 2^53 − 1 anywhere in a message is a [`NegentropyError`].
 
-mod answer;
 mod bound;
-mod found;
+mod diff;
+mod id_list;
 mod initiator;
 mod limit;
-mod listed;
 mod message;
+mod reconciler;
 mod responder;
 mod runs;
 mod set;
@@ -19,10 +18,10 @@ mod split;
 pub mod varint;
 
 pub use bound::Bound;
-pub use found::Found;
+pub use diff::IdDiff;
 pub use initiator::{Initiator, InitiatorStep, initiate};
-pub use limit::{FrameLimit, LEAST_FRAME_LIMIT};
-pub use message::{Malformed, VERSION};
+pub use limit::{FrameLimit, MIN_FRAME_LIMIT};
+pub use message::{NegentropyError, VERSION};
 pub use responder::{Responder, ResponderStep};
 pub use runs::ItemRuns;
 pub use set::{ItemSet, NotLoaded};

@@ -1,14 +1,14 @@
-//! The answering side of reconciling (05 §3.4).
+//! The responder role, which replies to each message statelessly (05 §3.4).
 
 use std::ops::Range;
 
 use super::{
-    FrameLimit, ItemSet, Malformed,
-    answer::{Answer, Progress, checked_version},
+    FrameLimit, ItemSet, NegentropyError,
     message::VERSION,
+    reconciler::{Progress, Reconciler, checked_version},
 };
 
-/// One answer of a responder, which keeps nothing between messages.
+/// Computes the reply to one message. A responder keeps no state between messages.
 ///
 /// ```
 /// use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep, SortedItems};
@@ -16,54 +16,54 @@ use super::{
 /// let mut responder = Responder::new(vec![0x61, 0, 0, 2, 0], FrameLimit::SYNC)?;
 /// match responder.step(&SortedItems::new()) {
 ///     ResponderStep::Done(message) => assert_eq!(message, [0x61, 0, 0, 2, 0]),
-///     ResponderStep::Needs(ranges) => unreachable!("all is in memory, not {ranges:?}"),
+///     ResponderStep::NeedsItems(ranges) => unreachable!("{ranges:?} is in memory"),
 /// }
-/// # Ok::<(), minca_sync::negentropy::Malformed>(())
+/// # Ok::<(), minca_sync::negentropy::NegentropyError>(())
 /// ```
 #[derive(Debug)]
 pub struct Responder {
-    /// `None` where the message is in another version.
-    answer: Option<Answer>,
+    /// `None` if the message has an unsupported version.
+    reconciler: Option<Reconciler>,
 }
 
-/// What a [`Responder`] came to.
+/// The result of [`Responder::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResponderStep {
-    /// Load the items in these ranges of indices, keep them loaded, and call
-    /// [`step`](Responder::step) again.
-    Needs(Vec<Range<usize>>),
+    /// Load the items in these index ranges, keep them loaded, and call [`step`](Responder::step)
+    /// again.
+    NeedsItems(Vec<Range<usize>>),
     /// The message to send back.
     Done(Vec<u8>),
 }
 
 impl Responder {
-    /// Begins the answer to `message`, reading it to its end.
+    /// Validates `message` and starts computing the reply.
     ///
     /// # Errors
-    /// [`Malformed`]. A message in a version not spoken here is no error: it is
-    /// answered with the one that is.
-    pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, Malformed> {
+    /// Returns [`NegentropyError`] if the message is malformed. An unsupported version is not an
+    /// error: the reply then consists of the supported version byte.
+    pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, NegentropyError> {
         let version = checked_version(&message)?;
         Ok(Self {
-            answer: (version == VERSION).then(|| Answer::new(message, limit, false)),
+            reconciler: (version == VERSION).then(|| Reconciler::new(message, limit, false)),
         })
     }
 
-    /// Bytes it takes in memory, about.
-    pub fn bytes(&self) -> usize {
-        self.answer.as_ref().map_or(0, Answer::bytes)
+    /// Approximate memory use in bytes.
+    pub fn memory_usage(&self) -> usize {
+        self.reconciler.as_ref().map_or(0, Reconciler::memory_usage)
     }
 
-    /// Goes on with the answer, from where it stood also if the set changed since the
-    /// last call. Once done, it isn't called again.
+    /// Resumes the computation. The set may change between calls. Do not call this again after
+    /// [`ResponderStep::Done`].
     pub fn step(&mut self, set: &impl ItemSet) -> ResponderStep {
-        let Some(answer) = &mut self.answer else {
+        let Some(reconciler) = &mut self.reconciler else {
             return ResponderStep::Done(vec![VERSION]);
         };
-        match answer.run(set) {
-            Progress::Needs(ranges) => ResponderStep::Needs(ranges),
+        match reconciler.run(set) {
+            Progress::NeedsItems(ranges) => ResponderStep::NeedsItems(ranges),
             // Only an initiator pauses.
-            Progress::Pause | Progress::Done => ResponderStep::Done(answer.take_output()),
+            Progress::Pause | Progress::Done => ResponderStep::Done(reconciler.take_output()),
         }
     }
 }

@@ -1,70 +1,67 @@
-//! What reconciling asks of a set of items, which may not all be at hand.
+//! [`ItemSet`], the interface through which Negentropy reads a possibly partially loaded set.
 
 use std::ops::Range;
 
 use super::Bound;
 use crate::{item::Item, sum::Sum};
 
-/// A set of items in their order (05 §2), by index.
+/// A sorted set of items (05 §2), addressed by index.
 ///
-/// A set may know its counts and sums and hold only some of its items: a method
-/// that needs others says [which](NotLoaded), and is called again once they are
-/// there. Everything an implementation answers without [`NotLoaded`] must be
-/// the same whatever is loaded.
+/// An implementation may keep only some items in memory. A method that needs others returns
+/// [`NotLoaded`], and the caller retries after loading them. Successful results must not depend on
+/// which items are loaded.
 pub trait ItemSet {
-    /// How many items there are.
+    /// The number of items, loaded or not.
     fn len(&self) -> usize;
 
-    /// Whether there are none.
+    /// Whether the set has no items.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A number that is another one after any change to the items. Loading
-    /// items changes nothing. Whoever is in the midst of an answer finds its place
-    /// again when it differs: indices have moved.
+    /// A number that changes whenever the set's contents change, but not when items are loaded. A
+    /// round in progress uses it to detect that its indices are stale.
     fn generation(&self) -> u64;
 
-    /// The index of the first item not before `bound`; [`len`](Self::len) where
-    /// there is none.
+    /// The index of the first item that is not before `bound`, or [`len`](Self::len) if there is
+    /// none.
     ///
     /// # Errors
-    /// [`NotLoaded`].
+    /// Returns [`NotLoaded`] if the search needs items that are not in memory.
     fn lower_bound(&self, bound: &Bound) -> Result<usize, NotLoaded>;
 
-    /// The item at `index`, which is below [`len`](Self::len).
+    /// The item at `index`, which must be less than [`len`](Self::len).
     ///
     /// # Errors
-    /// [`NotLoaded`].
+    /// Returns [`NotLoaded`] if the item is not in memory.
     fn item(&self, index: usize) -> Result<Item, NotLoaded>;
 
-    /// Calls `visit` for each item of `range`, in order; for none of them if
-    /// not all are loaded. `range` is within the set.
+    /// Calls `visit` for each item in `range`, in order. `range` must be in bounds.
     ///
     /// # Errors
-    /// [`NotLoaded`].
+    /// Returns [`NotLoaded`], without visiting any item, unless all are in memory.
     fn for_each(&self, range: Range<usize>, visit: &mut dyn FnMut(&Item)) -> Result<(), NotLoaded>;
 
-    /// The sum of the ids in `range`, which is within the set.
+    /// The sum of the ids in `range`, which must be in bounds.
     ///
     /// # Errors
-    /// [`NotLoaded`]: whole runs should be summed from what is kept of them, so
-    /// that only the edges are missing.
+    /// Returns [`NotLoaded`] if items are needed. Implementations should use the stored sums of
+    /// whole runs, so that only the ends of the range need loading.
     fn sum(&self, range: Range<usize>) -> Result<Sum, NotLoaded>;
 }
 
-/// Items that must be loaded before going on.
+/// Items that must be loaded before the operation can continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("items of {} ranges are not loaded", .ranges.len())]
 pub struct NotLoaded {
-    /// Ranges of indices. All of them must be loaded at the next call: without
-    /// that nothing ever gets on. Where the set changes meanwhile, what was used
-    /// lately had better stay loaded too: places in it are looked for again.
+    /// Index ranges. All must be loaded at the same time for the next call to make progress. If the
+    /// set can change, also keep recently used items loaded, because bounds are then looked up
+    /// again.
     pub ranges: Vec<Range<usize>>,
 }
 
 impl NotLoaded {
-    /// One range.
+    /// Creates an error for a single range.
     pub fn range(range: Range<usize>) -> Self {
         Self {
             ranges: vec![range],
@@ -72,15 +69,15 @@ impl NotLoaded {
     }
 }
 
-/// Collects what is missing, so that it is asked for in one go.
+/// Accumulates missing ranges so that they can be loaded in one batch.
 #[derive(Debug, Default)]
-pub(super) struct Missing {
+pub(super) struct MissingRanges {
     ranges: Vec<Range<usize>>,
 }
 
-impl Missing {
-    /// The value, or `None` and the missing ranges noted.
-    pub(super) fn note<T>(&mut self, result: Result<T, NotLoaded>) -> Option<T> {
+impl MissingRanges {
+    /// Returns the value, or records the missing ranges and returns `None`.
+    pub(super) fn record<T>(&mut self, result: Result<T, NotLoaded>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(not_loaded) => {
@@ -102,7 +99,7 @@ impl Missing {
         self.ranges.is_empty()
     }
 
-    /// An error where anything is missing.
+    /// Fails if any range was recorded.
     pub(super) fn into_result(self) -> Result<(), NotLoaded> {
         if self.is_empty() {
             return Ok(());
@@ -112,7 +109,7 @@ impl Missing {
         })
     }
 
-    /// What was noted, in order, overlapping ranges put together.
+    /// Returns the ranges sorted, with overlapping ones merged.
     pub(super) fn into_ranges(mut self) -> Vec<Range<usize>> {
         self.ranges
             .sort_unstable_by_key(|range| (range.start, range.end));

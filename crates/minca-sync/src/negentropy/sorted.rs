@@ -1,43 +1,41 @@
-//! A set of items that is all in memory: a sorted list, with sums.
+//! [`SortedItems`], a fully in-memory item set backed by a sorted `Vec`.
 
 use std::ops::Range;
 
 use super::{Bound, ItemSet, NotLoaded};
 use crate::{item::Item, sum::Sum};
 
-/// Items between two kept sums: what an edge of a range costs to add up.
+/// Interval between prefix sums. It bounds the cost of summing a partial block.
 const BLOCK: usize = 16;
 
-/// Items in order, in one list, with the sum of everything before each block of
-/// a few. A range is summed in constant time; adding or removing one item costs
-/// what lies behind it.
+/// A sorted list of items with a prefix sum per block. Summing a range takes constant time. An
+/// insert or removal is linear in the number of items after it.
 #[derive(Debug, Clone, Default)]
 pub struct SortedItems {
     items: Vec<Item>,
-    /// `before[b]` sums the items before index `b · BLOCK`.
-    before: Vec<Sum>,
+    /// `prefix_sums[b]` is the sum of the items before index `b * BLOCK`.
+    prefix_sums: Vec<Sum>,
     total: Sum,
     generation: u64,
 }
 
 impl SortedItems {
-    /// A set of no items.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an item; `false` where it was there already.
+    /// Adds an item. Returns `false` if it was already present.
     pub fn insert(&mut self, item: Item) -> bool {
         let Err(index) = self.items.binary_search(&item) else {
             return false;
         };
         self.items.insert(index, item);
-        self.changed(index);
+        self.rebuild_sums(index);
         true
     }
 
-    /// Adds items, in any order, at the cost of what lies behind the first of them
-    /// however many they are.
+    /// Adds items in any order. The tail after the smallest new item is rebuilt only once.
     pub fn insert_all(&mut self, mut items: Vec<Item>) {
         items.sort_unstable();
         items.dedup();
@@ -48,20 +46,20 @@ impl SortedItems {
         let index = self.items.partition_point(|item| item < first);
         self.items.extend(items);
         self.items[index..].sort();
-        self.changed(index);
+        self.rebuild_sums(index);
     }
 
-    /// Takes an item out; `false` where it wasn't there.
+    /// Removes an item. Returns `false` if it was not present.
     pub fn remove(&mut self, item: &Item) -> bool {
         let Ok(index) = self.items.binary_search(item) else {
             return false;
         };
         self.items.remove(index);
-        self.changed(index);
+        self.rebuild_sums(index);
         true
     }
 
-    /// Whether the item is there.
+    /// Whether the set contains `item`.
     pub fn contains(&self, item: &Item) -> bool {
         self.items.binary_search(item).is_ok()
     }
@@ -76,14 +74,14 @@ impl SortedItems {
         self.total
     }
 
-    /// Brings the sums in line with items that changed from `index` on.
-    fn changed(&mut self, index: usize) {
+    /// Recomputes the sums after the items from `index` onwards have changed.
+    fn rebuild_sums(&mut self, index: usize) {
         self.generation += 1;
-        self.before.truncate(index / BLOCK + 1);
-        let kept = self.before.len().saturating_sub(1);
-        let mut sum = self.before.pop().unwrap_or(Sum::EMPTY);
-        for block in self.items[kept * BLOCK..].chunks(BLOCK) {
-            self.before.push(sum);
+        self.prefix_sums.truncate(index / BLOCK + 1);
+        let first_block = self.prefix_sums.len().saturating_sub(1);
+        let mut sum = self.prefix_sums.pop().unwrap_or(Sum::EMPTY);
+        for block in self.items[first_block * BLOCK..].chunks(BLOCK) {
+            self.prefix_sums.push(sum);
             for item in block {
                 sum.add(&item.id);
             }
@@ -93,7 +91,7 @@ impl SortedItems {
 
     fn sum_before(&self, index: usize) -> Sum {
         let block = index / BLOCK;
-        let Some(&(mut sum)) = self.before.get(block) else {
+        let Some(&(mut sum)) = self.prefix_sums.get(block) else {
             return self.total;
         };
         for item in &self.items[block * BLOCK..index] {
@@ -112,7 +110,7 @@ impl FromIterator<Item> for SortedItems {
             items,
             ..Self::default()
         };
-        set.changed(0);
+        set.rebuild_sums(0);
         set
     }
 }

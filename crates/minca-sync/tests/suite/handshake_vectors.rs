@@ -1,4 +1,4 @@
-//! `handshakes`, `helloCases` and `clientCases` of network.json.
+//! Tests the `handshakes`, `helloCases` and `clientCases` vectors of network.json.
 
 use minca_record::{did::Did, hash::sha256, hex, signing::SigningKey};
 use minca_sync::{
@@ -6,15 +6,16 @@ use minca_sync::{
     envelope::{write_sync, write_who},
     frame::Frame,
     handshake::{
-        Admitted, Challenge, ClientView, Held, HostView, Nonce, check_welcome, hello_label, proof,
-        read_challenge, read_hello, welcome_label, write_challenge, write_hello, write_welcome,
+        Admitted, Challenge, ClientView, HostView, Nonce, SpaceAccess, check_welcome, hello_label,
+        parse_challenge, parse_hello, prepare_proof, welcome_label, write_challenge, write_hello,
+        write_welcome,
     },
     message::{self, Holds},
     request::Target,
 };
 use serde_json::Value;
 
-use crate::vectors::{Message, cases, file, text};
+use crate::vectors::{Message, cases, load_vectors, text};
 
 fn did(value: &Value) -> Did {
     Did::parse(text(value)).unwrap()
@@ -36,7 +37,7 @@ fn key(network: &Value, did: &Did) -> SigningKey {
     key
 }
 
-/// The read keys that proved themselves in a hello, newest first.
+/// The read keys that signed a hello, newest first.
 fn read_keys(network: &Value, hello: &str) -> Vec<SigningKey> {
     let hello: Value = serde_json::from_str(hello).unwrap();
     let earlier = hello["earlier"].as_array().into_iter().flatten();
@@ -48,15 +49,15 @@ fn read_keys(network: &Value, hello: &str) -> Vec<SigningKey> {
 }
 
 #[test]
-fn every_handshake_is_the_same_byte_for_byte() {
-    let network = file("network.json");
+fn handshakes_match_vectors_byte_for_byte() {
+    let network = load_vectors("network.json");
     for case in cases(&network, "handshakes", 3) {
         let (node, client) = (did(&case["node"]), did(&case["client"]));
         let space = text(&case["space"]);
-        let asked = Target::Peer {
+        let target = Target::Peer {
             space: space.to_owned(),
         };
-        assert_eq!(Target::read(text(&case["request"])), asked);
+        assert_eq!(Target::parse(text(&case["request"])), target);
         let (node_nonce, client_nonce) = (nonce(&case["nodeNonce"]), nonce(&case["clientNonce"]));
         let h = hello_label(space, &client, &node, &node_nonce);
         assert_eq!(h, text(&case["H"]).as_bytes());
@@ -74,7 +75,7 @@ fn every_handshake_is_the_same_byte_for_byte() {
         };
         let challenge = write_challenge(&node, &node_nonce, None);
         assert_eq!(challenge, messages[0]["text"]);
-        let challenge = read_challenge(Frame::Text(challenge.as_bytes()), &view).unwrap();
+        let challenge = parse_challenge(Frame::Text(challenge.as_bytes()), &view).unwrap();
         assert_eq!(
             challenge,
             Challenge {
@@ -89,19 +90,25 @@ fn every_handshake_is_the_same_byte_for_byte() {
         let hello = write_hello(&view, &challenge, &session, &read_keys, None);
         assert_eq!(hello, messages[1]["text"]);
 
-        // The host knows the oldest of the keys.
-        let on = read_keys.last().map(|key| key.did());
-        let held = on.map_or(Held::Public, |current_read_key| Held::Private {
-            current_read_key,
+        // The host's current read key is the client's oldest.
+        let proved_key = read_keys.last().map(|key| key.did());
+        let access = proved_key.map_or(SpaceAccess::Public, |current_read_key| {
+            SpaceAccess::Private { current_read_key }
         });
         let host = HostView {
             node: &node,
             nonce: &node_nonce,
             space,
-            held,
+            access,
         };
-        let hello = read_hello(Frame::Text(hello.as_bytes())).unwrap();
-        assert_eq!(proof(&hello, &host).verify(), Ok(Admitted { client, on }));
+        let hello = parse_hello(Frame::Text(hello.as_bytes())).unwrap();
+        assert_eq!(
+            prepare_proof(&hello, &host).verify(),
+            Ok(Admitted {
+                client,
+                read_key: proved_key
+            })
+        );
         assert_eq!(hello.nonce, client_nonce);
         let welcome = write_welcome(&node, &key(&network, &node).sign(&w));
         assert_eq!(welcome, messages[2]["text"]);
@@ -110,7 +117,7 @@ fn every_handshake_is_the_same_byte_for_byte() {
             Ok(())
         );
 
-        let binary = |at: usize| Message::of(&messages[at]);
+        let binary = |index: usize| Message::from_json(&messages[index]);
         let hello = |out: &mut Vec<u8>| message::write_hello(out, &Holds::All, [], false);
         assert_eq!(Frame::Binary(&write_who(&client, None)), binary(3).frame());
         assert_eq!(Frame::Binary(&write_who(&node, None)), binary(4).frame());
@@ -119,15 +126,15 @@ fn every_handshake_is_the_same_byte_for_byte() {
 }
 
 #[test]
-fn every_hello_is_judged_as_given() {
-    for case in cases(&file("network.json"), "helloCases", 70) {
+fn host_admission_matches_vectors() {
+    for case in cases(&load_vectors("network.json"), "helloCases", 70) {
         let host = &case["host"];
-        let held = match (host["holds"].as_bool().unwrap(), text(&host["visibility"])) {
-            (false, _) => Held::Nothing,
-            (true, "public") => Held::Public,
+        let access = match (host["holds"].as_bool().unwrap(), text(&host["visibility"])) {
+            (false, _) => SpaceAccess::NotHosted,
+            (true, "public") => SpaceAccess::Public,
             (true, visibility) => {
                 assert_eq!(visibility, "private");
-                Held::Private {
+                SpaceAccess::Private {
                     current_read_key: did(&host["currentReadKey"]),
                 }
             }
@@ -137,18 +144,18 @@ fn every_hello_is_judged_as_given() {
             node: &node,
             nonce: &nonce,
             space: text(&host["space"]),
-            held,
+            access,
         };
-        let judged = read_hello(Message::of(&case["message"]).frame())
-            .and_then(|hello| proof(&hello, &view).verify());
+        let result = parse_hello(Message::from_json(&case["message"]).frame())
+            .and_then(|hello| prepare_proof(&hello, &view).verify());
         let expect = &case["expect"];
-        match judged {
+        match result {
             Ok(admitted) => {
                 assert_eq!(expect["welcome"], true, "{}", case["id"]);
-                let on = expect["admittedOn"]
+                let proved_key = expect["admittedOn"]
                     .as_str()
-                    .map(|on| Did::parse(on).unwrap());
-                assert_eq!(admitted.on, on, "{}", case["id"]);
+                    .map(|proved_key| Did::parse(proved_key).unwrap());
+                assert_eq!(admitted.read_key, proved_key, "{}", case["id"]);
             }
             Err(close) => assert_eq!(expect["close"], close.code(), "{}", case["id"]),
         }
@@ -156,8 +163,8 @@ fn every_hello_is_judged_as_given() {
 }
 
 #[test]
-fn every_node_is_judged_as_given() {
-    for case in cases(&file("network.json"), "clientCases", 22) {
+fn client_checks_match_vectors() {
+    for case in cases(&load_vectors("network.json"), "clientCases", 22) {
         let client = &case["client"];
         let (own, nonce) = (did(&client["did"]), nonce(&client["nonce"]));
         let pin = client["pin"].as_str().map(|pin| Did::parse(pin).unwrap());
@@ -169,10 +176,10 @@ fn every_node_is_judged_as_given() {
             pin: pin.as_ref(),
         };
         let expect = &case["expect"];
-        let challenge = read_challenge(Message::of(&case["challenge"]).frame(), &view);
+        let challenge = parse_challenge(Message::from_json(&case["challenge"]).frame(), &view);
         let outcome = match (challenge, case.get("welcome")) {
             (Ok(challenge), Some(welcome)) => {
-                check_welcome(Message::of(welcome).frame(), &view, &challenge, 0)
+                check_welcome(Message::from_json(welcome).frame(), &view, &challenge, 0)
                     .map_err(|_| Close::ProtocolError)
             }
             // The vector predates account pins: only the welcome can fail a pin (04 §5.2).
@@ -192,33 +199,33 @@ fn every_node_is_judged_as_given() {
 }
 
 #[test]
-fn refusing_costs_the_same_whether_the_space_is_held_or_not() {
-    let network = file("network.json");
+fn rejection_costs_the_same_for_hosted_and_unhosted_spaces() {
+    let network = load_vectors("network.json");
     let mut compared = 0;
     for case in cases(&network, "helloCases", 70) {
-        let Ok(hello) = read_hello(Message::of(&case["message"]).frame()) else {
+        let Ok(hello) = parse_hello(Message::from_json(&case["message"]).frame()) else {
             continue;
         };
         let host = &case["host"];
         let (node, nonce) = (did(&host["node"]), nonce(&host["nonce"]));
-        let judged = |held| {
+        let evaluate = |access| {
             let view = HostView {
                 node: &node,
                 nonce: &nonce,
                 space: text(&host["space"]),
-                held,
+                access,
             };
-            let proof = proof(&hello, &view);
+            let proof = prepare_proof(&hello, &view);
             (proof.checks().len(), proof.verify())
         };
-        let (cost, outcome) = judged(Held::Nothing);
+        let (cost, outcome) = evaluate(SpaceAccess::NotHosted);
         assert_eq!(outcome, Err(Close::NotAReader));
-        // Keys the client doesn't hold: of someone else's space.
+        // Private spaces whose read keys the client does not have.
         for name in ["carol's account", "another node"] {
             let current_read_key = did(&network["keys"][name]["did"]);
-            let held = Held::Private { current_read_key };
+            let access = SpaceAccess::Private { current_read_key };
             assert_eq!(
-                judged(held),
+                evaluate(access),
                 (cost, Err(Close::NotAReader)),
                 "{}",
                 case["id"]

@@ -1,4 +1,4 @@
-//! Properties of items in runs, against a dumb sorted set.
+//! Model-based tests of `ItemRuns` against a `BTreeSet`.
 
 use std::{collections::BTreeSet, slice::from_ref};
 
@@ -9,32 +9,32 @@ use minca_sync::{
         Bound, FrameLimit, Initiator, InitiatorStep, ItemRuns, ItemSet, NotLoaded, Responder,
         ResponderStep, SortedItems, initiate,
     },
-    run::{RUN_ITEMS, Span},
+    run::{MAX_RUN_ITEMS, Span},
     sum::Sum,
 };
 use proptest::prelude::*;
 
-use crate::stored_items::{StoredItems, runs, within};
+use crate::stored_items::{StoredItems, read_span, summarize_runs};
 
-/// What happens to a set, and to the store beneath it.
+/// An operation on the set or on its backing store.
 #[derive(Clone, Debug)]
 enum Step {
-    /// The store takes a batch in, of which the set hasn't heard yet.
+    /// The store commits a batch that the set does not know about yet.
     Commit(Vec<Item>),
-    /// The set hears of it.
-    Land,
-    /// Somebody needs a range.
-    Ask(prop::sample::Index, usize),
-    /// The store reads what was asked for first.
+    /// The committed batch is inserted into the set.
+    Apply,
+    /// A range of items is requested.
+    Request(prop::sample::Index, usize),
+    /// The store executes the oldest requested read.
     Read,
-    /// What was read first arrives.
-    Arrive,
-    /// What wasn't used for so many steps is given back.
-    GiveBack(u64),
+    /// The oldest read result is delivered to the set.
+    Deliver,
+    /// Evicts runs that have been unused for this many steps.
+    Evict(u64),
 }
 
 fn item() -> impl Strategy<Value = Item> {
-    // Few seconds, so that many items are in one, and on the edge of a run.
+    // Use few timestamps, so that many items share one, including across run boundaries.
     (0u64..9, 0u64..3_000).prop_map(|(timestamp, number)| Item {
         timestamp,
         id: sha256(&number.to_be_bytes()),
@@ -45,15 +45,15 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => prop::collection::vec(item(), 1..9).prop_map(Step::Commit),
         1 => prop::collection::vec(item(), 200..700).prop_map(Step::Commit),
-        4 => Just(Step::Land),
-        4 => (any::<prop::sample::Index>(), 0usize..90).prop_map(|(at, length)| Step::Ask(at, length)),
+        4 => Just(Step::Apply),
+        4 => (any::<prop::sample::Index>(), 0usize..90).prop_map(|(at, length)| Step::Request(at, length)),
         4 => Just(Step::Read),
-        4 => Just(Step::Arrive),
-        1 => (0u64..20).prop_map(Step::GiveBack),
+        4 => Just(Step::Deliver),
+        1 => (0u64..20).prop_map(Step::Evict),
     ]
 }
 
-/// Everything a set can be asked is right, or names what must be loaded.
+/// Asserts that every query either matches the model or reports the items to load.
 fn check(set: &ItemRuns, model: &BTreeSet<Item>, at: usize, length: usize) {
     let items: Vec<Item> = model.iter().copied().collect();
     let sum = |items: &[Item]| -> Sum { items.iter().map(|item| &item.id).collect() };
@@ -64,8 +64,8 @@ fn check(set: &ItemRuns, model: &BTreeSet<Item>, at: usize, length: usize) {
         assert_eq!(found, sum(&items[range.clone()]));
     }
     let mut visited = Vec::new();
-    let all = set.for_each(range.clone(), &mut |item| visited.push(*item));
-    match all {
+    let result = set.for_each(range.clone(), &mut |item| visited.push(*item));
+    match result {
         Ok(()) => assert_eq!(visited, items[range.clone()]),
         Err(NotLoaded { ranges }) => {
             assert!(visited.is_empty());
@@ -95,78 +95,78 @@ fn check(set: &ItemRuns, model: &BTreeSet<Item>, at: usize, length: usize) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Reads take their time: what is committed while one is under way may or may not be
-    /// among what it brings, and what it brings may not have been heard of yet.
+    /// Reads race with commits: a read may miss a concurrent commit, or return items that have not
+    /// been inserted into the set yet.
     #[test]
-    fn runs_hold_what_landed_whatever_is_read_when(
-        begin in prop::collection::vec(item(), 0..3_000),
-        run in prop_oneof![Just(1usize), Just(7), Just(300), Just(RUN_ITEMS)],
+    fn set_matches_applied_commits_for_any_interleaving_of_reads(
+        initial in prop::collection::vec(item(), 0..3_000),
+        run in prop_oneof![Just(1usize), Just(7), Just(300), Just(MAX_RUN_ITEMS)],
         steps in prop::collection::vec(step(), 0..60),
-        look in any::<prop::sample::Index>(),
+        probe in any::<prop::sample::Index>(),
     ) {
-        let mut stored: BTreeSet<Item> = begin.into_iter().collect();
-        let mut landed = stored.clone();
-        let mut set = ItemRuns::from_runs(runs(&stored, run));
-        let mut coming: Vec<Item> = Vec::new();
-        let mut asked: Vec<Span> = Vec::new();
+        let mut stored: BTreeSet<Item> = initial.into_iter().collect();
+        let mut applied = stored.clone();
+        let mut set = ItemRuns::from_runs(summarize_runs(&stored, run));
+        let mut pending: Vec<Item> = Vec::new();
+        let mut requested: Vec<Span> = Vec::new();
         let mut read: Vec<(Span, Vec<Item>)> = Vec::new();
         for (now, step) in (1u64..).zip(steps) {
             set.set_now(now);
             let generation = set.generation();
-            let mut changes = false;
+            let mut is_modified = false;
             match step {
-                // One commit at a time is under way.
-                Step::Commit(items) if coming.is_empty() => {
-                    coming = items.into_iter().filter(|item| stored.insert(*item)).collect();
+                // At most one commit is in flight.
+                Step::Commit(items) if pending.is_empty() => {
+                    pending = items.into_iter().filter(|item| stored.insert(*item)).collect();
                 }
                 Step::Commit(_) => {}
-                Step::Land => for item in coming.drain(..) {
+                Step::Apply => for item in pending.drain(..) {
                     prop_assert!(set.insert(item));
-                    landed.insert(item);
-                    changes = true;
+                    applied.insert(item);
+                    is_modified = true;
                 },
-                Step::Ask(at, length) if !landed.is_empty() => {
-                    let at = at.index(landed.len());
-                    asked.extend(set.ask(from_ref(&(at..(at + length).min(landed.len())))));
+                Step::Request(at, length) if !applied.is_empty() => {
+                    let at = at.index(applied.len());
+                    requested.extend(set.request(from_ref(&(at..(at + length).min(applied.len())))));
                 }
-                Step::Ask(..) => {}
-                Step::Read if !asked.is_empty() => {
-                    let span = asked.remove(0);
-                    read.push((span, within(&stored, &span)));
+                Step::Request(..) => {}
+                Step::Read if !requested.is_empty() => {
+                    let span = requested.remove(0);
+                    read.push((span, read_span(&stored, &span)));
                 }
                 Step::Read => {}
-                Step::Arrive if !read.is_empty() => {
+                Step::Deliver if !read.is_empty() => {
                     let (span, items) = read.remove(0);
-                    set.load(&span, items, |item| coming.contains(item));
+                    set.load(&span, items, |item| pending.contains(item));
                 }
-                Step::Arrive => {}
-                Step::GiveBack(steps) => set.give_back(now.saturating_sub(steps)),
+                Step::Deliver => {}
+                Step::Evict(steps) => set.evict(now.saturating_sub(steps)),
             }
-            prop_assert_eq!(set.generation() != generation, changes);
-            if !landed.is_empty() {
-                check(&set, &landed, look.index(landed.len()), now as usize * 13);
+            prop_assert_eq!(set.generation() != generation, is_modified);
+            if !applied.is_empty() {
+                check(&set, &applied, probe.index(applied.len()), now as usize * 13);
             }
         }
-        // What is asked for and read in the end is all of it.
-        read.extend(asked.into_iter().map(|span| (span, within(&stored, &span))));
-        let more = set.ask(from_ref(&(0..landed.len())));
-        read.extend(more.into_iter().map(|span| (span, within(&stored, &span))));
+        // Once all reads complete, the set must contain every applied item.
+        read.extend(requested.into_iter().map(|span| (span, read_span(&stored, &span))));
+        let more = set.request(from_ref(&(0..applied.len())));
+        read.extend(more.into_iter().map(|span| (span, read_span(&stored, &span))));
         for (span, items) in read {
-            set.load(&span, items, |item| coming.contains(item));
+            set.load(&span, items, |item| pending.contains(item));
         }
         let mut all = Vec::new();
-        set.for_each(0..landed.len(), &mut |item| all.push(*item)).unwrap();
-        prop_assert!(all.iter().eq(&landed));
-        for index in (0..landed.len()).step_by(97) {
-            check(&set, &landed, index, 500);
+        set.for_each(0..applied.len(), &mut |item| all.push(*item)).unwrap();
+        prop_assert!(all.iter().eq(&applied));
+        for index in (0..applied.len()).step_by(97) {
+            check(&set, &applied, index, 500);
         }
-        set.give_back(u64::MAX);
-        prop_assert_eq!(set.uses().count(), 0);
-        prop_assert_eq!(set.total(), landed.iter().map(|item| &item.id).collect());
+        set.evict(u64::MAX);
+        prop_assert_eq!(set.loaded_runs().count(), 0);
+        prop_assert_eq!(set.total(), applied.iter().map(|item| &item.id).collect());
     }
 }
 
-fn numbered(number: u64) -> Item {
+fn numbered_item(number: u64) -> Item {
     Item {
         timestamp: number,
         id: sha256(&number.to_be_bytes()),
@@ -174,72 +174,73 @@ fn numbered(number: u64) -> Item {
 }
 
 #[test]
-fn items_the_store_has_and_the_set_never_heard_of_come_in_when_read() {
-    let stored = StoredItems::new((0..100).map(numbered), 10);
-    stored.stored.borrow_mut().insert(numbered(1_000));
+fn loading_picks_up_stored_items_that_were_never_inserted() {
+    let stored = StoredItems::new((0..100).map(numbered_item), 10);
+    stored.stored.borrow_mut().insert(numbered_item(1_000));
     let before = stored.generation();
     stored.load(from_ref(&(0..50)));
     assert_eq!(stored.generation(), before);
     stored.load(from_ref(&(95..96)));
     assert_ne!(stored.generation(), before);
     assert_eq!(stored.len(), 101);
-    assert_eq!(stored.item(100), Ok(numbered(1_000)));
+    assert_eq!(stored.item(100), Ok(numbered_item(1_000)));
 }
 
 #[test]
-fn a_loaded_set_takes_at_most_64_bytes_an_item() {
+fn loaded_set_uses_at_most_64_bytes_per_item() {
     for step in [1, 7_919] {
         let mut set = ItemRuns::new();
         for number in 0..50_000u64 {
-            set.insert(numbered(number * step % 50_000));
+            set.insert(numbered_item(number * step % 50_000));
         }
         assert_eq!(set.len(), 50_000);
-        assert!(set.bytes() <= 64 * 50_000, "{}", set.bytes());
+        assert!(set.memory_usage() <= 64 * 50_000, "{}", set.memory_usage());
     }
 }
 
 #[test]
-fn a_run_that_is_not_loaded_and_gains_thousands_is_noticed() {
-    let stored = StoredItems::new((0..10).map(numbered), 10);
+fn oversized_unloaded_run_triggers_a_reload() {
+    let stored = StoredItems::new((0..10).map(numbered_item), 10);
     for number in 10..4_000 {
-        stored.insert(numbered(number));
+        stored.insert(numbered_item(number));
     }
-    assert!(!stored.set.borrow().is_outgrown());
+    assert!(!stored.set.borrow().needs_reload());
     for number in 4_000..5_000 {
-        stored.insert(numbered(number));
+        stored.insert(numbered_item(number));
     }
-    assert!(stored.set.borrow().is_outgrown());
+    assert!(stored.set.borrow().needs_reload());
 }
 
-/// Something is written between any two steps, all over the set, and what was not used
-/// lately is given back.
+/// Inserts items throughout the set between the responder's steps.
 #[test]
-fn a_session_ends_in_a_set_that_is_written_all_the_time() {
-    let stored = StoredItems::new((0..60_000).map(|number| numbered(number * 10)), 100);
-    let lacking = (0..60_000).filter(|number| number % 50 != 3);
-    let peer: SortedItems = lacking.map(|number| numbered(number * 10)).collect();
+fn session_terminates_under_continuous_writes() {
+    let stored = StoredItems::new((0..60_000).map(|number| numbered_item(number * 10)), 100);
+    let peer_numbers = (0..60_000).filter(|number| number % 50 != 3);
+    let peer: SortedItems = peer_numbers
+        .map(|number| numbered_item(number * 10))
+        .collect();
     let mut message = initiate(&peer).unwrap();
     let mut written =
-        (1u64..).map(|number| numbered(number * 7_919 % 60_000 * 10 + 1 + number % 9));
+        (1u64..).map(|number| numbered_item(number * 7_919 % 60_000 * 10 + 1 + number % 9));
     let mut found = BTreeSet::new();
     for _ in 0..2_000 {
         let mut responder = Responder::new(message, FrameLimit::SYNC).unwrap();
         let mut steps = 0;
-        let answer = loop {
+        let reply = loop {
             match responder.step(&stored) {
-                ResponderStep::Done(answer) => break answer,
-                ResponderStep::Needs(ranges) => stored.load(&ranges),
+                ResponderStep::Done(reply) => break reply,
+                ResponderStep::NeedsItems(ranges) => stored.load(&ranges),
             };
             written
                 .by_ref()
                 .take(5)
                 .for_each(|item| stored.insert(item));
             steps += 1;
-            assert!(steps < 200, "never done");
+            assert!(steps < 200, "the responder did not finish");
         };
-        let mut round = Initiator::new(answer, FrameLimit::SYNC).unwrap();
-        let InitiatorStep::Done { found: more, next } = round.step(&peer) else {
-            panic!("few are lacking");
+        let mut round = Initiator::new(reply, FrameLimit::SYNC).unwrap();
+        let InitiatorStep::Done { diff: more, next } = round.step(&peer) else {
+            panic!("expected few enough differences for one step");
         };
         found.extend(more.need);
         match next {
@@ -248,6 +249,6 @@ fn a_session_ends_in_a_set_that_is_written_all_the_time() {
         }
     }
     for number in (0..60_000).filter(|number| number % 50 == 3) {
-        assert!(found.contains(&numbered(number * 10).id));
+        assert!(found.contains(&numbered_item(number * 10).id));
     }
 }

@@ -1,5 +1,4 @@
-//! All tests that read vectors, play against another implementation or try
-//! properties.
+//! Integration tests: protocol vectors, differential tests and property tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
@@ -8,7 +7,7 @@ mod handshake_vectors;
 mod item_runs;
 mod message_properties;
 mod message_vectors;
-mod negentropy_against_the_crate;
+mod negentropy_differential;
 mod negentropy_vectors;
 mod network_properties;
 mod network_vectors;

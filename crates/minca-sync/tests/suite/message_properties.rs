@@ -1,29 +1,29 @@
-//! What is written reads back, and nothing that comes makes a reader fail.
+//! Tests that sync messages round-trip, that limits are enforced, and that parsing never panics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minca_record::{
     content_id::ContentId,
-    json::{self, MESSAGE_DEPTH, Object, Value},
+    json::{self, MAX_MESSAGE_DEPTH, Object, Value},
 };
 use minca_sync::message::{
     Hello, Holds, MAX_HELLO_COLLECTIONS, MAX_IDS, MAX_NEGENTROPY_BYTES, MAX_STORED_IDS, Message,
-    NotTaken, PushUpdate, Reconcile, Reconciled, RequestId, Says, Stored, Versions, Want, arrange,
-    limit_passed, write_hello, write_not_held, write_push_update, write_reconcile,
-    write_reconciled, write_stored, write_unreadable, write_versions, write_want,
+    MessageError, PushUpdate, Reconcile, ReconcileReply, Reconciled, RequestId, Stored, Versions,
+    Want, exceeded_limit, prepare_batch, write_hello, write_not_held, write_push_update,
+    write_reconcile, write_reconciled, write_stored, write_unreadable, write_versions, write_want,
 };
 use minca_sync::shallow::Depth;
 use proptest::prelude::*;
 
-fn read(payload: &[u8]) -> Result<Message, NotTaken> {
-    Message::read(json::read(payload, MESSAGE_DEPTH).unwrap())
+fn parse(payload: &[u8]) -> Result<Message, MessageError> {
+    Message::from_json(json::from_slice(payload, MAX_MESSAGE_DEPTH).unwrap())
 }
 
-fn written(write: impl FnOnce(&mut Vec<u8>)) -> Message {
+fn round_trip(write: impl FnOnce(&mut Vec<u8>)) -> Message {
     let mut out = b"before".to_vec();
     write(&mut out);
     assert!(out.starts_with(b"before"));
-    read(&out[6..]).unwrap()
+    parse(&out[6..]).unwrap()
 }
 
 fn request_id() -> impl Strategy<Value = RequestId> {
@@ -53,7 +53,7 @@ fn version() -> impl Strategy<Value = Object> {
 
 proptest! {
     #[test]
-    fn a_hello_reads_back(
+    fn hello_round_trips(
         holds in prop_oneof![
             Just(Holds::All),
             prop::collection::btree_set(name(), 0..8).prop_map(Holds::Only),
@@ -61,7 +61,7 @@ proptest! {
         sums in prop::collection::btree_map(name(), any::<[u8; 16]>(), 0..8),
         reply in any::<bool>(),
     ) {
-        let message = written(|out| {
+        let message = round_trip(|out| {
             write_hello(out, &holds, sums.iter().map(|(name, sum)| (&**name, *sum)), reply);
         });
         let sums = sums.into_iter().map(|(name, sum)| (name, Some(sum))).collect();
@@ -69,59 +69,59 @@ proptest! {
     }
 
     #[test]
-    fn sessions_read_back(
+    fn reconcile_messages_round_trip(
         id in request_id(),
         collection in name(),
         message in prop::collection::vec(any::<u8>(), 0..300),
     ) {
-        let reconcile = written(|out| write_reconcile(out, id, &collection, Depth::Full, &message));
+        let reconcile = round_trip(|out| write_reconcile(out, id, &collection, Depth::Full, &message));
         let expected = Reconcile {
             id,
             collection: Some(collection),
             message: Some(message.clone()), depth: Depth::Full };
         prop_assert_eq!(reconcile, Message::Reconcile(expected));
-        let answer = written(|out| write_reconciled(out, id, &message));
-        let says = Says::Message(message);
-        prop_assert_eq!(answer, Message::Reconciled(Reconciled { id, says }));
-        let answer = written(|out| write_not_held(out, id));
-        prop_assert_eq!(answer, Message::Reconciled(Reconciled { id, says: Says::NotHeld }));
-        let answer = written(|out| write_unreadable(out, id));
-        let says = Says::Message(Vec::new());
-        prop_assert_eq!(answer, Message::Reconciled(Reconciled { id, says }));
+        let response = round_trip(|out| write_reconciled(out, id, &message));
+        let reply = ReconcileReply::Message(message);
+        prop_assert_eq!(response, Message::Reconciled(Reconciled { id, reply }));
+        let response = round_trip(|out| write_not_held(out, id));
+        prop_assert_eq!(response, Message::Reconciled(Reconciled { id, reply: ReconcileReply::NotHeld }));
+        let response = round_trip(|out| write_unreadable(out, id));
+        let reply = ReconcileReply::Message(Vec::new());
+        prop_assert_eq!(response, Message::Reconciled(Reconciled { id, reply }));
     }
 
     #[test]
-    fn what_names_ids_reads_back(id in request_id(), ids in ids()) {
-        let want = written(|out| write_want(out, id, &ids));
+    fn want_and_stored_round_trip(id in request_id(), ids in ids()) {
+        let want = round_trip(|out| write_want(out, id, &ids));
         prop_assert_eq!(want, Message::Want(Want { id, ids: ids.clone() }));
-        let stored = written(|out| write_stored(out, &ids));
+        let stored = round_trip(|out| write_stored(out, &ids));
         prop_assert_eq!(stored, Message::Stored(Stored { ids }));
     }
 
     #[test]
-    fn versions_read_back(id in prop::option::of(request_id()), versions in prop::collection::vec(version(), 0..8)) {
+    fn versions_round_trip(id in prop::option::of(request_id()), versions in prop::collection::vec(version(), 0..8)) {
         let stored: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
-        let message = written(|out| write_versions(out, id, stored.iter().map(Vec::as_slice)));
+        let message = round_trip(|out| write_versions(out, id, stored.iter().map(Vec::as_slice)));
         let expected = Versions { id, versions: versions.iter().cloned().map(Value::from).collect() };
         prop_assert_eq!(message, Message::Versions(expected));
         for (version, stored) in versions.into_iter().zip(stored) {
-            let message = written(|out| write_push_update(out, &stored));
+            let message = round_trip(|out| write_push_update(out, &stored));
             prop_assert_eq!(message, Message::PushUpdate(PushUpdate { version }));
         }
     }
 
     #[test]
-    fn a_batch_is_tried_in_its_order_and_nothing_is_lost(versions in prop::collection::vec(version(), 0..20)) {
+    fn prepare_batch_sorts_without_losing_versions(versions in prop::collection::vec(version(), 0..20)) {
         let system = |version: &Object| version.get("collection").unwrap().as_str() == Some("sys.collection");
-        let given = versions.iter().cloned().map(Value::from).collect();
-        let tried = arrange(given, &Holds::All);
+        let input = versions.iter().cloned().map(Value::from).collect();
+        let batch = prepare_batch(input, &Holds::All);
         let mut expected = versions;
-        expected.sort_by_key(|version| (!system(version), version.get("seq").unwrap().whole_number()));
-        prop_assert_eq!(tried, expected);
+        expected.sort_by_key(|version| (!system(version), version.get("seq").unwrap().as_u64()));
+        prop_assert_eq!(batch, expected);
     }
 
     #[test]
-    fn no_json_makes_a_reader_fail(
+    fn parsing_arbitrary_json_never_panics(
         kind in prop::sample::select(vec![
             "hello", "reconcile", "reconciled", "want", "versions", "push-update", "stored",
             "want-file", "file", "file-done",
@@ -138,11 +138,11 @@ proptest! {
         let mut object: Object = members.into_iter().collect();
         object.insert("v", 8u32);
         object.insert("type", kind);
-        let _ = Message::read(object.into());
+        let _ = Message::from_json(object.into());
     }
 
     #[test]
-    fn ids_of_requests_are_equal_as_numbers_are(a in any::<f64>(), b in any::<f64>()) {
+    fn request_id_equality_matches_numeric_equality(a in any::<f64>(), b in any::<f64>()) {
         prop_assert_eq!(RequestId::new(a).is_some(), a.is_finite());
         if let (Some(first), Some(second)) = (RequestId::new(a), RequestId::new(b)) {
             prop_assert_eq!(first == second, a == b);
@@ -174,14 +174,14 @@ fn json_value() -> impl Strategy<Value = Value> {
 
 #[test]
 fn minus_zero_is_echoed_as_zero() {
-    let message = written(|out| write_unreadable(out, RequestId::new(-0.0).unwrap()));
+    let message = round_trip(|out| write_unreadable(out, RequestId::new(-0.0).unwrap()));
     let id = RequestId::from(0);
-    let says = Says::Message(Vec::new());
-    assert_eq!(message, Message::Reconciled(Reconciled { id, says }));
+    let reply = ReconcileReply::Message(Vec::new());
+    assert_eq!(message, Message::Reconciled(Reconciled { id, reply }));
 }
 
 #[test]
-fn a_hello_names_at_most_1000_collections() {
+fn hello_is_limited_to_1000_collections() {
     let sums = |count: usize| -> BTreeMap<String, [u8; 16]> {
         (0..count).map(|i| (format!("app.c{i}"), [0; 16])).collect()
     };
@@ -194,51 +194,52 @@ fn a_hello_names_at_most_1000_collections() {
             sums.iter().map(|(name, sum)| (&**name, *sum)),
             false,
         );
-        read(&out)
+        parse(&out)
     };
     assert!(hello(MAX_HELLO_COLLECTIONS).is_ok());
-    assert_eq!(hello(1001), Err(NotTaken::TooManyCollections(1001)));
+    assert_eq!(hello(1001), Err(MessageError::TooManyCollections(1001)));
     let holds = |count: usize| -> Holds {
         Holds::Only((0..count).map(|i| format!("app.c{i}").into()).collect())
     };
-    let said = |count: usize| match written(|out| write_hello(out, &holds(count), [], false)) {
-        Message::Hello(hello) => hello.holds,
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(said(1000), holds(1000));
-    assert_eq!(said(1001), Holds::Only(BTreeSet::new()));
+    let parsed_holds =
+        |count: usize| match round_trip(|out| write_hello(out, &holds(count), [], false)) {
+            Message::Hello(hello) => hello.holds,
+            other => panic!("{other:?}"),
+        };
+    assert_eq!(parsed_holds(1000), holds(1000));
+    assert_eq!(parsed_holds(1001), Holds::Only(BTreeSet::new()));
 }
 
 #[test]
-fn a_hello_omits_long_names_that_would_exceed_the_message_limit() {
+fn hello_omits_long_names_that_would_exceed_the_message_limit() {
     // Each NUL takes six bytes in JSON.
     let (fits, omitted) = ("a".repeat(9 << 20), "\0".repeat(2 << 20));
     let sums = [fits.as_str(), &omitted, "sys.role"].map(|name| (name, [0; 16]));
-    let Message::Hello(hello) = written(|out| write_hello(out, &Holds::All, sums, false)) else {
-        panic!("no hello");
+    let Message::Hello(hello) = round_trip(|out| write_hello(out, &Holds::All, sums, false)) else {
+        panic!("expected a hello");
     };
     let lengths: Vec<usize> = hello.sums.keys().map(|name| name.len()).collect();
     assert_eq!(lengths, [fits.len(), "sys.role".len()]);
 }
 
 #[test]
-fn a_hello_carries_any_collection_name() {
+fn hello_preserves_unusual_collection_names() {
     let long = "é".repeat(10_000);
     let names = ["", "a\0b", &long];
     let holds = Holds::Only(names.into_iter().map(Box::from).collect());
     let sums = names.map(|name| (name, [0; 16]));
-    let Message::Hello(hello) = written(|out| write_hello(out, &holds, sums, false)) else {
-        panic!("no hello");
+    let Message::Hello(hello) = round_trip(|out| write_hello(out, &holds, sums, false)) else {
+        panic!("expected a hello");
     };
-    let kept: Vec<&str> = hello.sums.keys().map(|name| &**name).collect();
-    assert_eq!(kept, names);
+    let parsed: Vec<&str> = hello.sums.keys().map(|name| &**name).collect();
+    assert_eq!(parsed, names);
     assert_eq!(hello.holds, holds);
 }
 
 #[test]
-fn a_negentropy_message_has_at_most_32000_bytes() {
+fn negentropy_message_is_limited_to_32000_bytes() {
     let id = RequestId::from(1);
-    let message = |length: usize| match written(|out| {
+    let message = |length: usize| match round_trip(|out| {
         write_reconcile(out, id, "app.a", Depth::Full, &vec![0; length])
     }) {
         Message::Reconcile(reconcile) => reconcile.message.map(|message| message.len()),
@@ -246,34 +247,40 @@ fn a_negentropy_message_has_at_most_32000_bytes() {
     };
     assert_eq!(message(MAX_NEGENTROPY_BYTES), Some(32_000));
     assert_eq!(message(32_001), None);
-    let answer = |length: usize| written(|out| write_reconciled(out, id, &vec![0; length]));
-    let says = Says::Message(vec![0; 32_000]);
-    assert_eq!(answer(32_000), Message::Reconciled(Reconciled { id, says }));
-    let says = Says::Unreadable;
-    assert_eq!(answer(32_001), Message::Reconciled(Reconciled { id, says }));
+    let response = |length: usize| round_trip(|out| write_reconciled(out, id, &vec![0; length]));
+    let reply = ReconcileReply::Message(vec![0; 32_000]);
+    assert_eq!(
+        response(32_000),
+        Message::Reconciled(Reconciled { id, reply })
+    );
+    let reply = ReconcileReply::Unreadable;
+    assert_eq!(
+        response(32_001),
+        Message::Reconciled(Reconciled { id, reply })
+    );
 }
 
 #[test]
-fn lists_are_read_to_their_limits() {
+fn lists_are_truncated_at_their_limits() {
     let ids = |count: usize| -> Vec<ContentId> {
         (0..count)
             .map(|i| ContentId::of(&i.to_be_bytes()))
             .collect()
     };
     let wanted =
-        |count: usize| match written(|out| write_want(out, RequestId::from(1), &ids(count))) {
+        |count: usize| match round_trip(|out| write_want(out, RequestId::from(1), &ids(count))) {
             Message::Want(want) => want.ids,
             other => panic!("{other:?}"),
         };
     assert_eq!(wanted(MAX_IDS), ids(200));
     assert_eq!(wanted(201), ids(200));
-    let stored = |count: usize| match written(|out| write_stored(out, &ids(count))) {
+    let stored = |count: usize| match round_trip(|out| write_stored(out, &ids(count))) {
         Message::Stored(stored) => stored.ids,
         other => panic!("{other:?}"),
     };
     assert_eq!(stored(MAX_STORED_IDS), ids(2000));
     assert_eq!(stored(2001), ids(2000));
-    let versions = |id: Option<RequestId>, count: usize| match written(|out| {
+    let versions = |id: Option<RequestId>, count: usize| match round_trip(|out| {
         write_versions(out, id, std::iter::repeat_n(&b"{}"[..], count))
     }) {
         Message::Versions(versions) => versions.versions.len(),
@@ -285,19 +292,19 @@ fn lists_are_read_to_their_limits() {
 }
 
 #[test]
-fn a_message_over_a_limit_is_told_from_one_at_it() {
+fn exceeded_limit_reports_only_messages_above_the_limit() {
     let payload = |kind: &str, list: &str, count: usize| {
         let entries: Vec<Value> = (0..count).map(|n| n.to_string().into()).collect();
         let list = (list, Value::from(entries));
         Value::from(Object::from([("type", kind.into()), list]))
     };
-    for (kind, list, most, limit) in [
+    for (kind, list, max, limit) in [
         ("want", "ids", 200, "want_ids"),
         ("versions", "versions", 200, "versions"),
         ("stored", "ids", 2_000, "stored_ids"),
     ] {
-        assert_eq!(limit_passed(&payload(kind, list, most)), None);
-        assert_eq!(limit_passed(&payload(kind, list, most + 1)), Some(limit));
+        assert_eq!(exceeded_limit(&payload(kind, list, max)), None);
+        assert_eq!(exceeded_limit(&payload(kind, list, max + 1)), Some(limit));
     }
     let hello = |count: usize| {
         let sums: Object = (0..count).map(|n| (n.to_string(), Value::Null)).collect();
@@ -306,14 +313,14 @@ fn a_message_over_a_limit_is_told_from_one_at_it() {
             ("sums", sums.into()),
         ]))
     };
-    assert_eq!(limit_passed(&hello(1_000)), None);
-    assert_eq!(limit_passed(&hello(1_001)), Some("hello_collections"));
+    assert_eq!(exceeded_limit(&hello(1_000)), None);
+    assert_eq!(exceeded_limit(&hello(1_001)), Some("hello_collections"));
 }
 
 #[test]
-fn an_id_asked_for_twice_is_served_once() {
+fn want_deduplicates_ids() {
     let id = ContentId::of(b"a");
-    let message = written(|out| write_want(out, RequestId::from(1), [&id, &id]));
+    let message = round_trip(|out| write_want(out, RequestId::from(1), [&id, &id]));
     let expected = Want {
         id: RequestId::from(1),
         ids: vec![id],
@@ -322,7 +329,7 @@ fn an_id_asked_for_twice_is_served_once() {
 }
 
 #[test]
-fn everyone_holds_the_system_collections() {
+fn system_collections_are_always_held() {
     let none = Holds::Only(BTreeSet::new());
     assert!(none.includes("sys.role"));
     assert!(!none.includes("sys"));
@@ -331,9 +338,9 @@ fn everyone_holds_the_system_collections() {
 }
 
 #[test]
-fn a_collection_no_collection_is_called_is_held_by_nobody() {
+fn collection_name_with_a_lone_surrogate_parses_as_none() {
     let message =
-        read(br#"{"v":8,"type":"reconcile","id":1,"collection":"a\ud800","message":"YQ"}"#);
+        parse(br#"{"v":8,"type":"reconcile","id":1,"collection":"a\ud800","message":"YQ"}"#);
     let expected = Reconcile {
         id: RequestId::from(1),
         collection: None,

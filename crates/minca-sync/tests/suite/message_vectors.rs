@@ -1,30 +1,30 @@
-//! `messages` of sync.json.
+//! Tests the `messages` vectors of sync.json.
 
 use minca_record::{
     content_id::ContentId,
-    json::{self, MESSAGE_DEPTH},
+    json::{self, MAX_MESSAGE_DEPTH},
 };
 use minca_sync::{
     message::{
-        Holds, Message, Reconcile, RequestId, Says, Want, arrange, write_not_held,
+        Holds, Message, Reconcile, ReconcileReply, RequestId, Want, prepare_batch, write_not_held,
         write_reconciled, write_unreadable, write_versions,
     },
     negentropy::{FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems},
 };
 use serde_json::Value;
 
-use crate::vectors::{expand, file, text};
+use crate::vectors::{expand, load_vectors, text};
 
-/// What the receiver of `messagesAbout` does.
+/// The receiver that the vectors' `messagesAbout` section describes.
 struct Receiver {
     holds: Holds,
-    /// Kept, and asked for in want 5.
+    /// Versions that the receiver stores and has requested in the `want` with id 5.
     ids: Vec<ContentId>,
 }
 
 #[test]
-fn every_message_is_taken_as_given() {
-    let sync = file("sync.json");
+fn message_handling_matches_vectors() {
+    let sync = load_vectors("sync.json");
     let ids: Vec<ContentId> = sync["messageIds"]
         .as_array()
         .unwrap()
@@ -46,10 +46,10 @@ fn every_message_is_taken_as_given() {
 impl Receiver {
     fn check(&self, case: &Value) {
         let name = text(&case["name"]);
-        let does = text(&case["does"]);
+        let expected_action = text(&case["does"]);
         let message = expand(&case["message"]);
-        let payload = json::read(message.as_bytes(), MESSAGE_DEPTH).unwrap();
-        let done = match Message::read(payload) {
+        let payload = json::from_slice(message.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+        let action = match Message::from_json(payload) {
             Err(_) if name.starts_with("hello:") || name.starts_with("reconciled:") => "ignore",
             Err(_) => "drop",
             Ok(Message::Hello(hello)) => {
@@ -57,13 +57,13 @@ impl Receiver {
                 "hello"
             }
             Ok(Message::Reconcile(reconcile)) => {
-                let answer: Value = serde_json::from_slice(&self.answer(reconcile)).unwrap();
+                let response: Value = serde_json::from_slice(&self.respond(reconcile)).unwrap();
                 let expected: Value = serde_json::from_str(&expand(&case["answer"])).unwrap();
-                assert!(same(&answer, &expected), "{name}: {answer}");
+                assert!(json_eq(&response, &expected), "{name}: {response}");
                 "answer"
             }
-            Ok(Message::Reconciled(answer)) if answer.id != RequestId::from(1) => "ignore",
-            Ok(Message::Reconciled(answer)) => session(answer.says),
+            Ok(Message::Reconciled(response)) if response.id != RequestId::from(1) => "ignore",
+            Ok(Message::Reconciled(response)) => session_outcome(response.reply),
             Ok(Message::Want(want)) => {
                 self.check_want(name, case, &want);
                 "answer"
@@ -72,22 +72,23 @@ impl Receiver {
                 Some(id) if id != RequestId::from(5) => "drop",
                 id => {
                     assert_eq!(id.is_some(), case.get("wantEnds").is_some(), "{name}");
-                    let tried = arrange(versions.versions, &self.holds);
-                    let mut takes: Vec<&str> = tried
+                    let batch = prepare_batch(versions.versions, &self.holds);
+                    let mut accepted: Vec<&str> = batch
                         .iter()
                         .map(|version| version.get("id").unwrap().as_str().unwrap())
                         .collect();
                     if id.is_some() {
-                        let asked: Vec<String> = self.ids.iter().map(ToString::to_string).collect();
-                        takes.retain(|id| asked.iter().any(|asked| asked == id));
+                        let requested: Vec<String> =
+                            self.ids.iter().map(ToString::to_string).collect();
+                        accepted.retain(|id| requested.iter().any(|requested| requested == id));
                     }
                     let expected = case["takes"].as_array().unwrap().iter().map(text);
-                    assert!(takes.into_iter().eq(expected), "{name}");
+                    assert!(accepted.into_iter().eq(expected), "{name}");
                     "take"
                 }
             },
             Ok(Message::PushUpdate(push)) => {
-                match arrange(vec![push.version.into()], &self.holds).as_slice() {
+                match prepare_batch(vec![push.version.into()], &self.holds).as_slice() {
                     [] => "drop",
                     [version] => {
                         assert_eq!(
@@ -96,7 +97,7 @@ impl Receiver {
                         );
                         "take"
                     }
-                    _ => panic!("one makes one"),
+                    _ => panic!("one version cannot yield several"),
                 }
             }
             Ok(Message::Stored(stored)) => {
@@ -106,17 +107,17 @@ impl Receiver {
                     "{name}"
                 );
                 if let Some(last) = case.get("last") {
-                    let counts = stored.ids.last() == self.ids.first();
-                    assert_eq!(counts, !last.is_null(), "{name}");
+                    let is_included = stored.ids.last() == self.ids.first();
+                    assert_eq!(is_included, !last.is_null(), "{name}");
                 }
                 "note"
             }
-            Ok(other) => panic!("{name}: read as {other:?}"),
+            Ok(other) => panic!("{name}: parsed as {other:?}"),
         };
-        assert_eq!(done, does, "{name}");
+        assert_eq!(action, expected_action, "{name}");
     }
 
-    fn answer(&self, reconcile: Reconcile) -> Vec<u8> {
+    fn respond(&self, reconcile: Reconcile) -> Vec<u8> {
         let mut out = Vec::new();
         if !reconcile
             .collection
@@ -130,22 +131,24 @@ impl Receiver {
             .and_then(|message| Responder::new(message, FrameLimit::SYNC).ok());
         match responder.map(|mut responder| responder.step(&SortedItems::new())) {
             None => write_unreadable(&mut out, reconcile.id),
-            Some(ResponderStep::Done(answer)) => write_reconciled(&mut out, reconcile.id, &answer),
-            Some(ResponderStep::Needs(ranges)) => panic!("needs {ranges:?}"),
+            Some(ResponderStep::Done(response)) => {
+                write_reconciled(&mut out, reconcile.id, &response)
+            }
+            Some(ResponderStep::NeedsItems(ranges)) => panic!("needs {ranges:?}"),
         }
         out
     }
 
     fn check_want(&self, name: &str, case: &Value, want: &Want) {
         assert_eq!(Some(want.id.number()), case["id"].as_f64(), "{name}");
-        let held = want.ids.iter().filter(|id| self.ids.contains(id));
-        let stored: Vec<Vec<u8>> = held
+        let available = want.ids.iter().filter(|id| self.ids.contains(id));
+        let stored: Vec<Vec<u8>> = available
             .map(|id| format!("{{\"id\":\"{id}\"}}").into_bytes())
             .collect();
         let mut out = Vec::new();
         write_versions(&mut out, Some(want.id), stored.iter().map(Vec::as_slice));
-        let answer: Value = serde_json::from_slice(&out).unwrap();
-        let sent = answer["versions"]
+        let response: Value = serde_json::from_slice(&out).unwrap();
+        let sent = response["versions"]
             .as_array()
             .unwrap()
             .iter()
@@ -154,21 +157,21 @@ impl Receiver {
     }
 }
 
-/// Equal, with numbers by their values.
-fn same(answer: &Value, expected: &Value) -> bool {
-    let (answer, expected) = (answer.as_object().unwrap(), expected.as_object().unwrap());
-    answer.len() == expected.len()
-        && answer.iter().all(|(name, value)| match value.as_f64() {
+/// Compares two objects, treating numbers as equal if their values are.
+fn json_eq(response: &Value, expected: &Value) -> bool {
+    let (response, expected) = (response.as_object().unwrap(), expected.as_object().unwrap());
+    response.len() == expected.len()
+        && response.iter().all(|(name, value)| match value.as_f64() {
             Some(number) => expected[name].as_f64() == Some(number),
             None => &expected[name] == value,
         })
 }
 
-fn session(says: Says) -> &'static str {
-    let message = match says {
-        Says::NotHeld => return "session ends",
-        Says::Unreadable => return "session fails",
-        Says::Message(message) => message,
+fn session_outcome(reply: ReconcileReply) -> &'static str {
+    let message = match reply {
+        ReconcileReply::NotHeld => return "session ends",
+        ReconcileReply::Unreadable => return "session fails",
+        ReconcileReply::Message(message) => message,
     };
     match Initiator::new(message, FrameLimit::SYNC) {
         Err(_) => "session fails",
@@ -204,11 +207,11 @@ fn check_hello(name: &str, case: &Value, hello: &minca_sync::message::Hello) {
 
 #[test]
 fn every_section_of_the_sync_vectors_is_covered() {
-    let sync = file("sync.json");
+    let sync = load_vectors("sync.json");
     crate::vectors::assert_sections(
         &sync,
         vec![
-            // What the file says of itself.
+            // Metadata.
             "format",
             "about",
             "formulas",
@@ -218,7 +221,7 @@ fn every_section_of_the_sync_vectors_is_covered() {
             "small",
             "steps",
             "transcripts",
-            // here
+            // This file.
             "messages",
             // file_vectors
             "files",

@@ -1,5 +1,5 @@
-//! `small`, `steps` and `transcripts` of sync.json, `negentropy` of
-//! records.json.
+//! Tests the `small`, `steps` and `transcripts` vectors of sync.json, and the `negentropy` vectors
+//! of records.json.
 
 use std::collections::HashSet;
 
@@ -7,14 +7,14 @@ use minca_record::{content_id::ContentId, hash::sha256, hex::encode as hex};
 use minca_sync::{
     item::Item,
     negentropy::{
-        Bound, Found, FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems,
+        Bound, FrameLimit, IdDiff, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems,
         initiate, varint,
     },
     sum::Sum,
 };
 use serde_json::Value;
 
-use crate::vectors::{assert_sections, bytes, file, from_hex, id, items, text};
+use crate::vectors::{assert_sections, bytes, from_hex, id, items, load_vectors, text};
 
 fn limit(value: u64) -> FrameLimit {
     match value {
@@ -26,32 +26,36 @@ fn limit(value: u64) -> FrameLimit {
 fn respond(message: &[u8], limit: FrameLimit, set: &SortedItems) -> Vec<u8> {
     match Responder::new(message.to_vec(), limit).unwrap().step(set) {
         ResponderStep::Done(message) => message,
-        ResponderStep::Needs(ranges) => panic!("needs {ranges:?}"),
+        ResponderStep::NeedsItems(ranges) => panic!("needs {ranges:?}"),
     }
 }
 
-fn go_on(message: &[u8], limit: FrameLimit, set: &SortedItems) -> (Found, Option<Vec<u8>>) {
-    let mut all = Found::default();
+fn run_initiator_round(
+    message: &[u8],
+    limit: FrameLimit,
+    set: &SortedItems,
+) -> (IdDiff, Option<Vec<u8>>) {
+    let mut total = IdDiff::default();
     let mut round = Initiator::new(message.to_vec(), limit).unwrap();
     loop {
         match round.step(set) {
-            InitiatorStep::Needs(ranges) => panic!("needs {ranges:?}"),
-            InitiatorStep::Found(found) => {
-                all.have.extend(found.have);
-                all.need.extend(found.need);
+            InitiatorStep::NeedsItems(ranges) => panic!("needs {ranges:?}"),
+            InitiatorStep::Found(diff) => {
+                total.have.extend(diff.have);
+                total.need.extend(diff.need);
             }
-            InitiatorStep::Done { found, next } => {
-                all.have.extend(found.have);
-                all.need.extend(found.need);
-                return (all, next);
+            InitiatorStep::Done { diff, next } => {
+                total.have.extend(diff.have);
+                total.need.extend(diff.need);
+                return (total, next);
             }
         }
     }
 }
 
 /// Compares ids with `{ count, sha256, ids, twice }`.
-fn assert_ids(name: &str, found: &[[u8; 32]], expected: &Value) {
-    let mut ids = found.to_vec();
+fn assert_ids(name: &str, actual: &[[u8; 32]], expected: &Value) {
+    let mut ids = actual.to_vec();
     ids.sort_unstable();
     ids.dedup();
     assert_eq!(
@@ -64,17 +68,17 @@ fn assert_ids(name: &str, found: &[[u8; 32]], expected: &Value) {
         let listed: Vec<[u8; 32]> = listed.iter().map(id).collect();
         assert_eq!(ids, listed, "{name}");
     }
-    let twice = found.len() - ids.len();
+    let duplicates = actual.len() - ids.len();
     assert_eq!(
-        twice > 0,
+        duplicates > 0,
         expected.get("twice").is_some(),
-        "{name}: {twice} twice"
+        "{name}: {duplicates} duplicates"
     );
 }
 
 #[test]
-fn fingerprints_order_and_bounds_are_as_given() {
-    let sync = file("sync.json");
+fn fingerprints_ordering_and_bounds_match_vectors() {
+    let sync = load_vectors("sync.json");
     let small = &sync["small"];
     assert_sections(
         small,
@@ -96,7 +100,7 @@ fn fingerprints_order_and_bounds_are_as_given() {
         );
     }
 
-    let read = |list: &Value| -> Vec<Item> {
+    let parse_items = |list: &Value| -> Vec<Item> {
         let list = list.as_array().unwrap().iter();
         list.map(|item| Item {
             timestamp: item["timestamp"].as_u64().unwrap(),
@@ -104,8 +108,8 @@ fn fingerprints_order_and_bounds_are_as_given() {
         })
         .collect()
     };
-    let mut given = read(&small["ordering"]["given"]);
-    let sorted = read(&small["ordering"]["sorted"]);
+    let mut given = parse_items(&small["ordering"]["given"]);
+    let sorted = parse_items(&small["ordering"]["sorted"]);
     assert_eq!(sorted.len(), 8);
     given.sort_unstable();
     given.dedup();
@@ -128,15 +132,15 @@ fn fingerprints_order_and_bounds_are_as_given() {
     assert_eq!(cases.len(), 4);
     for case in cases {
         let version = ContentId::parse(text(&case["id"])).unwrap();
-        let item = Item::of_version(text(&case["createdAt"]), &version);
+        let item = Item::from_version(text(&case["createdAt"]), &version);
         assert_eq!(item.timestamp, case["item"][0], "{}", case["createdAt"]);
         assert_eq!(item.id, id(&case["item"][1]));
     }
 }
 
 #[test]
-fn every_step_is_answered_as_given() {
-    let sync = file("sync.json");
+fn steps_match_vectors() {
+    let sync = load_vectors("sync.json");
     let cases = sync["steps"].as_array().unwrap();
     assert_eq!(cases.len(), 72);
     for case in cases {
@@ -159,55 +163,55 @@ fn every_step_is_answered_as_given() {
                 );
             }
             _ => {
-                let (found, next) = go_on(&message, FrameLimit::NONE, &set);
+                let (diff, next) = run_initiator_round(&message, FrameLimit::NONE, &set);
                 let answer = (!case["answer"].is_null()).then(|| bytes(&case["answer"]));
                 assert_eq!(next, answer, "{name}");
-                assert_ids(&name, &found.have, &case["have"]);
-                assert_ids(&name, &found.need, &case["need"]);
+                assert_ids(&name, &diff.have, &case["have"]);
+                assert_ids(&name, &diff.need, &case["need"]);
             }
         }
     }
 }
 
 #[test]
-fn every_transcript_is_the_same_byte_for_byte() {
-    let sync = file("sync.json");
+fn transcripts_match_vectors_byte_for_byte() {
+    let sync = load_vectors("sync.json");
     let cases = sync["transcripts"].as_array().unwrap();
     assert_eq!(cases.len(), 65);
     for case in cases {
         let limits = &case["limits"];
         let given = [limits[0].as_u64().unwrap(), limits[1].as_u64().unwrap()];
-        play(case, given);
+        check_transcript(case, given);
         if let Some(others) = case["sameWithLimit"].as_array() {
             for other in others {
                 let other = other.as_u64().unwrap();
-                play(case, [other, other]);
+                check_transcript(case, [other, other]);
             }
         }
     }
 }
 
-fn play(case: &Value, limits: [u64; 2]) {
+fn check_transcript(case: &Value, limits: [u64; 2]) {
     let name = format!("{} under {limits:?}", text(&case["name"]));
     let a: SortedItems = items(&case["a"]).into_iter().collect();
     let b: SortedItems = items(&case["b"]).into_iter().collect();
-    let mut found = Found::default();
+    let mut diff = IdDiff::default();
     let mut expected = case["messages"].as_array().unwrap().iter();
     let mut message = initiate(&a).unwrap();
     let mut from = "a";
     loop {
-        let given = expected
+        let entry = expected
             .next()
-            .unwrap_or_else(|| panic!("{name}: too many"));
-        assert_eq!(given["from"], from, "{name}");
+            .unwrap_or_else(|| panic!("{name}: too many messages"));
+        assert_eq!(entry["from"], from, "{name}");
         assert_eq!(
             message.len() as u64,
-            given["bytes"].as_u64().unwrap(),
+            entry["bytes"].as_u64().unwrap(),
             "{name}"
         );
-        match given.get("message") {
+        match entry.get("message") {
             Some(whole) => assert_eq!(message, bytes(whole), "{name}"),
-            None => assert_eq!(hex(&sha256(&message)), given["sha256"], "{name}"),
+            None => assert_eq!(hex(&sha256(&message)), entry["sha256"], "{name}"),
         }
         if from == "a" {
             from = "b";
@@ -215,18 +219,18 @@ fn play(case: &Value, limits: [u64; 2]) {
             continue;
         }
         from = "a";
-        let (more, next) = go_on(&message, limit(limits[0]), &a);
-        found.have.extend(more.have);
-        found.need.extend(more.need);
+        let (more, next) = run_initiator_round(&message, limit(limits[0]), &a);
+        diff.have.extend(more.have);
+        diff.need.extend(more.need);
         match next {
             Some(next) => message = next,
             None => break,
         }
     }
-    assert!(expected.next().is_none(), "{name}: too few");
-    assert_ids(&name, &found.have, &case["have"]);
-    assert_ids(&name, &found.need, &case["need"]);
-    let lacking = |ours: &SortedItems, theirs: &SortedItems| -> HashSet<Item> {
+    assert!(expected.next().is_none(), "{name}: too few messages");
+    assert_ids(&name, &diff.have, &case["have"]);
+    assert_ids(&name, &diff.need, &case["need"]);
+    let difference = |ours: &SortedItems, theirs: &SortedItems| -> HashSet<Item> {
         let theirs: HashSet<Item> = theirs.as_slice().iter().copied().collect();
         let ours = ours.as_slice().iter().copied();
         ours.filter(|item| !theirs.contains(item)).collect()
@@ -238,20 +242,20 @@ fn play(case: &Value, limits: [u64; 2]) {
         items.into_iter().map(|item| item.id).collect()
     };
     assert_eq!(
-        ids(lacking(&a, &b)),
-        found.have.into_iter().collect(),
+        ids(difference(&a, &b)),
+        diff.have.into_iter().collect(),
         "{name}"
     );
     assert_eq!(
-        ids(lacking(&b, &a)),
-        found.need.into_iter().collect(),
+        ids(difference(&b, &a)),
+        diff.need.into_iter().collect(),
         "{name}"
     );
 }
 
 #[test]
-fn the_record_vectors_on_negentropy_hold() {
-    let records = file("records.json");
+fn negentropy_section_of_the_record_vectors_matches() {
+    let records = load_vectors("records.json");
     let section = &records["negentropy"];
     assert_sections(
         section,
@@ -276,7 +280,7 @@ fn the_record_vectors_on_negentropy_hold() {
         assert_eq!(offset, out.len());
     }
 
-    let counted = |count: u8| {
+    let sequential_ids = |count: u8| {
         (0..count).map(|i| {
             let mut id = [0; 32];
             id[0] = i;
@@ -290,7 +294,7 @@ fn the_record_vectors_on_negentropy_hold() {
     for case in cases {
         let ids: Vec<[u8; 32]> = match case["ids"].as_array() {
             Some(ids) => ids.iter().map(hex_id).collect(),
-            None => counted(case["count"].as_u64().unwrap() as u8).collect(),
+            None => sequential_ids(case["count"].as_u64().unwrap() as u8).collect(),
         };
         let sum: Sum = ids.iter().collect();
         assert_eq!(hex(&sum.fingerprint()), case["fingerprint"]);
@@ -318,9 +322,9 @@ fn the_record_vectors_on_negentropy_hold() {
 
     let messages = section["messages"].as_array().unwrap();
     assert_eq!(messages.len(), 5);
-    let message = |at: usize| from_hex(text(&messages[at]["message"]));
-    let set = |at: usize| -> SortedItems {
-        messages[at]["items"]
+    let message = |index: usize| from_hex(text(&messages[index]["message"]));
+    let set = |index: usize| -> SortedItems {
+        messages[index]["items"]
             .as_array()
             .unwrap()
             .iter()
@@ -331,7 +335,7 @@ fn the_record_vectors_on_negentropy_hold() {
     assert_eq!(initiate(&set(1)).unwrap(), message(1));
     assert_eq!(bytes(&messages[1]["base64url"]), message(1));
     assert_eq!(respond(&message(1), FrameLimit::SYNC, &set(2)), message(2));
-    let (found, next) = go_on(&message(2), FrameLimit::SYNC, &set(1));
+    let (diff, next) = run_initiator_round(&message(2), FrameLimit::SYNC, &set(1));
     assert_eq!(next, None);
     let listed = |name: &str| -> Vec<[u8; 32]> {
         messages[2][name]
@@ -341,7 +345,7 @@ fn the_record_vectors_on_negentropy_hold() {
             .map(hex_id)
             .collect()
     };
-    assert_eq!((found.have, found.need), (listed("have"), listed("need")));
+    assert_eq!((diff.have, diff.need), (listed("have"), listed("need")));
     let forty: SortedItems = (0..40u8)
         .map(|i| {
             let mut id = [0; 32];
@@ -353,12 +357,12 @@ fn the_record_vectors_on_negentropy_hold() {
         })
         .collect();
     assert_eq!(initiate(&forty).unwrap(), message(3));
-    let crowded: SortedItems = counted(40)
+    let shared_timestamps: SortedItems = sequential_ids(40)
         .enumerate()
         .map(|(i, id)| Item {
             timestamp: 1_700_000_000 + (i as u64 % 7),
             id,
         })
         .collect();
-    assert_eq!(initiate(&crowded).unwrap(), message(4));
+    assert_eq!(initiate(&shared_timestamps).unwrap(), message(4));
 }

@@ -1,26 +1,26 @@
-//! network.json, but for the handshakes.
+//! Tests the vectors of network.json, except those for the handshake.
 
 use minca_record::{
     base64url,
     derive::invite_topic,
     did::Did,
-    json::{self, MESSAGE_DEPTH},
-    required::required_to_read,
+    json::{self, MAX_MESSAGE_DEPTH},
+    requirement::required_to_read,
     url::NodeUrl,
 };
 use minca_sync::{
-    allowance::{LIVE_BURST, LIVE_PER_SECOND, LiveAllowance},
     close::Close,
     envelope::{Envelope, Kind},
     handshake::PEER_LABEL,
-    peer_state::{Membership, Peer, PeerState, Shown, peer_state},
+    live::{LIVE_BURST, LIVE_PER_SECOND, LiveRateLimiter},
+    peer_state::{Membership, Peer, PeerIdentity, PeerState, peer_state},
     relay::{ROOM_LABEL, mail_id, room, turn_credential, turn_username},
     request::Target,
-    who::shown_note,
+    who::verify_who_note,
 };
 use serde_json::Value;
 
-use crate::vectors::{Message, assert_sections, bytes, cases, file, text};
+use crate::vectors::{Message, assert_sections, bytes, cases, load_vectors, text};
 
 fn did(value: &Value) -> Did {
     Did::parse(text(value)).unwrap()
@@ -28,11 +28,11 @@ fn did(value: &Value) -> Did {
 
 #[test]
 fn every_section_of_the_network_vectors_is_covered() {
-    let network = file("network.json");
+    let network = load_vectors("network.json");
     assert_sections(
         &network,
         vec![
-            // What the file says of itself, and the keys the handshakes' tests sign with.
+            // Metadata, and the signing keys for the handshake tests.
             "format",
             "about",
             "keys",
@@ -41,7 +41,7 @@ fn every_section_of_the_network_vectors_is_covered() {
             "handshakes",
             "helloCases",
             "clientCases",
-            // here
+            // This file.
             "labels",
             "urlCases",
             "requestCases",
@@ -57,22 +57,22 @@ fn every_section_of_the_network_vectors_is_covered() {
 }
 
 #[test]
-fn every_node_url_is_taken_as_given() {
-    for case in cases(&file("network.json"), "urlCases", 21) {
+fn node_urls_match_vectors() {
+    for case in cases(&load_vectors("network.json"), "urlCases", 21) {
         match (NodeUrl::parse(text(&case["url"])), case["dial"].as_str()) {
             (Err(_), None) => {}
             (Ok(url), Some(dial)) => {
-                assert_eq!(url.dial(text(&case["space"])), dial);
+                assert_eq!(url.url_for_space(text(&case["space"])), dial);
                 assert_eq!(url.pin(), Some(did(&case["pin"])));
             }
-            (read, _) => panic!("{}: {read:?}", case["why"]),
+            (parsed, _) => panic!("{}: {parsed:?}", case["why"]),
         }
     }
 }
 
 #[test]
-fn every_request_is_taken_as_given() {
-    for case in cases(&file("network.json"), "requestCases", 13) {
+fn request_targets_match_vectors() {
+    for case in cases(&load_vectors("network.json"), "requestCases", 13) {
         let expect = &case["expect"];
         let expected = if let Some(space) = expect["space"].as_str() {
             Target::Peer {
@@ -85,7 +85,7 @@ fn every_request_is_taken_as_given() {
             Target::MissingSpace
         };
         assert_eq!(
-            Target::read(text(&case["target"])),
+            Target::parse(text(&case["target"])),
             expected,
             "{}",
             case["why"]
@@ -94,11 +94,11 @@ fn every_request_is_taken_as_given() {
 }
 
 #[test]
-fn every_data_message_is_taken_as_given() {
-    for case in cases(&file("network.json"), "envelopeCases", 13) {
-        let message = Message::of(&case["message"]);
+fn envelopes_match_vectors() {
+    for case in cases(&load_vectors("network.json"), "envelopeCases", 13) {
+        let message = Message::from_json(&case["message"]);
         let expect = &case["expect"];
-        match Envelope::read(message.frame()) {
+        match Envelope::parse(message.frame()) {
             Ok(Some(envelope)) => {
                 let kind = match &envelope.kind {
                     Kind::Sync => "sync",
@@ -112,7 +112,7 @@ fn every_data_message_is_taken_as_given() {
             }
             dropped => {
                 assert_eq!(expect["dropped"], true, "{}", case["why"]);
-                // Text means nothing; the rest is counted.
+                // Text messages are ignored. All other dropped messages count as malformed.
                 assert_eq!(dropped.is_ok(), case["id"] == "text", "{}", case["why"]);
             }
         }
@@ -120,40 +120,41 @@ fn every_data_message_is_taken_as_given() {
 }
 
 #[test]
-fn every_note_shows_the_account_given() {
+fn who_notes_match_vectors() {
     let mut longest = 0;
-    for case in cases(&file("network.json"), "whoCases", 18) {
-        let payload = json::read(case["payload"].to_string().as_bytes(), MESSAGE_DEPTH).unwrap();
+    for case in cases(&load_vectors("network.json"), "whoCases", 18) {
+        let payload =
+            json::from_slice(case["payload"].to_string().as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
         let now = case["nowSeconds"].as_u64().unwrap();
-        let shown = shown_note(&payload, &did(&case["session"]), now);
+        let verified = verify_who_note(&payload, &did(&case["session"]), now);
         let account = case["account"]
             .as_str()
             .map(|account| Did::parse(account).unwrap());
         for (space, expected) in case["letsRead"].as_object().into_iter().flatten() {
             assert_eq!(
                 *expected,
-                shown.as_ref().unwrap().grants(&required_to_read(space))
+                verified.as_ref().unwrap().grants(&required_to_read(space))
             );
         }
-        assert_eq!(shown.map(|note| note.root()), account, "{}", case["why"]);
+        assert_eq!(verified.map(|note| note.root()), account, "{}", case["why"]);
         if account.is_some() {
             let note = payload.as_object().unwrap().get("note").unwrap();
             longest = longest.max(note.canonical().len());
         }
     }
-    assert_eq!(longest, minca_record::note::GREATEST_NOTE);
+    assert_eq!(longest, minca_record::note::MAX_NOTE_BYTES);
 }
 
-struct Given<'a>(&'a Value);
+struct VectorMembership<'a>(&'a Value);
 
-impl Given<'_> {
-    fn names(&self, list: &str, account: &Did) -> bool {
+impl VectorMembership<'_> {
+    fn list_contains(&self, list: &str, account: &Did) -> bool {
         let list = self.0[list].as_array().unwrap();
         list.contains(&Value::from(account.to_string()))
     }
 }
 
-impl Membership for Given<'_> {
+impl Membership for VectorMembership<'_> {
     fn current_read_key(&mut self) -> Did {
         did(&self.0["currentReadKey"])
     }
@@ -163,34 +164,34 @@ impl Membership for Given<'_> {
     }
 
     fn is_reader(&mut self, account: &Did) -> bool {
-        self.names("readers", account)
+        self.list_contains("readers", account)
     }
 
     fn is_former_member(&mut self, account: &Did) -> bool {
-        self.names("formerMembers", account)
+        self.list_contains("formerMembers", account)
     }
 }
 
-fn peer_of(peer: &Value) -> Peer {
+fn parse_peer(peer: &Value) -> Peer {
     let who = match (peer["whoArrived"].as_bool().unwrap(), &peer["whoAccount"]) {
         (false, _) => None,
-        (true, Value::Null) => Some(Shown::Nothing),
-        (true, account) => Some(Shown::Account(did(account))),
+        (true, Value::Null) => Some(PeerIdentity::Anonymous),
+        (true, account) => Some(PeerIdentity::Account(did(account))),
     };
     Peer {
         session: did(&peer["session"]),
-        admitted_on: did(&peer["admittedOn"]),
+        read_key: did(&peer["admittedOn"]),
         admitted_at_ms: peer["admittedAtMs"].as_u64().unwrap(),
         who,
     }
 }
 
 #[test]
-fn every_peer_is_in_the_state_given() {
-    for case in cases(&file("network.json"), "peerStates", 15) {
+fn peer_states_match_vectors() {
+    for case in cases(&load_vectors("network.json"), "peerStates", 15) {
         let state = match peer_state(
-            &mut Given(&case["space"]),
-            &peer_of(&case["peer"]),
+            &mut VectorMembership(&case["space"]),
+            &parse_peer(&case["peer"]),
             case["nowMs"].as_u64().unwrap(),
         ) {
             PeerState::Open => "open",
@@ -203,23 +204,23 @@ fn every_peer_is_in_the_state_given() {
 }
 
 #[test]
-fn the_live_allowance_goes_as_given() {
-    let network = file("network.json");
-    let given = &network["liveAllowance"];
-    assert_eq!(given["burst"], LIVE_BURST);
-    assert_eq!(given["perSecond"], LIVE_PER_SECOND);
-    let mut allowance = LiveAllowance::new(0);
-    for step in cases(given, "arrivals", 4) {
+fn live_rate_limiter_matches_vectors() {
+    let network = load_vectors("network.json");
+    let vector = &network["liveAllowance"];
+    assert_eq!(vector["burst"], LIVE_BURST);
+    assert_eq!(vector["perSecond"], LIVE_PER_SECOND);
+    let mut limiter = LiveRateLimiter::new(0);
+    for step in cases(vector, "arrivals", 4) {
         let now = step["atMs"].as_u64().unwrap();
         let messages = step["messages"].as_u64().unwrap();
-        let taken = (0..messages).filter(|_| allowance.take(now)).count();
-        assert_eq!(taken as u64, step["taken"].as_u64().unwrap(), "at {now}");
+        let accepted = (0..messages).filter(|_| limiter.try_acquire(now)).count();
+        assert_eq!(accepted as u64, step["taken"].as_u64().unwrap(), "at {now}");
     }
 }
 
 #[test]
-fn the_relays_names_are_as_given() {
-    let network = file("network.json");
+fn relay_names_match_vectors() {
+    let network = load_vectors("network.json");
     let relay = &network["relay"];
     assert_sections(relay, vec!["rooms", "turn", "mailbox"]);
     for case in cases(relay, "rooms", 3) {

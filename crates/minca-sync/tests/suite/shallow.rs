@@ -4,12 +4,15 @@ use minca_record::json;
 use minca_sync::message::Message;
 use minca_sync::shallow::{Depth, is_always_shallow};
 
-use crate::vectors::file;
+use crate::vectors::load_vectors;
 
 #[test]
 fn upstream_examples() {
     let mut checked = 0;
-    for case in file("upstream/04-05-07.json")["cases"].as_array().unwrap() {
+    for case in load_vectors("upstream/04-05-07.json")["cases"]
+        .as_array()
+        .unwrap()
+    {
         let always = |seq| is_always_shallow("key", seq, case["retain"] == true, false);
         let found: serde_json::Value = match case["kind"].as_str().unwrap() {
             "inShallowSet" => {
@@ -53,7 +56,7 @@ fn only_true_asks_for_shallow_sets() {
     ] {
         for value in ["true", "false", "1", r#""true""#] {
             let text = format!(r#"{{"v":8,{fields},"shallow":{value}}}"#);
-            let depth = match Message::read(json::read(text.as_bytes(), 8).unwrap()) {
+            let depth = match Message::from_json(json::from_slice(text.as_bytes(), 8).unwrap()) {
                 Ok(Message::Hello(hello)) => hello.depth,
                 Ok(Message::Reconcile(round)) => round.depth,
                 other => panic!("{other:?}"),

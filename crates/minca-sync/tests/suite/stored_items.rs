@@ -1,4 +1,4 @@
-//! A dumb store of items, and the runs over it, of which little is loaded.
+//! An in-memory item store with a lazily loaded `ItemRuns` on top.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,7 +13,7 @@ use minca_sync::{
     sum::Sum,
 };
 
-/// Items, and runs of so many over them.
+/// The stored items and the `ItemRuns` that caches them.
 pub(crate) struct StoredItems {
     pub(crate) stored: RefCell<BTreeSet<Item>>,
     pub(crate) set: RefCell<ItemRuns>,
@@ -21,36 +21,36 @@ pub(crate) struct StoredItems {
 }
 
 impl StoredItems {
-    pub(crate) fn new(items: impl IntoIterator<Item = Item>, run: usize) -> Self {
+    pub(crate) fn new(items: impl IntoIterator<Item = Item>, run_len: usize) -> Self {
         let stored: BTreeSet<Item> = items.into_iter().collect();
         Self {
-            set: RefCell::new(ItemRuns::from_runs(runs(&stored, run))),
+            set: RefCell::new(ItemRuns::from_runs(summarize_runs(&stored, run_len))),
             stored: RefCell::new(stored),
             now: Cell::default(),
         }
     }
 
-    /// Loads what these ranges need and forgets all else; how many runs were read.
+    /// Loads `ranges` and evicts everything else. Returns the number of runs read.
     pub(crate) fn load_only(&self, ranges: &[Range<usize>]) -> usize {
-        let read = self.load(ranges);
-        self.set.borrow_mut().give_back(self.now.get());
-        read
+        let runs_read = self.load(ranges);
+        self.set.borrow_mut().evict(self.now.get());
+        runs_read
     }
 
-    /// Loads what these ranges need; how many runs were read.
+    /// Loads `ranges`. Returns the number of runs read.
     pub(crate) fn load(&self, ranges: &[Range<usize>]) -> usize {
         let mut set = self.set.borrow_mut();
         self.now.set(self.now.get() + 1);
         set.set_now(self.now.get());
         assert!(ranges.iter().all(|range| range.end <= set.len()));
-        let spans = set.ask(ranges);
+        let spans = set.request(ranges);
         for span in &spans {
-            set.load(span, within(&self.stored.borrow(), span), |_| false);
+            set.load(span, read_span(&self.stored.borrow(), span), |_| false);
         }
         spans.len()
     }
 
-    /// Stores an item, and has the set gain it.
+    /// Inserts an item into both the store and the set.
     pub(crate) fn insert(&self, item: Item) {
         if self.stored.borrow_mut().insert(item) {
             assert!(self.set.borrow_mut().insert(item));
@@ -58,22 +58,22 @@ impl StoredItems {
     }
 }
 
-/// The items of a span.
-pub(crate) fn within(stored: &BTreeSet<Item>, span: &Span) -> Vec<Item> {
-    let least = Item {
+/// The stored items in `span`.
+pub(crate) fn read_span(stored: &BTreeSet<Item>, span: &Span) -> Vec<Item> {
+    let min = Item {
         timestamp: 0,
         id: [0; 32],
     };
-    let from = stored.range(span.from.unwrap_or(least)..);
+    let from = stored.range(span.from.unwrap_or(min)..);
     from.take_while(|item| span.contains(item))
         .copied()
         .collect()
 }
 
-/// Runs of so many items each.
-pub(crate) fn runs(stored: &BTreeSet<Item>, run: usize) -> Vec<Run> {
+/// Summarizes the items as runs of `run_len` items each.
+pub(crate) fn summarize_runs(stored: &BTreeSet<Item>, run_len: usize) -> Vec<Run> {
     let items: Vec<Item> = stored.iter().copied().collect();
-    let runs = items.chunks(run).map(|items| Run {
+    let runs = items.chunks(run_len).map(|items| Run {
         first: items[0],
         sum: items.iter().map(|item| &item.id).collect(),
     });

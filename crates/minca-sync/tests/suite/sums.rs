@@ -1,4 +1,4 @@
-//! Sums against the dullest way of adding, and the sorted list against a set.
+//! Model-based tests: `Sum` against bytewise addition, and `SortedItems` against a `BTreeSet`.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +10,21 @@ use minca_sync::{
 };
 use proptest::prelude::*;
 
-/// Adds byte by byte, as on paper.
-fn add_on_paper(ids: &[[u8; 32]]) -> [u8; 32] {
+/// Schoolbook addition, one byte at a time.
+fn add_bytewise(ids: &[[u8; 32]]) -> [u8; 32] {
     let mut sum = [0u8; 32];
     for id in ids {
         let mut carry = 0u16;
-        for (place, byte) in sum.iter_mut().zip(id) {
-            let value = u16::from(*place) + u16::from(*byte) + carry;
-            *place = value as u8;
+        for (digit, byte) in sum.iter_mut().zip(id) {
+            let value = u16::from(*digit) + u16::from(*byte) + carry;
+            *digit = value as u8;
             carry = value >> 8;
         }
     }
     sum
 }
 
-/// Ids with long runs of `ff` and `00`, where carries go far.
+/// Includes ids with long runs of `ff` and `00`, which cause long carry chains.
 fn id() -> impl Strategy<Value = [u8; 32]> {
     prop_oneof![
         any::<[u8; 32]>(),
@@ -34,15 +34,15 @@ fn id() -> impl Strategy<Value = [u8; 32]> {
 
 proptest! {
     #[test]
-    fn a_sum_is_what_adding_on_paper_gives(ids in proptest::collection::vec(id(), 0..40)) {
+    fn sum_matches_bytewise_addition(ids in proptest::collection::vec(id(), 0..40)) {
         let sum: Sum = ids.iter().collect();
-        prop_assert_eq!(sum.value(), add_on_paper(&ids));
+        prop_assert_eq!(sum.value(), add_bytewise(&ids));
         prop_assert_eq!(sum.count(), ids.len() as u64);
         prop_assert_eq!(Sum::from_parts(sum.value(), sum.count()), sum);
     }
 
     #[test]
-    fn sums_come_apart_as_they_were_put_together(
+    fn subtract_and_remove_reverse_merge(
         first in proptest::collection::vec(id(), 0..20),
         second in proptest::collection::vec(id(), 0..20),
     ) {
@@ -62,18 +62,18 @@ proptest! {
     }
 
     #[test]
-    fn a_sorted_list_does_what_a_set_does(
-        begin in proptest::collection::vec((0u64..6, 0u8..4), 0..80),
+    fn sorted_items_behaves_like_a_btree_set(
+        initial in proptest::collection::vec((0u64..6, 0u8..4), 0..80),
         changes in proptest::collection::vec((any::<bool>(), 0u64..6, 0u8..4), 0..60),
         edges in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
     ) {
         let item = |timestamp, byte| Item { timestamp, id: [byte; 32] };
-        let mut model: BTreeSet<Item> = begin.iter().map(|(t, b)| item(*t, *b)).collect();
-        let mut sorted: SortedItems = begin.iter().map(|(t, b)| item(*t, *b)).collect();
-        for (adds, timestamp, byte) in changes {
+        let mut model: BTreeSet<Item> = initial.iter().map(|(t, b)| item(*t, *b)).collect();
+        let mut sorted: SortedItems = initial.iter().map(|(t, b)| item(*t, *b)).collect();
+        for (is_insert, timestamp, byte) in changes {
             let item = item(timestamp, byte);
             let before = sorted.generation();
-            let changed = if adds {
+            let changed = if is_insert {
                 let inserted = model.insert(item);
                 prop_assert_eq!(sorted.insert(item), inserted);
                 inserted
@@ -83,7 +83,7 @@ proptest! {
                 removed
             };
             prop_assert_eq!(sorted.generation() != before, changed);
-            prop_assert_eq!(sorted.contains(&item), adds);
+            prop_assert_eq!(sorted.contains(&item), is_insert);
         }
         let ordered: Vec<Item> = model.into_iter().collect();
         prop_assert_eq!(sorted.as_slice(), &ordered);
@@ -95,12 +95,12 @@ proptest! {
     }
 
     #[test]
-    fn items_added_together_are_there_as_if_added_one_by_one(
-        begin in proptest::collection::vec((0u64..40, 0u8..4), 0..120),
+    fn insert_all_matches_individual_inserts(
+        initial in proptest::collection::vec((0u64..40, 0u8..4), 0..120),
         more in proptest::collection::vec((0u64..40, 0u8..4), 0..60),
     ) {
         let item = |(timestamp, byte): &(u64, u8)| Item { timestamp: *timestamp, id: [*byte; 32] };
-        let mut together: SortedItems = begin.iter().map(item).collect();
+        let mut together: SortedItems = initial.iter().map(item).collect();
         let mut one_by_one = together.clone();
         let before = together.generation();
         together.insert_all(more.iter().map(item).collect());
@@ -117,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn any_range_of_a_long_list_sums_to_its_ids(
+    fn range_sums_match_direct_summation(
         length in 0usize..400,
         edges in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
     ) {

@@ -1,18 +1,23 @@
-//! The vector files, and the formulas they are written with.
+//! Loads the vector files and expands the formulas in them.
 
 use data_encoding::BASE64;
 use minca_record::{base64url, content_id::ContentId, hash::sha256, hex};
 use minca_sync::{frame::Frame, item::Item};
 use serde_json::Value;
 
-pub(crate) fn file(name: &str) -> Value {
+pub(crate) fn load_vectors(name: &str) -> Value {
     let path = format!("{}/../../tests/vectors/{name}", env!("CARGO_MANIFEST_DIR"));
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Fails where the file has a section that is in no list, or lacks one.
-pub(crate) fn assert_sections(of: &Value, mut known: Vec<&str>) {
-    let mut sections: Vec<&str> = of.as_object().unwrap().keys().map(String::as_str).collect();
+/// Asserts that `object` has exactly the `known` sections, so that none goes untested.
+pub(crate) fn assert_sections(object: &Value, mut known: Vec<&str>) {
+    let mut sections: Vec<&str> = object
+        .as_object()
+        .unwrap()
+        .keys()
+        .map(String::as_str)
+        .collect();
     sections.sort_unstable();
     known.sort_unstable();
     assert_eq!(sections, known);
@@ -26,7 +31,7 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// Base64url, as the files write bytes.
+/// Decodes base64url, which the vectors use for bytes.
 pub(crate) fn bytes(value: &Value) -> Vec<u8> {
     base64url::decode(text(value)).unwrap()
 }
@@ -35,7 +40,7 @@ pub(crate) fn id(value: &Value) -> [u8; 32] {
     bytes(value).try_into().unwrap()
 }
 
-/// The items a list of spans stands for (`formulas.spans` of sync.json).
+/// Expands a list of spans into items (`formulas.spans` of sync.json).
 pub(crate) fn items(spans: &Value) -> Vec<Item> {
     let mut items = Vec::new();
     for span in spans.as_array().unwrap() {
@@ -71,15 +76,14 @@ fn span_id(span: &Value, i: u64) -> [u8; 32] {
     let label = text(&span["label"]);
     let mut id = sha256(format!("{label}|{i}").as_bytes());
     if let Some(same) = span["same"].as_u64() {
-        // The word itself, not its number.
+        // The literal word `same`, not the field's value.
         let shared = sha256(format!("{label}|same").as_bytes());
         id[..same as usize].copy_from_slice(&shared[..same as usize]);
     }
     id
 }
 
-/// The JSON text that a value with formulas stands for (`formulas.messages` of
-/// sync.json).
+/// Expands the formulas in `value` into JSON text (`formulas.messages` of sync.json).
 pub(crate) fn expand(value: &Value) -> String {
     expand_at(value, None)
 }
@@ -109,7 +113,7 @@ fn expand_at(value: &Value, i: Option<u64>) -> String {
         Value::Array(entries) => {
             let entries: Vec<String> = entries
                 .iter()
-                .flat_map(|entry| entries_of(entry, i))
+                .flat_map(|entry| expand_entries(entry, i))
                 .collect();
             format!("[{}]", entries.join(","))
         }
@@ -117,7 +121,7 @@ fn expand_at(value: &Value, i: Option<u64>) -> String {
             if let Some(json) = members.get("$json") {
                 text(json).to_owned()
             } else if members.contains_key("$list") || members.contains_key("$ids") {
-                format!("[{}]", entries_of(value, i).join(","))
+                format!("[{}]", expand_entries(value, i).join(","))
             } else if let Some(count) = members.get("$object") {
                 let members: Vec<String> = (0..count.as_u64().unwrap())
                     .map(|i| {
@@ -131,7 +135,7 @@ fn expand_at(value: &Value, i: Option<u64>) -> String {
                 bytes.resize(length.as_u64().unwrap() as usize, 0);
                 quote(&base64url::encode(&bytes))
             } else if let Some(range) = members.get("$bytes") {
-                let edge = |at: usize| range[at].as_u64().unwrap() as usize;
+                let edge = |index: usize| range[index].as_u64().unwrap() as usize;
                 quote(&base64url::encode(&raw()[edge(0)..edge(1)]))
             } else {
                 let members: Vec<String> = members
@@ -145,7 +149,7 @@ fn expand_at(value: &Value, i: Option<u64>) -> String {
     }
 }
 
-fn entries_of(entry: &Value, i: Option<u64>) -> Vec<String> {
+fn expand_entries(entry: &Value, i: Option<u64>) -> Vec<String> {
     if let Some(count) = entry.get("$list") {
         let count = count.as_u64().unwrap();
         return (0..count)
@@ -154,12 +158,12 @@ fn entries_of(entry: &Value, i: Option<u64>) -> Vec<String> {
     }
     if let Some(count) = entry.get("$ids") {
         let count = count.as_u64().unwrap();
-        let of = text(&entry["of"]);
+        let template = text(&entry["of"]);
         return (0..count)
             .map(|i| {
                 format!(
                     "\"{}\"",
-                    ContentId::of(of.replace("<i>", &i.to_string()).as_bytes())
+                    ContentId::of(template.replace("<i>", &i.to_string()).as_bytes())
                 )
             })
             .collect();
@@ -167,30 +171,30 @@ fn entries_of(entry: &Value, i: Option<u64>) -> Vec<String> {
     vec![expand_at(entry, i)]
 }
 
-/// The cases of a section, which must be so many.
-pub(crate) fn cases(of: &Value, section: &str, count: usize) -> Vec<Value> {
-    let cases = of[section].as_array().unwrap();
+/// Returns the cases of a section, and asserts that there are `count` of them.
+pub(crate) fn cases(vectors: &Value, section: &str, count: usize) -> Vec<Value> {
+    let cases = vectors[section].as_array().unwrap();
     assert_eq!(cases.len(), count, "{section}");
     cases.clone()
 }
 
-/// A WebSocket message as network.json gives one.
+/// A WebSocket message from network.json.
 pub(crate) struct Message {
     is_text: bool,
     bytes: Vec<u8>,
 }
 
 impl Message {
-    /// `{ "text" }` or `{ "binary" }`, and maybe `padTo`.
-    pub(crate) fn of(message: &Value) -> Self {
-        let Some(exactly) = message["text"].as_str() else {
+    /// Parses `{ "text" }`, with an optional `padTo`, or `{ "binary" }`.
+    pub(crate) fn from_json(message: &Value) -> Self {
+        let Some(literal) = message["text"].as_str() else {
             let binary = BASE64.decode(text(&message["binary"]).as_bytes());
             return Self {
                 is_text: false,
                 bytes: binary.unwrap(),
             };
         };
-        let mut bytes = exactly.as_bytes().to_vec();
+        let mut bytes = literal.as_bytes().to_vec();
         if let Some(length) = message["padTo"].as_u64() {
             assert_eq!(bytes.pop(), Some(b'}'));
             bytes.extend_from_slice(b",\"pad\":\"");

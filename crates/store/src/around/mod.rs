@@ -8,13 +8,13 @@ use crate::{Store, StoreError};
 
 /// A class of [`Step`], ordered so that a success implies that the earlier classes work too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StepKind {
+pub enum OperationKind {
     /// A read.
     Read,
     /// Acquiring, renewing or releasing a lease.
     Lease,
     /// Recording the bucket's contents.
-    Segment,
+    Backup,
     /// Changing a space's row.
     Space,
     /// Writing versions.
@@ -23,9 +23,9 @@ pub enum StepKind {
 
 /// A call of a [`Store`] or [`ClusterStore`](crate::ClusterStore) method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct Operation {
     /// The class of the method.
-    pub kind: StepKind,
+    pub kind: OperationKind,
     /// The method's name.
     pub name: &'static str,
     /// The `operation` label in metrics.
@@ -42,31 +42,31 @@ pub struct Call {
 }
 
 /// Middleware. A store method starts when its `answer` is first polled.
-pub trait Around: Send + Sync + 'static {
+pub trait Middleware: Send + Sync + 'static {
     /// Wraps a [`Step`].
-    fn around<T: Send>(
+    fn call<T: Send>(
         &self,
-        step: Step,
-        answer: impl Future<Output = Answer<T>> + Send,
-    ) -> impl Future<Output = Answer<T>> + Send;
+        step: Operation,
+        answer: impl Future<Output = StoreResult<T>> + Send,
+    ) -> impl Future<Output = StoreResult<T>> + Send;
 
     /// Wraps a [`Call`]. Passes it through by default.
     fn around_call<T: Send>(
         &self,
         _call: Call,
-        answer: impl Future<Output = Answer<T>> + Send,
-    ) -> impl Future<Output = Answer<T>> + Send {
+        answer: impl Future<Output = StoreResult<T>> + Send,
+    ) -> impl Future<Output = StoreResult<T>> + Send {
         answer
     }
 }
 
 /// The result of a store method.
-pub type Answer<T> = Result<T, StoreError>;
+pub type StoreResult<T> = Result<T, StoreError>;
 
 /// A store with middleware. It implements the same store traits as `S`.
-pub struct StoreAround<A, S: ?Sized = dyn Store> {
+pub struct InstrumentedStore<A, S: ?Sized = dyn Store> {
     /// The wrapped store.
     pub store: Arc<S>,
     /// The middleware.
-    pub around: A,
+    pub middleware: A,
 }

@@ -14,7 +14,7 @@ use minca_record::content_id::ContentId;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{sleep, timeout};
 
-use crate::{CarriedSpace, NewSpace, Store, StoreError, Topic};
+use crate::{HostedSpace, NewSpace, Store, StoreError, Topic};
 
 pub use model::{ChangeKind, ControlStore, FlushStatus, PauseState, Scope, SpaceChange};
 
@@ -99,22 +99,22 @@ impl Control {
     ///
     /// # Errors
     /// The store's.
-    pub async fn carried(
+    pub async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> Result<Vec<CarriedSpace>, StoreError> {
-        self.store.carried(after, limit).await
+    ) -> Result<Vec<HostedSpace>, StoreError> {
+        self.store.hosted_spaces(after, limit).await
     }
 
     /// Hosts a space for the operator, or changes its read key and disconnects its peers.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or the store's.
-    pub async fn carry(&self, space: &NewSpace) -> Result<CarriedSpace, ControlError> {
-        let carried = self.store.control().add_space(space).await?;
+    pub async fn host_space(&self, space: &NewSpace) -> Result<HostedSpace, ControlError> {
+        let hosted = self.store.control().add_space(space).await?;
         self.wait_applied(Scope::Space(space.space)).await?;
-        Ok(carried)
+        Ok(hosted)
     }
 
     /// Stops hosting a space for the operator, and disconnects its peers unless a subscription
@@ -122,14 +122,14 @@ impl Control {
     ///
     /// # Errors
     /// [`ControlError::Pending`], or the store's.
-    pub async fn stop_carrying(&self, space: ContentId) -> Result<bool, ControlError> {
+    pub async fn unhost_space(&self, space: ContentId) -> Result<bool, ControlError> {
         let is_removed = self.store.control().remove_space(&space).await?;
         self.wait_applied(Scope::Space(space)).await?;
         Ok(is_removed)
     }
 
-    /// Like [`Control::stop_carrying`], and starts deleting the space's data. Returns false if the space
-    /// is unknown or a subscription references it.
+    /// Like [`Control::unhost_space`], and starts deleting the space's data. Returns false if the
+    /// space is unknown or a subscription references it.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or the store's.
@@ -161,11 +161,12 @@ impl Control {
             let current = self.store.control().flush_status().await?;
             let all_reached = |counter: fn(&FlushStatus) -> i64| {
                 requests.iter().all(|request| {
-                    let status = current.iter().find(|it| it.shard == request.shard);
-                    status.is_some_and(|it| counter(it) >= request.requested)
+                    let status = current.iter().find(|status| status.shard == request.shard);
+                    status.is_some_and(|status| counter(status) >= request.requested)
                 })
             };
-            Ok(all_reached(|it| it.attempted).then(|| all_reached(|it| it.succeeded)))
+            Ok(all_reached(|status| status.attempted)
+                .then(|| all_reached(|status| status.succeeded)))
         };
         let is_flushed = self.wait(Topic::Maintenance, BUCKET_TIMEOUT, check).await?;
         is_flushed.then_some(()).ok_or(ControlError::FlushFailed)

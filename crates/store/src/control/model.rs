@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use tokio::sync::RwLock;
 
-use crate::{CarriedSpace, HeldAs, Holder, NewSpace, Shard, StoreError};
+use crate::{Holder, HostedSpace, HostingState, NewSpace, Shard, StoreError};
 
 /// The spaces whose changes a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct SpaceChange {
     /// How it changed.
     pub kind: ChangeKind,
     /// `None` if the space is not hosted.
-    pub state: Option<HeldAs>,
+    pub state: Option<HostingState>,
 }
 
 /// The progress of a shard's flush requests, which are numbered from 1.
@@ -68,9 +68,9 @@ pub struct PauseState {
 /// Atomic operations that need no lease, send no notification and wait for no worker.
 #[async_trait]
 pub trait ControlStore: Send + Sync {
-    /// [`Store::carry`](crate::Store::carry) without a lease.
-    async fn add_space(&self, space: &NewSpace) -> Result<CarriedSpace, StoreError>;
-    /// [`Store::stop_carrying`](crate::Store::stop_carrying) without a lease.
+    /// [`SpaceStore::host_space`](crate::SpaceStore::host_space) without a lease.
+    async fn add_space(&self, space: &NewSpace) -> Result<HostedSpace, StoreError>;
+    /// [`SpaceStore::unhost_space`](crate::SpaceStore::unhost_space) without a lease.
     async fn remove_space(&self, space: &ContentId) -> Result<bool, StoreError>;
     /// Removes a space and marks it for deletion. False if it is unknown or still hosted.
     async fn delete_space(&self, space: &ContentId) -> Result<bool, StoreError>;

@@ -4,7 +4,7 @@ use super::{ChangeKind, FlushStatus, Scope, SpaceChange};
 use crate::codec::{count, did, id};
 use crate::failure::corrupt;
 use crate::holding::terms;
-use crate::{HeldAs, Holder, Shard, StoreError};
+use crate::{Holder, HostingState, Shard, StoreError};
 
 /// Returns no row unless the space is hosted.
 pub(crate) const IS_RESTORING: &str =
@@ -43,9 +43,9 @@ pub(crate) struct ChangeRow {
 
 pub(crate) fn space_change(row: ChangeRow) -> Result<SpaceChange, StoreError> {
     let state = match (row.is_carry_space, row.takes, row.bytes) {
-        (Some(is_carry_space), Some(takes), Some(bytes)) => Some(HeldAs {
+        (Some(is_carry_space), Some(takes), Some(bytes)) => Some(HostingState {
             read_key: row.read_key.as_deref().map(did).transpose()?,
-            terms: terms(is_carry_space, takes, count(bytes)?),
+            policy: terms(is_carry_space, takes, count(bytes)?),
         }),
         _ => None,
     };

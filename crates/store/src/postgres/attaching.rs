@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
 use super::control::enqueue;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{make, settle};
 use super::passes;
 use crate::codec::{id, to_integer};
@@ -33,7 +33,7 @@ pub(super) async fn attach(
     is_lost: bool,
     locked: &HashSet<ContentId>,
 ) -> Result<(), StoreError> {
-    let Some(asks_by) = subscription.asks_by() else {
+    let Some(asks_by) = subscription.referrer_id() else {
         return Ok(());
     };
     let (space, carry) = match (&subscription.carry, asked) {
@@ -45,8 +45,8 @@ pub(super) async fn attach(
                     .bind(asks_by.digest().as_slice())
                     .fetch_one(connection)
                     .await
-                    .map_err(failed)?;
-            return is_attached.then_some(()).ok_or(StoreError::NotHeld);
+                    .map_err(store_error)?;
+            return is_attached.then_some(()).ok_or(StoreError::NotHosted);
         }
     };
     match carry {
@@ -78,7 +78,10 @@ async fn ask_by_itself(
     space: &NewSpace,
 ) -> Result<(), StoreError> {
     let asking = sqlx::query(ASK_BY_ITSELF).bind(asks_by.digest().as_slice());
-    asking.execute(&mut *connection).await.map_err(failed)?;
+    asking
+        .execute(&mut *connection)
+        .await
+        .map_err(store_error)?;
     passes::ask(connection, asks_by, OWN_PASS, &asked_by_itself(space)).await
 }
 
@@ -94,7 +97,7 @@ async fn attach_carry_space(
         .bind(space.constitution.as_slice())
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -117,7 +120,7 @@ pub(super) async fn asked_by(
         .bind(subscription.to_string())
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     asked.iter().map(|space| id(space)).collect()
 }
 
@@ -151,6 +154,6 @@ pub(super) async fn detach(
         .bind(OWN_PASS)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     settle(connection, shards, asked, locked).await
 }

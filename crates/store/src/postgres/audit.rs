@@ -3,12 +3,14 @@
 use async_trait::async_trait;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use crate::audit::{Columns, log_expiry, page_start, read};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
-use crate::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
+use crate::{
+    AUDIT_RETENTION_SECONDS, AuditEntry, AuditStore, AuditedCall, CallOutcome, StoreError,
+};
 
 /// What another call forgets just now is left to it.
 const BEGIN: &str = "WITH forgotten AS (
@@ -27,16 +29,16 @@ const END: &str = "UPDATE audited_calls SET ended_at = $2, error = $3
     WHERE number = $1 AND ended_at IS NULL";
 
 #[async_trait]
-impl AuditTrail for PostgresStore {
-    async fn begin_call(&self, call: &AuditedCall) -> Result<u64, StoreError> {
+impl AuditStore for PostgresStore {
+    async fn begin_audit_entry(&self, call: &AuditedCall) -> Result<u64, StoreError> {
         self.within(begin(&self.pool, call)).await
     }
 
-    async fn end_call(&self, number: u64, end: &CallEnd) -> Result<(), StoreError> {
+    async fn finish_audit_entry(&self, number: u64, end: &CallOutcome) -> Result<(), StoreError> {
         self.within(note_end(&self.pool, number, end)).await
     }
 
-    async fn audited_calls(
+    async fn audit_entries(
         &self,
         before: Option<u64>,
         limit: usize,
@@ -50,19 +52,19 @@ async fn begin(pool: &Pool, call: &AuditedCall) -> Result<u64, StoreError> {
     let (number, expired): (i64, i64) = sqlx::query_as(BEGIN)
         .bind(to_integer(call.at))
         .bind(&call.call)
-        .bind(&call.about)
+        .bind(&call.subject)
         .bind(&call.detail)
-        .bind(to_integer(AUDIT_SECONDS))
+        .bind(to_integer(AUDIT_RETENTION_SECONDS))
         .bind(FORGOTTEN_AT_ONCE)
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     log_expiry(count(expired)?);
     count(number)
 }
 
-async fn note_end(pool: &Pool, number: u64, end: &CallEnd) -> Result<(), StoreError> {
+async fn note_end(pool: &Pool, number: u64, end: &CallOutcome) -> Result<(), StoreError> {
     let mut connection = pool.get().await?;
     sqlx::query(END)
         .bind(to_integer(number))
@@ -70,7 +72,7 @@ async fn note_end(pool: &Pool, number: u64, end: &CallEnd) -> Result<(), StoreEr
         .bind(&end.error)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     Ok(())
 }
@@ -86,7 +88,7 @@ async fn page(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(read).collect()
 }

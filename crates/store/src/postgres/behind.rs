@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::error::failed;
+use super::error::store_error;
 use super::lease::to_number;
 use super::pool::Pool;
 use crate::codec::{count, to_limit};
-use crate::{Behind, Shard, StoreError};
+use crate::{BackupLag, Shard, StoreError};
 
 /// The first of each of three indexes in each shard, by how long it has waited, and how many files
 /// wait. The limits within have each space's files found by an index.
@@ -50,7 +50,7 @@ pub(super) async fn behind(
     pool: &Pool,
     shards: &[Shard],
     most_files: usize,
-) -> Result<Behind, StoreError> {
+) -> Result<BackupLag, StoreError> {
     let shards: Result<Vec<i32>, StoreError> = shards.iter().copied().map(to_number).collect();
     let mut connection = pool.get().await?;
     // `greatest` passes over what is null: where nothing waits, it is 0.
@@ -59,12 +59,12 @@ pub(super) async fn behind(
         .bind(to_limit(most_files))
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
-    Ok(Behind {
-        to_write: Duration::from_millis(count(to_write)?),
-        to_rewrite: Duration::from_millis(count(to_rewrite)?),
-        to_fetch: Duration::from_secs(count(to_fetch)?),
+    Ok(BackupLag {
+        flush: Duration::from_millis(count(to_write)?),
+        compaction: Duration::from_millis(count(to_rewrite)?),
+        file_fetch: Duration::from_secs(count(to_fetch)?),
         files_to_fetch: count(files)?,
     })
 }

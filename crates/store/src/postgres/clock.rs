@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use crate::clock::{CLAMP, NEWEST_SUBSCRIPTION, SELECT, SWAP};
-use crate::{ClockState, ClockStore, StoreError, Subscriptions};
+use crate::{ClockState, ClockStore, StoreError, SubscriptionStore};
 
 const CLAMP_SCHEDULES: [(&str, i64); 2] = [
     (
@@ -25,12 +25,12 @@ impl ClockStore for PostgresStore {
         self.within(async {
             let mut connection = self.pool.get().await?;
             let stored = sqlx::query_as(SELECT).fetch_optional(&mut *connection);
-            let state = match stored.await.map_err(failed)? {
+            let state = match stored.await.map_err(store_error)? {
                 Some(state) => state,
                 None => {
                     let newest =
                         sqlx::query_scalar(NEWEST_SUBSCRIPTION).fetch_one(&mut *connection);
-                    ClockState::initial(now, newest.await.map_err(failed)?)
+                    ClockState::initial(now, newest.await.map_err(store_error)?)
                 }
             };
             connection.done();
@@ -46,7 +46,7 @@ impl ClockStore for PostgresStore {
                 .columns()
                 .into_iter()
                 .fold(sqlx::query(SWAP), sqlx::query::Query::bind);
-            let swapped = swap.execute(&mut *connection).await.map_err(failed)?;
+            let swapped = swap.execute(&mut *connection).await.map_err(store_error)?;
             connection.done();
             Ok(swapped.rows_affected() == 1)
         })
@@ -58,7 +58,7 @@ impl ClockStore for PostgresStore {
             let mut connection = self.pool.get().await?;
             for (statement, ahead) in CLAMP.into_iter().chain(CLAMP_SCHEDULES) {
                 let clamp = sqlx::query(statement).bind(now.saturating_add(ahead));
-                clamp.execute(&mut *connection).await.map_err(failed)?;
+                clamp.execute(&mut *connection).await.map_err(store_error)?;
             }
             connection.done();
             Ok(())

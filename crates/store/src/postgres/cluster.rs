@@ -11,7 +11,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Postgres, Row};
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{SHARD_LOCKS, begin_fenced, to_number};
 use super::notifications::notify_sql;
 use super::pool::Pool;
@@ -82,8 +82,8 @@ fn acquire_sql() -> String {
             RETURNING l.shard, term, is_new, holder
         ), created AS (
             INSERT INTO leases (shard, holder, term, runs_out)
-            SELECT shard, $1, 1, {expiry} FROM unnest($2) AS asked (shard)
-            WHERE CASE WHEN NOT EXISTS (SELECT FROM leases l WHERE l.shard = asked.shard)
+            SELECT shard, $1, 1, {expiry} FROM unnest($2) AS requested (shard)
+            WHERE CASE WHEN NOT EXISTS (SELECT FROM leases l WHERE l.shard = requested.shard)
                 THEN {try_lock} END
             ON CONFLICT DO NOTHING RETURNING shard, term
         ), acquired AS (
@@ -106,7 +106,7 @@ fn acquire_sql() -> String {
 fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
-            SELECT shard, l.xmax AS locker FROM unnest($1::int[]) AS asked (shard)
+            SELECT shard, l.xmax AS locker FROM unnest($1::int[]) AS requested (shard)
             LEFT JOIN leases l USING (shard) WHERE holder IS NULL OR {REMAINING} <= 0
         )
         SELECT pg_terminate_backend(pid) FROM pg_stat_activity
@@ -123,7 +123,13 @@ fn query_leases(sql: String, leases: &[Lease]) -> Query<'static, Postgres, PgArg
     leases.sort_by_key(|lease| lease.shard);
     let (shards, holders, terms): (Vec<_>, Vec<_>, Vec<_>) = leases
         .iter()
-        .map(|it| (it.shard.0.cast_signed(), it.holder.0, to_integer(it.term)))
+        .map(|lease| {
+            (
+                lease.shard.0.cast_signed(),
+                lease.holder.0,
+                to_integer(lease.term),
+            )
+        })
         .collect();
     sqlx::query(AssertSqlSafe(sql))
         .bind(shards)
@@ -139,7 +145,7 @@ fn notifying(statement: &str) -> String {
 /// Runs `query` and returns whether it changed a row.
 async fn execute(pool: &Pool, query: Query<'_, Postgres, PgArguments>) -> Result<bool, StoreError> {
     let mut connection = pool.get_for_coordination().await?;
-    let result = query.execute(&mut *connection).await.map_err(failed)?;
+    let result = query.execute(&mut *connection).await.map_err(store_error)?;
     connection.done();
     Ok(result.rows_affected() > 0)
 }
@@ -179,9 +185,11 @@ impl ClusterStore for PostgresStore {
                 .try_map(|row| Ok((row.try_get(0)?, row.try_get(1)?)))
                 .fetch_all(&mut *connection)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
             let mut current = leases.to_vec();
-            current.retain(|it| renewed.contains(&(it.shard.0.cast_signed(), to_integer(it.term))));
+            current.retain(|lease| {
+                renewed.contains(&(lease.shard.0.cast_signed(), to_integer(lease.term)))
+            });
             if current.len() < leases.len() {
                 // Distinguishes a rollback from a takeover.
                 check_counters(&mut connection, self.pool.detector()).await?;
@@ -212,7 +220,7 @@ impl ClusterStore for PostgresStore {
                 .bind(to_milliseconds(ttl))
                 .fetch_all(&mut *connection)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
             let mut leases = Vec::new();
             for (shard, term, writes) in rows {
                 let (shard, term) = (Shard(shard.cast_unsigned()), count(term)?);
@@ -221,7 +229,7 @@ impl ClusterStore for PostgresStore {
             }
             if leases.len() < shards.len() {
                 let terminate = sqlx::query(AssertSqlSafe(terminate_blockers_sql())).bind(&shards);
-                let result = terminate.execute(&mut *connection).await.map_err(failed);
+                let result = terminate.execute(&mut *connection).await.map_err(store_error);
                 match result.map(|result| result.rows_affected()) {
                     Ok(0) => {}
                     Ok(sessions) => tracing::warn!(sessions, "terminated Postgres sessions that blocked a takeover"),
@@ -256,7 +264,7 @@ impl ClusterStore for PostgresStore {
         self.within(async {
             let mut connection = self.pool.get_for_coordination().await?;
             let rows = sqlx::query_as(snapshot::query(REMAINING)).fetch_all(&mut *connection);
-            let rows = rows.await.map_err(failed)?;
+            let rows = rows.await.map_err(store_error)?;
             connection.done();
             ClusterSnapshot::from_rows(self.shards, rows)
         })
@@ -275,7 +283,7 @@ impl ClusterStore for PostgresStore {
         self.within(async {
             let mut connection = self.pool.get().await?;
             let query = sqlx::query(AssertSqlSafe(format!("SELECT {}", notify_sql(topic))));
-            query.execute(&mut *connection).await.map_err(failed)?;
+            query.execute(&mut *connection).await.map_err(store_error)?;
             connection.done();
             Ok(())
         })

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use super::segments::insert_segment;
 use crate::codec::{count, id, to_integer, to_limit, to_milliseconds, writer_id};
-use crate::{Lease, Replacement, SegmentKey, Shard, StoreError};
+use crate::{Lease, SegmentKey, SegmentReplacement, Shard, StoreError};
 
 /// Off an index of those that wait.
 const SPACES_TO_COMPACT: &str = "SELECT id FROM spaces
@@ -31,7 +31,7 @@ pub(super) async fn spaces_to_compact(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     ids.iter().map(|bytes| id(bytes)).collect()
 }
@@ -50,7 +50,7 @@ pub(super) async fn dropped_bodies(
     .bind(space.digest().as_slice())
     .fetch_all(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     ids.iter().map(|bytes| id(bytes)).collect()
 }
@@ -67,7 +67,7 @@ pub(super) async fn removed_versions(
     .bind(space.digest().as_slice())
     .fetch_all(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     ids.iter().map(|bytes| id(bytes)).collect()
 }
@@ -76,7 +76,7 @@ pub(super) async fn replace_segments(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
-    replacement: &Replacement,
+    replacement: &SegmentReplacement,
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
     for segment in &replacement.new {
@@ -111,7 +111,7 @@ pub(super) async fn replace_segments(
     .bind(old.iter().map(|key| key.name.clone()).collect::<Vec<_>>())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "WITH done AS MATERIALIZED (
              SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS asked (space, id)
@@ -128,7 +128,7 @@ pub(super) async fn replace_segments(
     .bind(digests(&replacement.dropped))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }
 
@@ -153,7 +153,7 @@ pub(super) async fn keys(
         .bind(space.digest().as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     let key = |(writer, counter, name): (Vec<u8>, i64, String)| {
         Ok(SegmentKey {
@@ -175,7 +175,7 @@ pub(super) async fn mark_compacted(
         .bind(space)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query(
         "UPDATE spaces SET to_compact_since = least(
              (SELECT min(since) FROM dropped_bodies WHERE space = $1),
@@ -185,6 +185,6 @@ pub(super) async fn mark_compacted(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }

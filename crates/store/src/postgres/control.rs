@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use sqlx::{AssertSqlSafe, PgConnection};
 use tokio::sync::RwLock;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{lock, lock_reasons};
 use super::read::digests;
 use super::transaction::Transaction;
@@ -14,7 +14,7 @@ use super::{PostgresStore, deleting, spaces};
 use crate::codec::{to_integer, to_limit};
 use crate::control::sql;
 use crate::{
-    CarriedSpace, ChangeKind, ControlStore, FlushStatus, Holder, NewSpace, PauseState, Scope,
+    ChangeKind, ControlStore, FlushStatus, Holder, HostedSpace, NewSpace, PauseState, Scope,
     SpaceChange, StoreError,
 };
 
@@ -29,7 +29,7 @@ pub(super) async fn enqueue(
 ) -> Result<(), StoreError> {
     if !spaces.is_empty() {
         let query = sqlx::query(ENQUEUE).bind(digests(spaces)).bind(kind as i16);
-        query.execute(connection).await.map_err(failed)?;
+        query.execute(connection).await.map_err(store_error)?;
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ pub(super) async fn tag_detached(
     let query = sqlx::query(TAG_DETACHED)
         .bind(digests(spaces))
         .bind(subscription.to_string());
-    query.execute(connection).await.map_err(failed)?;
+    query.execute(connection).await.map_err(store_error)?;
     Ok(())
 }
 
@@ -62,7 +62,7 @@ impl PostgresStore {
 
 #[async_trait]
 impl ControlStore for PostgresStore {
-    async fn add_space(&self, space: &NewSpace) -> Result<CarriedSpace, StoreError> {
+    async fn add_space(&self, space: &NewSpace) -> Result<HostedSpace, StoreError> {
         self.within(async {
             let mut transaction = self.begin_locked(&space.space).await?;
             let carried = spaces::add(&mut transaction, self.shards, space).await?;
@@ -104,7 +104,7 @@ impl ControlStore for PostgresStore {
             let is_restoring: Option<bool> = query
                 .fetch_optional(&mut *transaction)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
             // A hosted space may have a later read key.
             if is_restoring.is_none() {
                 spaces::add(&mut transaction, self.shards, space).await?;
@@ -117,7 +117,10 @@ impl ControlStore for PostgresStore {
                         .bind(to_integer(now)),
                     sqlx::query(sql::RESET_IN_BUCKET).bind(id),
                 ] {
-                    query.execute(&mut *transaction).await.map_err(failed)?;
+                    query
+                        .execute(&mut *transaction)
+                        .await
+                        .map_err(store_error)?;
                 }
                 enqueue(&mut transaction, &[space.space], ChangeKind::Reset).await?;
             }
@@ -141,7 +144,10 @@ impl ControlStore for PostgresStore {
                 query = query.bind(space.digest().as_slice());
             }
             let mut connection = self.pool.get().await?;
-            let rows = query.fetch_all(&mut *connection).await.map_err(failed)?;
+            let rows = query
+                .fetch_all(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             rows.into_iter().map(sql::space_change).collect()
         })
@@ -152,7 +158,7 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let query = sqlx::query("DELETE FROM outbox WHERE id = ANY ($1)").bind(ids);
             let mut connection = self.pool.get().await?;
-            query.execute(&mut *connection).await.map_err(failed)?;
+            query.execute(&mut *connection).await.map_err(store_error)?;
             connection.done();
             Ok(())
         })
@@ -167,7 +173,10 @@ impl ControlStore for PostgresStore {
                 .bind(account)
                 .bind(subscription);
             let mut connection = self.pool.get().await?;
-            let has_pending = query.fetch_one(&mut *connection).await.map_err(failed)?;
+            let has_pending = query
+                .fetch_one(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             Ok(has_pending)
         })
@@ -178,7 +187,10 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let query = sqlx::query_as(AssertSqlSafe(sql::request_flush("carried")));
             let mut connection = self.pool.get().await?;
-            let rows = query.fetch_all(&mut *connection).await.map_err(failed)?;
+            let rows = query
+                .fetch_all(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             rows.into_iter().map(sql::flush_status).collect()
         })
@@ -189,7 +201,10 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let query = sqlx::query_as(sql::FLUSH_STATUS);
             let mut connection = self.pool.get().await?;
-            let rows = query.fetch_all(&mut *connection).await.map_err(failed)?;
+            let rows = query
+                .fetch_all(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             rows.into_iter().map(sql::flush_status).collect()
         })
@@ -207,7 +222,7 @@ impl ControlStore for PostgresStore {
                 .bind(request.requested)
                 .bind(is_flushed);
             let mut connection = self.pool.get().await?;
-            query.execute(&mut *connection).await.map_err(failed)?;
+            query.execute(&mut *connection).await.map_err(store_error)?;
             connection.done();
             Ok(())
         })
@@ -218,7 +233,10 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let query = sqlx::query_as(sql::PAUSE_STATE);
             let mut connection = self.pool.get().await?;
-            let state = query.fetch_one(&mut *connection).await.map_err(failed)?;
+            let state = query
+                .fetch_one(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             Ok(state)
         })
@@ -229,7 +247,10 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let mut transaction = Transaction::begin(&self.pool, "").await?;
             let query = sqlx::query_scalar(sql::SET_PAUSED).bind(is_paused);
-            let version = query.fetch_one(&mut *transaction).await.map_err(failed)?;
+            let version = query
+                .fetch_one(&mut *transaction)
+                .await
+                .map_err(store_error)?;
             transaction.commit().await?;
             Ok(version)
         })
@@ -242,7 +263,7 @@ impl ControlStore for PostgresStore {
                 .bind(worker.0.as_slice())
                 .bind(version);
             let mut connection = self.pool.get().await?;
-            query.execute(&mut *connection).await.map_err(failed)?;
+            query.execute(&mut *connection).await.map_err(store_error)?;
             connection.done();
             Ok(())
         })
@@ -253,7 +274,10 @@ impl ControlStore for PostgresStore {
         self.within(async {
             let query = sqlx::query_scalar(sql::WORKERS_BEHIND).bind(version);
             let mut connection = self.pool.get().await?;
-            let rows = query.fetch_all(&mut *connection).await.map_err(failed)?;
+            let rows = query
+                .fetch_all(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             rows.into_iter().map(sql::worker_id).collect()
         })

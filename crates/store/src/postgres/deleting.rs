@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use minca_record::content_id::ContentId;
 use sqlx::AssertSqlSafe;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin_for_space;
 use super::pool::Pool;
@@ -62,7 +62,7 @@ pub(super) async fn mark(
     .bind(space.digest().as_slice())
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(begun.rows_affected() == 1)
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn delete_some(
             .bind(left)
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         left -= i64::try_from(deleted.rows_affected()).unwrap_or(AT_ONCE);
         if left <= 0 {
             break;
@@ -123,7 +123,7 @@ pub(super) async fn end_deleting(
     .bind(space.digest().as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     // Whoever asked for it meanwhile has it held now, with nothing in it.
     settle(&mut transaction, shards, &[*space], &HashSet::new()).await?;
     transaction.commit().await

@@ -9,8 +9,8 @@ use sqlx::Error;
 
 use super::OpenError;
 use crate::StoreError;
-use crate::batch::HELD_ALREADY;
-use crate::failure::of_driver;
+use crate::batch::ALREADY_STORED;
+use crate::failure::driver_error;
 
 pub(super) const READ_ONLY: &str = "Postgres is a standby or read-only; connect to the primary, or \
     turn off `default_transaction_read_only`";
@@ -81,12 +81,12 @@ const STATES: &[(&str, &str, Kind, &str)] = &[
 ];
 
 /// Translates the failure of a statement.
-pub(super) fn failed(error: Error) -> StoreError {
+pub(super) fn store_error(error: Error) -> StoreError {
     match diagnose(&error) {
         Some((Transient | Configuration, text)) => StoreError::Unavailable(text),
         Some((Operation, text)) => StoreError::Aborted(text),
         Some((Data, text)) => StoreError::Corrupt(text),
-        None => of_driver(&error),
+        None => driver_error(&error),
     }
 }
 
@@ -102,15 +102,15 @@ pub(super) fn connect_failed(error: Error) -> OpenError {
     match diagnose(&error) {
         Some((Transient | Operation, text)) => OpenError::NotReady(text),
         Some((Configuration | Data, text)) => OpenError::Rejected(text),
-        None => of_driver(&error).into(),
+        None => driver_error(&error).into(),
     }
 }
 
 /// Why Postgres rejected the rows of a batch, or `None` if the rows were not at fault.
-pub(super) fn of_the_data(error: &Error) -> Option<&'static str> {
+pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     let error = error.as_database_error()?;
     match error.code()?.get(..2)? {
-        _ if error.is_unique_violation() => Some(HELD_ALREADY),
+        _ if error.is_unique_violation() => Some(ALREADY_STORED),
         // Data exception, constraint violation, size limit.
         "22" | "23" | "54" => Some(VALUE_REFUSED),
         _ => None,

@@ -1,6 +1,6 @@
 //! Facts about the host itself.
 
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use super::transaction::Transaction;
 use crate::StoreError;
@@ -12,7 +12,7 @@ pub(super) async fn host_fact(pool: &Pool, name: &str) -> Result<Option<String>,
         .bind(name)
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     Ok(value)
 }
@@ -33,7 +33,7 @@ pub(super) async fn keep_host_fact(
     .bind(value)
     .fetch_one(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     Ok(kept)
 }
@@ -47,7 +47,7 @@ pub(super) async fn note_terms(pool: &Pool, is_free: bool, now: u64) -> Result<u
         .bind(FREE)
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     Ok(charges_since(noted.as_deref()))
 }

@@ -3,14 +3,14 @@
 use minca_record::content_id::ContentId;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{lock, settle};
 use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
-use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
+use crate::{HostingState, Lease, Shard, SpaceReferences, StoreError};
 
 /// Of each space that is held, as [`HeldRow`] has it.
 const HELD_AS: &str = "SELECT id, read_key, is_carry_space, takes, bytes
@@ -19,13 +19,13 @@ const HELD_AS: &str = "SELECT id, read_key, is_carry_space, takes, bytes
 pub(super) async fn held_as(
     pool: &Pool,
     spaces: &[ContentId],
-) -> Result<Vec<Option<HeldAs>>, StoreError> {
+) -> Result<Vec<Option<HostingState>>, StoreError> {
     let mut connection = pool.get().await?;
     let rows: Vec<HeldRow> = sqlx::query_as(HELD_AS)
         .bind(digests(spaces))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     reasons::held_as(spaces, rows)
 }
@@ -33,7 +33,7 @@ pub(super) async fn held_as(
 pub(super) async fn has_unexplained(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;
     let any = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unexplained)");
-    let any = any.fetch_one(&mut *connection).await.map_err(failed)?;
+    let any = any.fetch_one(&mut *connection).await.map_err(store_error)?;
     connection.done();
     Ok(any)
 }
@@ -55,13 +55,16 @@ const WHY_HELD: &str = "SELECT NULL::text AS subscription, false AS is_carry_spa
     FROM passes p JOIN subscriptions s ON s.carry = p.carry
     WHERE p.space = $1";
 
-pub(super) async fn why(pool: &Pool, space: &ContentId) -> Result<Option<WhyHeld>, StoreError> {
+pub(super) async fn why(
+    pool: &Pool,
+    space: &ContentId,
+) -> Result<Option<SpaceReferences>, StoreError> {
     let mut connection = pool.get().await?;
     let rows: Vec<WhyRow> = sqlx::query_as(WHY_HELD)
         .bind(space.digest().as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     why_held(space, rows)
 }
@@ -83,7 +86,7 @@ pub(super) async fn given_up(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.iter().map(|space| id(space)).collect()
 }
@@ -104,7 +107,7 @@ pub(super) async fn begin_deleting(
     .bind(to_integer(now))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await?;
     Ok(begun.rows_affected() == 1)
 }
@@ -121,7 +124,7 @@ const IS_RESTORED: &str =
 pub(super) async fn is_restored(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;
     let is_restored = sqlx::query_scalar(IS_RESTORED).fetch_one(&mut *connection);
-    let is_restored = is_restored.await.map_err(failed)?;
+    let is_restored = is_restored.await.map_err(store_error)?;
     connection.done();
     Ok(is_restored)
 }
@@ -129,7 +132,7 @@ pub(super) async fn is_restored(pool: &Pool) -> Result<bool, StoreError> {
 pub(super) async fn knows_all(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;
     let knows_all = sqlx::query_scalar(KNOWS_ALL).fetch_one(&mut *connection);
-    let knows_all = knows_all.await.map_err(failed)?;
+    let knows_all = knows_all.await.map_err(store_error)?;
     connection.done();
     Ok(knows_all)
 }
@@ -151,7 +154,7 @@ pub(super) async fn give_up_unexplained(
         .bind(to_limit(limit))
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let found = found.iter().map(|space| id(space));
     let found: Vec<ContentId> = found.collect::<Result<_, _>>()?;
     let locked = lock(&mut transaction, &found).await?;
@@ -163,7 +166,7 @@ pub(super) async fn give_up_unexplained(
     .bind(to_integer(delete_at))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     settle(&mut transaction, store.shards, &found, &locked).await?;
     transaction.commit().await?;
     Ok(given_up.rows_affected())

@@ -12,7 +12,7 @@ use sqlx::PgConnection;
 
 use super::commit::column;
 use super::control::enqueue;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::to_number;
 use super::read::digests;
 use super::shard_of;
@@ -48,7 +48,7 @@ pub(super) async fn lock_carry_spaces(
         .bind(numbers)
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn lock(
         .bind(digests(spaces))
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     locked.iter().map(|space| id(space)).collect()
 }
 
@@ -150,7 +150,7 @@ pub(super) async fn make(
         .bind(are_lost)
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -173,7 +173,7 @@ pub(super) async fn settle(
         .bind(digests(spaces))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let changed = found.iter().map(|it| (it, it.holding()));
     let changed: Vec<(&HeldFor, Holding)> = changed.filter(|(it, now)| *now != it.before).collect();
     if changed.is_empty() {
@@ -195,6 +195,6 @@ pub(super) async fn settle(
         .bind(column(&changed, |(it, now)| now.is_news_after(&it.before)))
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }

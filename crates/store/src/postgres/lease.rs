@@ -10,7 +10,7 @@ use minca_record::content_id::ContentId;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::lock_reasons;
 use super::pool::Pool;
 use super::recovery::check_counters;
@@ -104,7 +104,7 @@ async fn fence<'pool>(
         .bind(pool.detector().writes(lease.shard))
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if rows.is_empty() {
         // Distinguishes a rollback from a takeover.
         check_counters(&mut transaction, pool.detector()).await?;
@@ -121,22 +121,22 @@ async fn fence<'pool>(
 }
 
 fn locked_space(row: &PgRow) -> Result<Option<(ContentId, LockedSpace)>, StoreError> {
-    let Some(space) = row.try_get(0).map_err(failed)? else {
+    let Some(space) = row.try_get(0).map_err(store_error)? else {
         return Ok(None);
     };
-    let shard: i32 = row.try_get(2).map_err(failed)?;
+    let shard: i32 = row.try_get(2).map_err(store_error)?;
     let locked = LockedSpace {
         space,
         shard: u32::try_from(shard).map_err(|_| corrupt("a shard number is negative"))?,
-        carried: row.try_get(3).map_err(failed)?,
-        last_version: row.try_get(4).map_err(failed)?,
-        last_collection: row.try_get(5).map_err(failed)?,
-        last_account: row.try_get(6).map_err(failed)?,
-        last_note: row.try_get(7).map_err(failed)?,
-        file_names: row.try_get(8).map_err(failed)?,
-        is_carry_space: row.try_get(9).map_err(failed)?,
+        carried: row.try_get(3).map_err(store_error)?,
+        last_version: row.try_get(4).map_err(store_error)?,
+        last_collection: row.try_get(5).map_err(store_error)?,
+        last_account: row.try_get(6).map_err(store_error)?,
+        last_note: row.try_get(7).map_err(store_error)?,
+        file_names: row.try_get(8).map_err(store_error)?,
+        is_carry_space: row.try_get(9).map_err(store_error)?,
     };
-    Ok(Some((id(row.try_get(1).map_err(failed)?)?, locked)))
+    Ok(Some((id(row.try_get(1).map_err(store_error)?)?, locked)))
 }
 
 /// As [`begin_fenced`], for writing one space; with the space's number.
@@ -147,7 +147,7 @@ pub(super) async fn begin_for_space<'pool>(
 ) -> Result<(Transaction<'pool>, i64), StoreError> {
     let (transaction, locked) = begin_fenced(pool, lease, std::slice::from_ref(space)).await?;
     let refused = match locked.get(space) {
-        None => StoreError::NotHeld,
+        None => StoreError::NotHosted,
         Some(found) if found.shard != lease.shard.0 => StoreError::Fenced,
         Some(found) => return Ok((transaction, found.space)),
     };

@@ -4,12 +4,12 @@ use minca_record::content_id::ContentId;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::spaces::carried_space;
 use crate::codec::{to_integer, to_limit};
-use crate::{Lease, Shard, StoreError, UnlistedSpace};
+use crate::{Lease, PendingMetadata, Shard, StoreError};
 
 macro_rules! select_rows {
     ($filter:literal) => {
@@ -32,14 +32,14 @@ pub(super) async fn spaces_to_list(
     pool: &Pool,
     shard: Shard,
     limit: usize,
-) -> Result<Vec<UnlistedSpace>, StoreError> {
+) -> Result<Vec<PendingMetadata>, StoreError> {
     let mut connection = pool.get().await?;
     let rows = sqlx::query(SPACES_TO_LIST)
         .bind(to_number(shard)?)
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.iter().map(unlisted_space).collect()
 }
@@ -47,21 +47,21 @@ pub(super) async fn spaces_to_list(
 pub(super) async fn unlisted(
     pool: &Pool,
     space: &ContentId,
-) -> Result<Option<UnlistedSpace>, StoreError> {
+) -> Result<Option<PendingMetadata>, StoreError> {
     let mut connection = pool.get().await?;
     let row = sqlx::query(select_rows!("WHERE s.id = $1 AND s.listed <> s.revision"))
         .bind(space.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     row.as_ref().map(unlisted_space).transpose()
 }
 
-fn unlisted_space(row: &PgRow) -> Result<UnlistedSpace, StoreError> {
-    Ok(UnlistedSpace {
+fn unlisted_space(row: &PgRow) -> Result<PendingMetadata, StoreError> {
+    Ok(PendingMetadata {
         row: carried_space(row)?,
-        is_held: row.try_get(8).map_err(failed)?,
+        is_referenced: row.try_get(8).map_err(store_error)?,
     })
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn mark_listed(
         .bind(to_integer(revision))
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
         connection.done();
     }
     let (mut transaction, space) = begun?;
@@ -95,6 +95,6 @@ pub(super) async fn mark_listed(
         .bind(to_integer(revision))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     transaction.commit().await
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use hosting::policy::Policy;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::lock_reasons;
 use super::lease::begin_fenced_for_reasons;
 use super::transaction::Transaction;
@@ -45,7 +45,10 @@ impl MaintenanceStore for PostgresStore {
                 Some(now) => sqlx::query_scalar(RECORD_BACKLOG).bind(to_integer(now)),
                 None => sqlx::query_scalar(CLEAR_BACKLOG),
             };
-            let mut since = query.fetch_all(&mut *transaction).await.map_err(failed)?;
+            let mut since = query
+                .fetch_all(&mut *transaction)
+                .await
+                .map_err(store_error)?;
             transaction.commit().await?;
             since.pop().map(count).transpose()
         })
@@ -60,7 +63,10 @@ impl MaintenanceStore for PostgresStore {
             .bind(grace_from);
         self.within(async {
             let mut connection = self.pool.get().await?;
-            let row = query.fetch_one(&mut *connection).await.map_err(failed)?;
+            let row = query
+                .fetch_one(&mut *connection)
+                .await
+                .map_err(store_error)?;
             connection.done();
             Totals::from_row(row)
         })

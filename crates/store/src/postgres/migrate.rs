@@ -4,15 +4,15 @@ use sqlx::migrate::{MigrateError, Migrator};
 use sqlx::{Connection, PgConnection};
 
 use super::connect::Session;
-use super::error::failed;
+use super::error::store_error;
 use super::{OpenError, PostgresOptions};
 use crate::failure::corrupt;
 use crate::{StoreError, schema};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/postgres");
 
-/// Into how many shards a database is divided where nothing else is said: more than there
-/// will be hosts, so that they can be dealt out evenly.
+/// The default number of shards. It exceeds the expected number of workers, so that shards can be
+/// spread evenly.
 pub const DEFAULT_SHARDS: u32 = 64;
 
 /// Makes backends, including autovacuum, write back dirty pages early. Otherwise the next fsync
@@ -29,11 +29,11 @@ END $$";
 /// The result of [`migrate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Migrated {
-    /// The last migration the database had been through; 0 for an empty one.
+    /// The schema version before the run; 0 for an empty database.
     pub from: i64,
-    /// The last one it has been through now.
+    /// The schema version after the run.
     pub to: i64,
-    /// Into how many shards the database is divided.
+    /// The number of shards.
     pub shards: u32,
 }
 
@@ -48,34 +48,34 @@ pub async fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
 ) -> Result<Migrated, OpenError> {
-    // Its own connection, without the timeouts: a migration takes as long as it takes.
+    // Without the timeouts, because a migration may be slow.
     let session = Session {
         settings: Vec::new(),
         ..options.session()
     };
     let mut connection = options.connector.connect(session).await?;
-    let from = found(&mut connection).await?;
+    let from = database_version(&mut connection).await?;
     if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
         return Err(OpenError::InUse);
     }
     schema::tolerant(&MIGRATIONS)
         .run(&mut connection)
         .await
-        .map_err(migrating)?;
+        .map_err(migration_error)?;
     let to = check_schema(&mut connection).await?;
     sqlx::raw_sql(EARLY_WRITEBACK)
         .execute(&mut connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query("INSERT INTO deployment (shards) VALUES ($1) ON CONFLICT DO NOTHING")
         .bind(i32::try_from(shards.unwrap_or(DEFAULT_SHARDS)).unwrap_or(i32::MAX))
         .execute(&mut connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let found = read_shards(&mut connection).await?;
-    connection.close().await.map_err(failed)?;
+    connection.close().await.map_err(store_error)?;
     match shards {
-        Some(asked) if asked != found => Err(OpenError::Shards { asked, found }),
+        Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
         _ => Ok(Migrated {
             from,
             to,
@@ -86,8 +86,15 @@ pub async fn migrate(
 
 /// Whether a migration after `from` declares no compatibility with older programs.
 fn has_breaking_migration(from: i64) -> bool {
-    let mut pending = MIGRATIONS.iter().filter(|it| it.version > from);
-    pending.any(|it| !it.sql.as_str().contains("INSERT INTO schema_compatibility"))
+    let mut pending = MIGRATIONS
+        .iter()
+        .filter(|migration| migration.version > from);
+    pending.any(|migration| {
+        !migration
+            .sql
+            .as_str()
+            .contains("INSERT INTO schema_compatibility")
+    })
 }
 
 async fn has_live_leases(connection: &mut PgConnection) -> Result<bool, StoreError> {
@@ -96,20 +103,20 @@ async fn has_live_leases(connection: &mut PgConnection) -> Result<bool, StoreErr
     )
     .fetch_one(connection)
     .await
-    .map_err(failed)
+    .map_err(store_error)
 }
 
 /// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared
 /// compatible with this program.
 pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<i64, StoreError> {
-    let (found, known) = (found(&mut *connection).await?, known());
+    let (found, known) = (database_version(&mut *connection).await?, program_version());
     let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
     if found < known
         || (found > known
             && !is_compatible
                 .fetch_one(&mut *connection)
                 .await
-                .map_err(failed)?)
+                .map_err(store_error)?)
     {
         return Err(StoreError::UnknownSchema { found, known });
     }
@@ -117,48 +124,48 @@ pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<i64, S
         sqlx::query_as("SELECT version, success, checksum FROM _sqlx_migrations ORDER BY version")
             .fetch_all(connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     for (version, success, checksum) in applied {
         if !success {
-            return Err(migrating(MigrateError::Dirty(version)));
+            return Err(migration_error(MigrateError::Dirty(version)));
         }
-        let ours = MIGRATIONS.iter().find(|ours| ours.version == version);
-        if version <= known && ours.is_none_or(|ours| *ours.checksum != *checksum) {
-            return Err(migrating(MigrateError::VersionMismatch(version)));
+        let embedded = MIGRATIONS
+            .iter()
+            .find(|embedded| embedded.version == version);
+        if version <= known && embedded.is_none_or(|ours| *ours.checksum != *checksum) {
+            return Err(migration_error(MigrateError::VersionMismatch(version)));
         }
     }
     Ok(found)
 }
 
-/// Into how many shards the database is divided.
 pub(super) async fn read_shards(connection: &mut PgConnection) -> Result<u32, StoreError> {
     let shards: i32 = sqlx::query_scalar("SELECT shards FROM deployment")
         .fetch_one(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     u32::try_from(shards).map_err(|_| corrupt("the shard count is negative"))
 }
 
-/// The last migration of this program.
-fn known() -> i64 {
+fn program_version() -> i64 {
     schema::latest(&MIGRATIONS)
 }
 
-/// The last migration the database has been through.
-async fn found(connection: &mut PgConnection) -> Result<i64, StoreError> {
+/// The last migration applied to the database.
+async fn database_version(connection: &mut PgConnection) -> Result<i64, StoreError> {
     let migrated: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if !migrated {
         return Ok(0);
     }
     sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM _sqlx_migrations")
         .fetch_one(connection)
         .await
-        .map_err(failed)
+        .map_err(store_error)
 }
 
-fn migrating(error: MigrateError) -> StoreError {
-    schema::error(error, failed)
+fn migration_error(error: MigrateError) -> StoreError {
+    schema::error(error, store_error)
 }

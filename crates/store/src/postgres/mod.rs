@@ -50,9 +50,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use engine::rows::{FileToFetch, FilesToFetch, Found, OpenedSpace, StoredVersion, Wanted};
+use engine::rows::{OpenedSpace, PendingFile, PendingFiles, RowQuery, RowSet, StoredVersion};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
@@ -61,9 +61,9 @@ use tokio::time::timeout;
 use crate::failure::unavailable;
 use crate::lease::fenced_unless;
 use crate::{
-    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store, StoreError,
-    StoreWriter, Tally, UnlistedSpace,
+    BackedUpSpace, BackupLag, BatchError, DroppedFile, FileUpload, FlushBacklog, HostedSpace,
+    Lease, NewSpace, PendingMetadata, ReadPolicy, SegmentKey, SegmentReplacement, SegmentRow,
+    Shard, SpaceBatch, SpaceCounters, Store, StoreError, StoreWriter, StoredFile,
 };
 
 pub use connect::has_password;
@@ -125,33 +125,33 @@ impl Store for PostgresStore {
         fenced_unless(self.within(cluster::release(&self.pool, &[*lease])).await?)
     }
 
-    async fn carry(&self, lease: &Lease, space: &NewSpace) -> Result<CarriedSpace, StoreError> {
+    async fn host_space(&self, lease: &Lease, space: &NewSpace) -> Result<HostedSpace, StoreError> {
         self.within(spaces::carry(&self.pool, self.shards, lease, space))
             .await
     }
 
-    async fn stop_carrying(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
+    async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
         self.within(spaces::stop_carrying(&self.pool, self.shards, lease, space))
             .await
     }
 
-    async fn carried(
+    async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> Result<Vec<CarriedSpace>, StoreError> {
+    ) -> Result<Vec<HostedSpace>, StoreError> {
         self.within(spaces::carried(&self.pool, after, limit)).await
     }
 
-    async fn door(&self, space: &ContentId) -> Result<Option<Door>, StoreError> {
+    async fn read_policy(&self, space: &ContentId) -> Result<Option<ReadPolicy>, StoreError> {
         self.within(spaces::door(&self.pool, space)).await
     }
 
-    async fn open(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError> {
+    async fn open_space(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError> {
         self.within(read::open(&self.pool, space)).await
     }
 
-    async fn read(&self, space: &ContentId, wanted: &Wanted) -> Result<Found, StoreError> {
+    async fn read(&self, space: &ContentId, wanted: &RowQuery) -> Result<RowSet, StoreError> {
         self.within(read::read(&self.pool, space, wanted)).await
     }
 
@@ -195,10 +195,10 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn carry_lost(
+    async fn schedule_restores(
         &self,
         lease: &Lease,
-        spaces: &[LostSpace],
+        spaces: &[BackedUpSpace],
         also_held: bool,
     ) -> Result<u64, StoreError> {
         self.within(restoring::carry_lost(
@@ -220,7 +220,7 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn note_dropped_bodies(
+    async fn record_dropped_bodies(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -235,20 +235,23 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn spaces_to_list(
+    async fn pending_metadata_backups(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> Result<Vec<UnlistedSpace>, StoreError> {
+    ) -> Result<Vec<PendingMetadata>, StoreError> {
         self.within(listing::spaces_to_list(&self.pool, shard, limit))
             .await
     }
 
-    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError> {
+    async fn pending_metadata_backup(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<PendingMetadata>, StoreError> {
         self.within(listing::unlisted(&self.pool, space)).await
     }
 
-    async fn mark_listed(
+    async fn mark_metadata_backed_up(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -258,7 +261,7 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn spaces_to_segment(
+    async fn spaces_to_flush(
         &self,
         shard: Shard,
         limit: usize,
@@ -267,12 +270,16 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn behind(&self, shards: &[Shard], most_files: usize) -> Result<Behind, StoreError> {
+    async fn backup_lag(
+        &self,
+        shards: &[Shard],
+        most_files: usize,
+    ) -> Result<BackupLag, StoreError> {
         self.within(behind::behind(&self.pool, shards, most_files))
             .await
     }
 
-    async fn unsegmented(
+    async fn unflushed_versions(
         &self,
         space: &ContentId,
         max_bytes: usize,
@@ -281,7 +288,7 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+    async fn flush_backlog(&self, space: &ContentId) -> Result<Option<FlushBacklog>, StoreError> {
         self.within(segments::backlog(&self.pool, space)).await
     }
 
@@ -317,7 +324,11 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn none_to_segment(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
+    async fn refresh_flush_state(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> Result<(), StoreError> {
         self.within(segments::note_what_waits(&self.pool, lease, space))
             .await
     }
@@ -356,7 +367,7 @@ impl Store for PostgresStore {
         &self,
         lease: &Lease,
         space: &ContentId,
-        replacement: &Replacement,
+        replacement: &SegmentReplacement,
     ) -> Result<(), StoreError> {
         let step = compacting::replace_segments(&self.pool, lease, space, replacement);
         self.within(step).await
@@ -386,12 +397,12 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn delete_some(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
+    async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
         self.within(deleting::delete_some(&self.pool, lease, space))
             .await
     }
 
-    async fn end_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
+    async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
         self.within(deleting::end_deleting(
             &self.pool,
             self.shards,
@@ -404,14 +415,14 @@ impl Store for PostgresStore {
     async fn files_to_fetch(
         &self,
         space: &ContentId,
-        after: Option<&FileToFetch>,
+        after: Option<&PendingFile>,
         limit: usize,
-    ) -> Result<FilesToFetch, StoreError> {
+    ) -> Result<PendingFiles, StoreError> {
         self.within(files::to_fetch(&self.pool, space, after, limit))
             .await
     }
 
-    async fn withheld(
+    async fn withheld_versions(
         &self,
         space: &ContentId,
         after: Option<&ContentId>,
@@ -424,16 +435,16 @@ impl Store for PostgresStore {
     async fn file_upload(
         &self,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
     ) -> Result<Option<FileUpload>, StoreError> {
         self.within(files::upload(&self.pool, space, file)).await
     }
 
-    async fn begin_file(
+    async fn begin_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
         upload: Option<&str>,
     ) -> Result<bool, StoreError> {
@@ -441,11 +452,11 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn note_file_part(
+    async fn record_file_part(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         upload: &str,
         index: u32,
         tag: &str,
@@ -461,36 +472,36 @@ impl Store for PostgresStore {
         .await
     }
 
-    async fn keep_file(
+    async fn finish_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
     ) -> Result<bool, StoreError> {
         self.within(files::keep(&self.pool, lease, space, file, writer))
             .await
     }
 
-    async fn kept_file(
+    async fn stored_file(
         &self,
         space: &ContentId,
         id: &FileId,
-    ) -> Result<Option<KeptFile>, StoreError> {
+    ) -> Result<Option<StoredFile>, StoreError> {
         self.within(files::kept(&self.pool, space, id)).await
     }
 
-    async fn kept_files(
+    async fn stored_files(
         &self,
         space: &ContentId,
         after: Option<FileId>,
         limit: usize,
-    ) -> Result<Vec<KeptFile>, StoreError> {
+    ) -> Result<Vec<StoredFile>, StoreError> {
         self.within(files::kept_files(&self.pool, space, after, limit))
             .await
     }
 
-    async fn lose_file(
+    async fn mark_file_lost(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -520,17 +531,17 @@ impl Store for PostgresStore {
         self.within(step).await
     }
 
-    async fn end_deleting_files(
+    async fn finish_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
-        files: &[NamedFile],
+        files: &[FileRef],
     ) -> Result<(), StoreError> {
         self.within(files::end_deleting(&self.pool, lease, space, files))
             .await
     }
 
-    async fn bytes_taken(&self, space: &ContentId) -> Result<u64, StoreError> {
+    async fn bytes_used(&self, space: &ContentId) -> Result<u64, StoreError> {
         self.within(read::bytes_taken(&self.pool, space)).await
     }
 
@@ -539,11 +550,11 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn tally(&self, space: &ContentId) -> Result<Option<Tally>, StoreError> {
+    async fn space_counters(&self, space: &ContentId) -> Result<Option<SpaceCounters>, StoreError> {
         self.within(proving::tally(&self.pool, space)).await
     }
 
-    async fn segment_again(
+    async fn requeue_for_flush(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -553,12 +564,12 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn set_aside(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
+    async fn quarantine(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
         self.within(proving::set_aside(&self.pool, self.shards, lease, space))
             .await
     }
 
-    async fn spaces_to_prove(
+    async fn spaces_to_scrub(
         &self,
         shard: Shard,
         limit: usize,
@@ -567,7 +578,7 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn mark_proven(
+    async fn mark_scrubbed(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -577,11 +588,11 @@ impl Store for PostgresStore {
             .await
     }
 
-    async fn host_fact(&self, name: &str) -> Result<Option<String>, StoreError> {
+    async fn host_property(&self, name: &str) -> Result<Option<String>, StoreError> {
         self.within(facts::host_fact(&self.pool, name)).await
     }
 
-    async fn keep_host_fact(&self, name: &str, value: &str) -> Result<String, StoreError> {
+    async fn init_host_property(&self, name: &str, value: &str) -> Result<String, StoreError> {
         self.within(facts::keep_host_fact(&self.pool, name, value))
             .await
     }

@@ -7,8 +7,8 @@ use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
-use super::commit::{column, write_within};
-use super::error::failed;
+use super::commit::{column, write_in_transaction};
+use super::error::store_error;
 use super::lease::{begin_fenced, to_number};
 use super::pool::Pool;
 use crate::codec::{id, sum_columns, sums, to_integer, to_limit};
@@ -35,7 +35,7 @@ pub(super) async fn spaces_to_narrow(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.iter().map(|space| id(space)).collect()
 }
@@ -75,7 +75,7 @@ pub(super) async fn narrow(
         .bind(to_integer(now))
         .fetch_optional(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let (Some(run), Some(number)) = (run, number) else {
         transaction.roll_back().await?;
         return Ok(true);
@@ -91,11 +91,14 @@ pub(super) async fn narrow(
     let space = *space;
     // As any commit does, with the files that they name.
     let dropping = SpaceBatch { space, batch };
-    write_within(&mut transaction, lease, &mut locked, dropping).await?;
+    write_in_transaction(&mut transaction, lease, &mut locked, dropping).await?;
     remove(&mut transaction, number, &versions).await?;
     // Dropping the bodies changed the shallow sums.
     let run = sqlx::query_as(FIRST_RUN).bind(number).bind(to_integer(now));
-    let run = run.fetch_one(&mut *transaction).await.map_err(failed)?;
+    let run = run
+        .fetch_one(&mut *transaction)
+        .await
+        .map_err(store_error)?;
     let is_last = take_off(&mut transaction, number, &run).await?;
     if is_last {
         forget_unused(&mut transaction, number).await?;
@@ -131,7 +134,7 @@ async fn versions_of(
         .bind(run.collection)
         .bind(run.run_items)
         .fetch_all(connection);
-    found.await.map_err(failed)
+    found.await.map_err(store_error)
 }
 
 /// What names versions, and the versions. Of a record whose current version goes nothing is left.
@@ -167,7 +170,7 @@ async fn remove(
         .bind(column(versions, |version| version.key.as_str()))
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query(
         "UPDATE spaces SET bytes = bytes - $2, versions = versions - $3,
              to_compact_since = coalesce(to_compact_since, clock_timestamp()),
@@ -180,7 +183,7 @@ async fn remove(
     .bind(to_limit(versions.len()))
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -200,7 +203,7 @@ async fn take_off(
         .bind(run.first.as_slice())
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query(
         "UPDATE collections SET items = $3, sum = $4, shallow = $5
          WHERE space = $1 AND collection = $2",
@@ -212,13 +215,13 @@ async fn take_off(
     .bind(shallow)
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query("DELETE FROM collections WHERE space = $1 AND collection = $2 AND items = 0")
         .bind(space)
         .bind(run.collection)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let is_last = sqlx::query_scalar(
         "SELECT (
              SELECT true FROM collections c
@@ -226,7 +229,7 @@ async fn take_off(
          ) IS NULL",
     );
     let is_last = is_last.bind(space).fetch_one(connection);
-    is_last.await.map_err(failed)
+    is_last.await.map_err(store_error)
 }
 
 /// Forgets accounts and notes that no version names any more. Takes a look at all that are left.
@@ -240,7 +243,10 @@ async fn forget_unused(connection: &mut PgConnection, space: i64) -> Result<(), 
          )",
     ] {
         let forgetting = sqlx::query(statement).bind(space);
-        forgetting.execute(&mut *connection).await.map_err(failed)?;
+        forgetting
+            .execute(&mut *connection)
+            .await
+            .map_err(store_error)?;
     }
     Ok(())
 }

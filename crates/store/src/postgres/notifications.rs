@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::connect::Session;
-use super::error::{NO_ANSWER, READ_ONLY, failed};
+use super::error::{NO_ANSWER, READ_ONLY, store_error};
 use super::{OpenError, PostgresOptions};
 use crate::cluster::notifications::Notifier;
 use crate::failure::unavailable;
@@ -93,7 +93,7 @@ async fn connect(options: &PostgresOptions, keepalive: Duration) -> Result<PgLis
         ..options.session()
     };
     let mut connection: PgListener = options.connector.connect_as(session).await?;
-    within(keepalive, connection.listen(CHANNEL)).await?;
+    with_timeout(keepalive, connection.listen(CHANNEL)).await?;
     Ok(connection)
 }
 
@@ -105,22 +105,24 @@ async fn forward(
 ) -> Result<Infallible, StoreError> {
     loop {
         while let Ok(received) = timeout(keepalive, connection.try_recv()).await {
-            let received = received.map_err(failed)?;
+            let received = received.map_err(store_error)?;
             let notification = received.ok_or_else(|| unavailable("the connection was closed"))?;
             notifier.wake_if(|topic| topic.name() == notification.payload());
         }
         // A half-open connection and a demoted primary are both silent.
         let read_only = sqlx::query_scalar("SELECT current_setting('transaction_read_only')::bool");
-        if within(keepalive, read_only.fetch_one(&mut connection)).await? {
+        if with_timeout(keepalive, read_only.fetch_one(&mut connection)).await? {
             return Err(unavailable(READ_ONLY));
         }
     }
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     query: impl Future<Output = sqlx::Result<T>>,
 ) -> Result<T, StoreError> {
     let result = timeout(limit, query).await;
-    result.map_err(|_| unavailable(NO_ANSWER))?.map_err(failed)
+    result
+        .map_err(|_| unavailable(NO_ANSWER))?
+        .map_err(store_error)
 }

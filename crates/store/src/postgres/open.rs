@@ -1,18 +1,18 @@
-//! Opening a deployment's database: the connections, their settings, the schema.
+//! Opens the store: connects, and checks the durability settings and the schema.
 
 use sqlx::postgres::PgRow;
 use sqlx::{Connection, Executor, PgConnection, Row};
 
 use tokio::time::timeout;
 
-use super::error::{NO_ANSWER, connect_failed, failed};
+use super::error::{NO_ANSWER, connect_failed, store_error};
 use super::migrate::{check_schema, read_shards};
 use super::notifications::Notifications;
 use super::pool::Pool;
 use super::{PostgresOptions, PostgresStore};
 use crate::StoreError;
 
-/// Why a deployment's Postgres could not be used.
+/// The failure to open or migrate a Postgres database.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The connection string is malformed.
@@ -38,17 +38,17 @@ pub enum OpenError {
     /// The server was reached, but TLS, the login or the session setup failed.
     #[error("{0}")]
     Rejected(String),
-    /// Postgres runs with less than what is acknowledged rests on.
+    /// A setting does not guarantee that acknowledged commits are durable.
     #[error(
-        "the Postgres setting {setting} must be {wanted}, but is {found}; change it for the \
+        "the Postgres setting {setting} must be {expected}, but is {found}; change it for the \
          server, database or role"
     )]
     Setting {
         /// The parameter.
         setting: &'static str,
-        /// The values that will do.
-        wanted: &'static str,
-        /// The value it has.
+        /// The acceptable values.
+        expected: &'static str,
+        /// The actual value.
         found: String,
     },
     /// A pending migration is incompatible with the running release.
@@ -56,18 +56,18 @@ pub enum OpenError {
         "this upgrade is incompatible with the running release and cannot be rolled back: stop all holdfast processes, back up the database, then migrate again"
     )]
     InUse,
-    /// The database was divided into another number of shards when it was first migrated.
+    /// The database was created with a different number of shards.
     #[error(
-        "the database has {found} shards, but {asked} were requested; the shard count cannot be \
+        "the database has {found} shards, but {requested} were requested; the shard count cannot be \
          changed after the first migration"
     )]
     Shards {
-        /// What was asked for.
-        asked: u32,
-        /// What it was divided into.
+        /// The requested number of shards.
+        requested: u32,
+        /// The database's number of shards.
         found: u32,
     },
-    /// The database can't be used.
+    /// A query failed, or the schema is incompatible.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -80,26 +80,26 @@ impl OpenError {
 }
 
 impl PostgresStore {
-    /// Opens the store on a database that has been through this program's migrations.
+    /// Opens a database that has been migrated for this program.
     ///
     /// # Errors
-    /// [`OpenError`]; [`StoreError::UnknownSchema`] within it where the schema is older
-    /// than this program's, or newer and incompatible.
+    /// [`OpenError`]. It wraps [`StoreError::UnknownSchema`] if the schema is older than this
+    /// program's, or newer and incompatible.
     pub async fn open(options: &PostgresOptions) -> Result<PostgresStore, OpenError> {
-        let mut first = options.connector.connect(options.session()).await?;
-        let looking = async {
-            check_settings(&mut first).await?;
-            check_schema(&mut first).await?;
-            let shards = read_shards(&mut first).await?;
-            first.close().await.map_err(failed)?;
+        let mut connection = options.connector.connect(options.session()).await?;
+        let checks = async {
+            check_settings(&mut connection).await?;
+            check_schema(&mut connection).await?;
+            let shards = read_shards(&mut connection).await?;
+            connection.close().await.map_err(store_error)?;
             Ok::<u32, OpenError>(shards)
         };
-        let looked = timeout(options.longest_step(), looking).await;
-        let shards = looked.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
+        let result = timeout(options.operation_timeout(), checks).await;
+        let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
         Ok(PostgresStore {
             pool: Pool::new(options).into(),
             notifications: Notifications::new(options).into(),
-            longest_step: options.longest_step(),
+            longest_step: options.operation_timeout(),
             shards,
             maintenance: Default::default(),
             leader: None,
@@ -107,8 +107,8 @@ impl PostgresStore {
     }
 }
 
-/// Reads back the settings that an acknowledged commit rests on, in one round trip. A
-/// login or a database may have settings of its own, so each connection is asked.
+/// Checks the durability settings in one round trip. Every new connection is checked, because a
+/// role or database can override them.
 pub(super) async fn check_settings(connection: &mut PgConnection) -> Result<(), OpenError> {
     let sql = "SELECT current_setting('synchronous_commit'), current_setting('fsync')";
     let row = connection
@@ -129,16 +129,16 @@ fn check(
     row: &PgRow,
     column: usize,
     setting: &'static str,
-    wanted: &'static str,
-    will_do: &[&str],
+    expected: &'static str,
+    accepted: &[&str],
 ) -> Result<(), OpenError> {
-    let found: String = row.try_get(column).map_err(failed)?;
-    if will_do.contains(&found.as_str()) {
+    let found: String = row.try_get(column).map_err(store_error)?;
+    if accepted.contains(&found.as_str()) {
         return Ok(());
     }
     Err(OpenError::Setting {
         setting,
-        wanted,
+        expected,
         found,
     })
 }

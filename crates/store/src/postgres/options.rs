@@ -1,4 +1,4 @@
-//! What a store on Postgres is opened with.
+//! Connection options, and the timeouts and planner settings of a session.
 
 use std::fmt;
 use std::path::Path;
@@ -12,22 +12,19 @@ use crate::PoolMetrics;
 /// notifications.
 pub const RESERVED_CONNECTIONS: u32 = 3;
 
-/// A statement of ours that takes this long waits for something that isn't there.
-const LONGEST_STATEMENT: Duration = Duration::from_secs(30);
-/// A step of the store is a few statements. One that takes longer than this waits for a
-/// server that is gone without a word,
-const LONGEST_STEP: Duration = Duration::from_secs(60);
-/// and so does one that outlasts so many leases.
-const LEASES_PER_STEP: u32 = 4;
-/// A lease is at least this many times as long as a transaction may stand still.
-const STANDSTILLS_PER_LEASE: u32 = 3;
-/// A writer waits this part of a lease for a lock, so that it gives up before its lease
-/// does. More than a transaction may stand still: whoever takes over outwaits it.
-const LOCK_WAIT: (u32, u32) = (2, 5);
+/// A statement that takes this long is assumed to be stuck.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// An operation has only a few statements, so a longer one means that the server is unreachable.
+const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The operation timeout in lease durations, if that is shorter.
+const LEASES_PER_OPERATION: u32 = 4;
+/// A transaction may be idle for a lease duration divided by this.
+const IDLE_TIMEOUTS_PER_LEASE: u32 = 3;
+/// The lock timeout as a fraction of a lease, so that a writer gives up before its lease expires.
+/// It exceeds the idle timeout, so a new owner outlasts a stalled transaction.
+const LOCK_TIMEOUT_FRACTION: (u32, u32) = (2, 5);
 
-/// Where a deployment's Postgres is and how it is used.
-///
-/// Printed, it says neither where nor who.
+/// The options for connecting to Postgres. The `Debug` output omits the address and credentials.
 #[derive(Clone)]
 pub struct PostgresOptions {
     pub(super) connector: Connector,
@@ -71,20 +68,20 @@ impl PostgresOptions {
         Self { metrics, ..self }
     }
 
-    /// How long a step of the store may take.
-    pub(super) fn longest_step(&self) -> Duration {
-        LONGEST_STEP.min(self.lease * LEASES_PER_STEP)
+    /// The time limit of one store operation.
+    pub(super) fn operation_timeout(&self) -> Duration {
+        MAX_OPERATION_TIMEOUT.min(self.lease * LEASES_PER_OPERATION)
     }
 
-    /// The session of a connection that reads and writes entries.
+    /// The session settings of a store connection.
     pub(super) fn session(&self) -> Session {
-        let (part, of) = LOCK_WAIT;
+        let (numerator, denominator) = LOCK_TIMEOUT_FRACTION;
         let timeouts = [
-            ("statement_timeout", LONGEST_STATEMENT),
-            ("lock_timeout", self.lease * part / of),
+            ("statement_timeout", STATEMENT_TIMEOUT),
+            ("lock_timeout", self.lease * numerator / denominator),
             (
                 "idle_in_transaction_session_timeout",
-                self.lease / STANDSTILLS_PER_LEASE,
+                self.lease / IDLE_TIMEOUTS_PER_LEASE,
             ),
         ];
         let fixed = [
@@ -130,9 +127,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_printed_tell_no_secret() {
+    fn debug_output_contains_no_secret() {
         let url = "postgres://user:secret@there/db";
-        let options = PostgresOptions::new(url, 1, LONGEST_STATEMENT).unwrap();
+        let options = PostgresOptions::new(url, 1, STATEMENT_TIMEOUT).unwrap();
         let printed = format!("{options:?}");
         assert!(
             !printed.contains("secret") && !printed.contains("there"),
@@ -141,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_stands_still_for_less_than_half_a_lease_and_is_outwaited() {
+    fn the_idle_timeout_is_below_the_lock_timeout_and_half_a_lease() {
         let lease = Duration::from_secs(15);
         let options = PostgresOptions::new("postgres://there/db", 1, lease).unwrap();
         let settings = options.session().settings;

@@ -1,13 +1,13 @@
 //! Passes in attached carry spaces: which were written and not read yet, and what each asks for.
 
 use engine::rows::Batch;
-use hosting::names::PASSES;
+use hosting::constants::PASSES;
 use minca_record::content_id::ContentId;
-use minca_record::required::ACCESS_COLLECTIONS;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use sqlx::PgConnection;
 
 use super::commit::column;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{lock, lock_carry_spaces, settle};
 use super::lease::{begin_fenced_for_reasons, to_number};
 use super::pool::Pool;
@@ -15,7 +15,7 @@ use super::read::digests;
 use super::shard_of;
 use crate::codec::{optional_id, to_integer, to_limit};
 use crate::reasons::{changed_pass, new_space};
-use crate::{AskedSpace, ChangedPass, Lease, NewSpace, Shard, StoreError};
+use crate::{ChangedPass, Lease, NewSpace, PassTarget, Shard, StoreError};
 
 /// What a batch wrote to a space that is attached as a carry space.
 pub(super) struct Written<'a> {
@@ -66,7 +66,7 @@ pub(super) async fn note(
     written: &[Written<'_>],
 ) -> Result<(), sqlx::Error> {
     let is_access = |one: &&Written<'_>| {
-        let mut collections = one.batch.keep.iter().map(|row| row.collection.as_str());
+        let mut collections = one.batch.inserts.iter().map(|row| row.collection.as_str());
         collections.any(|name| ACCESS_COLLECTIONS.contains(&name))
     };
     let (all, some): (Vec<_>, Vec<_>) = written.iter().partition(is_access);
@@ -82,7 +82,7 @@ pub(super) async fn note(
         records.map(|record| (one.number, &one.carry_space, record.key.as_str()))
     });
     let filled = some.iter().flat_map(|one| {
-        let filled = one.batch.fill.iter();
+        let filled = one.batch.add_bodies.iter();
         filled.map(|(id, _)| (one.number, &one.carry_space, id))
     });
     let (records, filled): (Vec<_>, Vec<_>) = (records.collect(), filled.collect());
@@ -113,7 +113,7 @@ pub(super) async fn note_all(
         .bind(PASSES)
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn changed(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.into_iter().map(changed_pass).collect()
 }
@@ -152,7 +152,7 @@ pub(super) async fn changed_of(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.into_iter().map(changed_pass).collect()
 }
@@ -174,7 +174,7 @@ pub(super) async fn space_by_key(
         .bind(key)
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     row.map(new_space).transpose()
 }
@@ -188,7 +188,7 @@ pub(super) async fn write(
     shards: u32,
     lease: &Lease,
     changed: &ChangedPass,
-    asked: Option<&AskedSpace>,
+    asked: Option<&PassTarget>,
     delete_at: u64,
 ) -> Result<(), StoreError> {
     if lease.shard != shard_of(&changed.carry_space, shards) {
@@ -202,7 +202,7 @@ pub(super) async fn write(
         .bind(changed.key.as_str())
         .fetch_optional(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let Some(before) = before else {
         return transaction.roll_back().await;
     };
@@ -248,7 +248,7 @@ async fn take_note(
     .bind(changed.version.digest().as_slice())
     .fetch_one(connection)
     .await
-    .map_err(failed)
+    .map_err(store_error)
 }
 
 /// Ends what a record asked for, and has it be kept for so long.
@@ -271,7 +271,7 @@ async fn end(
         .bind(to_integer(delete_at))
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -289,17 +289,17 @@ pub(super) async fn ask(
     connection: &mut PgConnection,
     carry: &ContentId,
     key: &str,
-    asked: &AskedSpace,
+    asked: &PassTarget,
 ) -> Result<(), StoreError> {
     sqlx::query(ASK)
         .bind(carry.digest().as_slice())
         .bind(key)
         .bind(asked.space.space.digest().as_slice())
-        .bind(asked.waits)
+        .bind(asked.is_waiting)
         .bind(asked.space.read_key.map(|key| key.to_string()))
         .bind(asked.space.constitution.as_slice())
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }

@@ -21,8 +21,8 @@ use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 use crate::failure::unavailable;
 use crate::{PoolMetrics, RollbackDetector, StoreError};
 
-/// How long a caller waits for a connection to come free.
-const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
+/// How long a caller waits for a free connection.
+const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,11 +30,11 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
-const FIRST_RETRY: Duration = Duration::from_millis(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
-/// See the module's documentation.
+/// A pool with a general partition and two reserved connections.
 pub(super) struct Pool {
     connector: Connector,
     session: Session,
@@ -59,7 +59,7 @@ struct Partition {
     size: u32,
     permits: Semaphore,
     /// The most recently used connection is last.
-    idle: Mutex<Vec<Idle>>,
+    idle: Mutex<Vec<IdleConnection>>,
 }
 
 impl Partition {
@@ -76,14 +76,14 @@ impl Partition {
     }
 }
 
-struct Idle {
+struct IdleConnection {
     connection: PgConnection,
-    made: Instant,
-    since: Instant,
+    created_at: Instant,
+    idle_since: Instant,
 }
 
 impl Pool {
-    /// No connection yet.
+    /// Creates an empty pool. Connections are opened on demand.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
         let partition = |name, size| Partition::new(name, size, options.metrics.as_ref());
         Pool {
@@ -94,7 +94,7 @@ impl Pool {
                 ..options.session()
             },
             // Shorter than the renewal timeout, so that a failed renewal reports the cause.
-            retry_for: (options.lease / 5).clamp(PING_TIMEOUT, WAIT_FOR_CONNECTION),
+            retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
             coordination: partition("coordination", 1),
@@ -108,7 +108,7 @@ impl Pool {
         &self.detector
     }
 
-    /// A connection that answers, or answered a moment ago.
+    /// Checks out a connection that was recently seen to work.
     pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
         self.checkout(&self.general).await
     }
@@ -138,22 +138,23 @@ impl Pool {
         };
         let metrics = self.metrics.as_ref();
         // Also records a wait that the caller abandons.
-        let timer = metrics.map(|it| {
-            it.wait_duration
+        let timer = metrics.map(|metrics| {
+            metrics
+                .wait_duration
                 .with_label_values(&[preferred.name])
                 .start_timer()
         });
-        let acquired = timeout(WAIT_FOR_CONNECTION, either).await;
+        let acquired = timeout(CHECKOUT_TIMEOUT, either).await;
         drop(timer);
         if let (Err(_), Some(metrics)) = (&acquired, metrics) {
             metrics.timeouts.with_label_values(&[preferred.name]).inc();
         }
         let (partition, permit) = acquired.map_err(|_| unavailable(EXHAUSTED))?;
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
-        let in_use =
-            metrics.map(|it| GaugeGuard::new(it.in_use.with_label_values(&[partition.name])));
+        let in_use = metrics
+            .map(|metrics| GaugeGuard::new(metrics.in_use.with_label_values(&[partition.name])));
         self.detector.ensure(true)?;
-        let (connection, made) = match self.take_idle(partition).await {
+        let (connection, created_at) = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
                 // A new connection may lead to a different server.
@@ -164,7 +165,7 @@ impl Pool {
         };
         Ok(PoolConnection {
             connection,
-            made,
+            created_at,
             partition,
             is_reserved: self.is_reserved(partition),
             _in_use: in_use,
@@ -184,15 +185,15 @@ impl Pool {
     async fn take_idle(&self, partition: &Partition) -> Option<(PgConnection, Instant)> {
         let own = partition.idle.lock().pop();
         let mut last = own.or_else(|| self.general.idle.lock().pop())?;
-        if last.since.elapsed() >= PING_AFTER {
-            let answer = timeout(PING_TIMEOUT, last.connection.ping()).await;
-            if !matches!(answer, Ok(Ok(()))) {
+        if last.idle_since.elapsed() >= PING_AFTER {
+            let ping = timeout(PING_TIMEOUT, last.connection.ping()).await;
+            if !matches!(ping, Ok(Ok(()))) {
                 // The others are probably dead too. Reserved ones get their own ping.
                 self.general.idle.lock().clear();
                 return None;
             }
         }
-        Some((last.connection, last.made))
+        Some((last.connection, last.created_at))
     }
 
     /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
@@ -205,7 +206,7 @@ impl Pool {
             None => self.retry_for,
         };
         let backoff = ExponentialBuilder::new()
-            .with_min_delay(FIRST_RETRY)
+            .with_min_delay(INITIAL_BACKOFF)
             .with_max_delay(self.retry_for / 10)
             .without_max_times()
             .with_jitter();
@@ -246,8 +247,8 @@ impl Pool {
             let _all = partition.permits.acquire_many(partition.size).await;
             partition.permits.close();
             let idle = std::mem::take(&mut *partition.idle.lock());
-            for one in idle {
-                let _ = timeout(PING_TIMEOUT, one.connection.close()).await;
+            for entry in idle {
+                let _ = timeout(PING_TIMEOUT, entry.connection.close()).await;
             }
         }
     }
@@ -257,7 +258,7 @@ impl Pool {
 /// cancellation, closes it, which rolls back any open transaction.
 pub(super) struct PoolConnection<'pool> {
     connection: PgConnection,
-    made: Instant,
+    created_at: Instant,
     partition: &'pool Partition,
     is_reserved: bool,
     _in_use: Option<GaugeGuard>,
@@ -269,13 +270,13 @@ impl PoolConnection<'_> {
     pub(super) fn done(self) {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
-        idle.retain(|one| now - one.since < MAX_IDLE);
+        idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
         // A full server would give a reserved connection's slot to another client.
-        if self.is_reserved || now - self.made < MAX_LIFETIME {
-            idle.push(Idle {
+        if self.is_reserved || now - self.created_at < MAX_LIFETIME {
+            idle.push(IdleConnection {
                 connection: self.connection,
-                made: self.made,
-                since: now,
+                created_at: self.created_at,
+                idle_since: now,
             });
         }
     }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use sqlx::Row;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use crate::codec::{count, id, to_limit};
 use crate::proving::id_set_aside;
-use crate::{Lease, Shard, StoreError, Tally};
+use crate::{Lease, Shard, SpaceCounters, StoreError};
 
 /// The space's own row, and the versions that wait.
 const TALLY: &str = "SELECT bytes, versions, NULL::bytea FROM spaces WHERE id = $1 AND carried
@@ -22,24 +22,27 @@ const TALLY: &str = "SELECT bytes, versions, NULL::bytea FROM spaces WHERE id = 
     JOIN versions v ON v.space = t.space AND v.no = t.version
     WHERE s.id = $1 AND s.carried";
 
-pub(super) async fn tally(pool: &Pool, space: &ContentId) -> Result<Option<Tally>, StoreError> {
+pub(super) async fn tally(
+    pool: &Pool,
+    space: &ContentId,
+) -> Result<Option<SpaceCounters>, StoreError> {
     let mut connection = pool.get().await?;
     let rows = sqlx::query(TALLY)
         .bind(space.digest().as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     if rows.is_empty() {
         return Ok(None);
     }
-    let mut tally = Tally::default();
+    let mut tally = SpaceCounters::default();
     for row in &rows {
-        match row.try_get::<Option<&[u8]>, _>(2).map_err(failed)? {
-            Some(waits) => tally.waiting.push(id(waits)?),
+        match row.try_get::<Option<&[u8]>, _>(2).map_err(store_error)? {
+            Some(waits) => tally.unflushed.push(id(waits)?),
             None => {
-                tally.bytes = count(row.try_get(0).map_err(failed)?)?;
-                tally.versions = count(row.try_get(1).map_err(failed)?)?;
+                tally.bytes = count(row.try_get(0).map_err(store_error)?)?;
+                tally.versions = count(row.try_get(1).map_err(store_error)?)?;
             }
         }
     }
@@ -66,7 +69,7 @@ pub(super) async fn segment_again(
     .bind(digests(versions))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "UPDATE spaces SET to_segment_since = (
              SELECT since FROM to_segment WHERE space = $1 ORDER BY version LIMIT 1
@@ -75,7 +78,7 @@ pub(super) async fn segment_again(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }
 
@@ -95,7 +98,7 @@ pub(super) async fn set_aside(
     .bind(id_set_aside(space, number).digest().as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "WITH anew AS (
              INSERT INTO spaces (id, shard, carried, by_operator, is_unexplained, is_carry_space, takes,
@@ -112,7 +115,7 @@ pub(super) async fn set_aside(
     .bind(space.digest().as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     // Nobody asks for what is set aside.
     sqlx::query(
         "UPDATE spaces SET by_operator = false, is_unexplained = false, is_carry_space = false,
@@ -122,7 +125,7 @@ pub(super) async fn set_aside(
     .bind(number)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     // It may be that nobody does for the space either, since a moment ago.
     settle(&mut transaction, shards, &[*space], &[*space].into()).await?;
     transaction.commit().await
@@ -146,7 +149,7 @@ pub(super) async fn spaces_to_prove(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     let rows = rows.iter();
     rows.map(|(space, ago)| Ok((id(space)?, Duration::from_secs(count(*ago)?))))
@@ -170,13 +173,13 @@ pub(super) async fn mark_proven(
         .bind(number)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if is_whole {
         sqlx::query(DELETE_SET_ASIDE)
             .bind(space.digest().as_slice())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     transaction.commit().await
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sqlx::query::Query;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use crate::codec::to_integer;
 use crate::rate_limits::{CHARGE, PRUNE, SELECT};
 use crate::{RateLimit, RateLimitStore, StoreError};
@@ -25,12 +25,15 @@ impl RateLimitStore for PostgresStore {
                 let stored = sqlx::query_scalar(SELECT)
                     .bind(key.as_slice())
                     .fetch_optional(&mut *connection);
-                if let Some(wait) = limit.wait(stored.await.map_err(failed)?, now) {
+                if let Some(wait) = limit.wait(stored.await.map_err(store_error)?, now) {
                     break Some(wait);
                 }
                 let charge = sqlx::query(CHARGE).bind(key.as_slice());
                 let charge = limit.parameters(now).into_iter().fold(charge, Query::bind);
-                let charged = charge.execute(&mut *connection).await.map_err(failed)?;
+                let charged = charge
+                    .execute(&mut *connection)
+                    .await
+                    .map_err(store_error)?;
                 if charged.rows_affected() == 1 {
                     break None;
                 }
@@ -45,7 +48,10 @@ impl RateLimitStore for PostgresStore {
         self.within(async {
             let mut transaction = self.begin_hosting().await?;
             let prune = sqlx::query(PRUNE).bind(to_integer(now));
-            let pruned = prune.execute(&mut *transaction).await.map_err(failed)?;
+            let pruned = prune
+                .execute(&mut *transaction)
+                .await
+                .map_err(store_error)?;
             transaction.commit().await?;
             Ok(pruned.rows_affected())
         })

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 
 use engine::rows::{
-    Found, HeldVersion, OpenedSpace, RecordRow, StoredVersion, Takes, Terms, Wanted,
+    IngestMode, IngestPolicy, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
 };
 use minca_record::content_id::ContentId;
-use minca_record::did::Dids;
-use minca_record::required::ACCESS_COLLECTIONS;
+use minca_record::did::DidCache;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::message::is_system;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::collection_name::unescape;
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use crate::codec::{self, count, id, optional_id, to_limit};
 use crate::failure::corrupt;
@@ -68,57 +68,62 @@ pub(super) async fn open(
         .bind(ACCESS_COLLECTIONS.as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
 
     let mut constitution = None;
     let mut is_lost = false;
-    let mut terms = Terms::default();
+    let mut terms = IngestPolicy::default();
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
     let mut waiting = Vec::new();
-    let mut dids = Dids::default();
+    let mut dids = DidCache::default();
     for row in &rows {
-        match row.try_get(0).map_err(failed)? {
+        match row.try_get(0).map_err(store_error)? {
             CONSTITUTION => {
-                constitution = Some(row.try_get(4).map_err(failed)?);
-                is_lost = row.try_get::<Option<i64>, _>(7).map_err(failed)?.is_some();
+                constitution = Some(row.try_get(4).map_err(store_error)?);
+                is_lost = row
+                    .try_get::<Option<i64>, _>(7)
+                    .map_err(store_error)?
+                    .is_some();
                 terms = holding::terms(
-                    row.try_get(8).map_err(failed)?,
-                    row.try_get(9).map_err(failed)?,
-                    count(row.try_get(10).map_err(failed)?)?,
+                    row.try_get(8).map_err(store_error)?,
+                    row.try_get(9).map_err(store_error)?,
+                    count(row.try_get(10).map_err(store_error)?)?,
                 );
             }
             COLLECTION => {
-                let items = row.try_get(7).map_err(failed)?;
-                let value: &[u8] = row.try_get(4).map_err(failed)?;
-                let both = codec::sums(items, value, row.try_get(5).map_err(failed)?)?;
-                sums.push((unescape(row.try_get(2).map_err(failed)?), both));
+                let items = row.try_get(7).map_err(store_error)?;
+                let value: &[u8] = row.try_get(4).map_err(store_error)?;
+                let both = codec::sums(items, value, row.try_get(5).map_err(store_error)?)?;
+                sums.push((unescape(row.try_get(2).map_err(store_error)?), both));
             }
             WANTS_FILES => wants_files = true,
             WAITING => waiting.push(crate::waiting::decode(
-                row.try_get(1).map_err(failed)?,
-                row.try_get(4).map_err(failed)?,
+                row.try_get(1).map_err(store_error)?,
+                row.try_get(4).map_err(store_error)?,
                 &mut dids,
             )?),
             VERSION => access.push(stored_version(row, 1)?),
             _ => return Err(corrupt("a query returned an unknown row kind")),
         }
     }
-    if let Takes::System { bytes, .. } = &mut terms.takes
+    if let IngestMode::SystemOnly {
+        used_bytes: bytes, ..
+    } = &mut terms.mode
         && sums.iter().any(|(name, _): &(String, _)| !is_system(name))
     {
         *bytes = bytes_taken(pool, space).await?;
     }
     Ok(constitution.map(|constitution| OpenedSpace {
         constitution,
-        is_lost,
-        wants_files,
+        needs_restore: is_lost,
+        has_pending_files: wants_files,
         sums,
         access,
         waiting,
-        terms,
+        policy: terms,
     }))
 }
 
@@ -141,7 +146,7 @@ pub(super) async fn bytes_taken(pool: &Pool, space: &ContentId) -> Result<u64, S
         .bind(space.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     count(bytes.unwrap_or_default())
 }
@@ -181,9 +186,9 @@ const READ: &str = "WITH ids AS MATERIALIZED (
 pub(super) async fn read(
     pool: &Pool,
     space: &ContentId,
-    wanted: &Wanted,
-) -> Result<Found, StoreError> {
-    let mut found = Found::default();
+    wanted: &RowQuery,
+) -> Result<RowSet, StoreError> {
+    let mut found = RowSet::default();
     if !wanted.versions.is_empty() || !wanted.records.is_empty() {
         let mut connection = pool.get().await?;
         let rows = sqlx::query(READ)
@@ -192,7 +197,7 @@ pub(super) async fn read(
             .bind(wanted.records.as_slice())
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         connection.done();
         take_found(&rows, &mut found)?;
     }
@@ -205,13 +210,13 @@ pub(super) async fn read(
     Ok(found)
 }
 
-fn take_found(rows: &[PgRow], found: &mut Found) -> Result<(), StoreError> {
-    let mut dids = Dids::default();
+fn take_found(rows: &[PgRow], found: &mut RowSet) -> Result<(), StoreError> {
+    let mut dids = DidCache::default();
     for row in rows {
-        let id = id(row.try_get(0).map_err(failed)?)?;
-        let key: String = row.try_get(2).map_err(failed)?;
-        let named = optional_id(row.try_get(4).map_err(failed)?)?;
-        let Some(collection) = row.try_get(1).map_err(failed)? else {
+        let id = id(row.try_get(0).map_err(store_error)?)?;
+        let key: String = row.try_get(2).map_err(store_error)?;
+        let named = optional_id(row.try_get(4).map_err(store_error)?)?;
+        let Some(collection) = row.try_get(1).map_err(store_error)? else {
             let head = RecordRow {
                 key: key.clone(),
                 current: id,
@@ -220,18 +225,18 @@ fn take_found(rows: &[PgRow], found: &mut Found) -> Result<(), StoreError> {
             found.records.insert(key, head);
             continue;
         };
-        let held = HeldVersion {
+        let held = VersionMeta {
             id,
             collection: unescape(collection),
             key,
-            seq: count(row.try_get(3).map_err(failed)?)?,
+            seq: count(row.try_get(3).map_err(store_error)?)?,
             genesis: named,
             root: dids
-                .parse(row.try_get(5).map_err(failed)?)
+                .parse(row.try_get(5).map_err(store_error)?)
                 .map_err(|_| corrupt("a DID is malformed"))?,
-            retain: row.try_get(6).map_err(failed)?,
-            deleted: row.try_get(7).map_err(failed)?,
-            whole: row.try_get(8).map_err(failed)?,
+            retain: row.try_get(6).map_err(store_error)?,
+            deleted: row.try_get(7).map_err(store_error)?,
+            whole: row.try_get(8).map_err(store_error)?,
         };
         found.versions.insert(id, held);
     }
@@ -265,11 +270,11 @@ async fn blobs(
         .bind(digests(wanted))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     let rows = rows.iter().map(|row| {
-        let id = id(row.try_get(0).map_err(failed)?)?;
-        Ok((id, row.try_get(1).map_err(failed)?))
+        let id = id(row.try_get(0).map_err(store_error)?)?;
+        Ok((id, row.try_get(1).map_err(store_error)?))
     });
     rows.collect()
 }
@@ -309,7 +314,7 @@ pub(super) async fn versions(
         .bind(to_limit(max_bytes))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.iter().map(|row| stored_version(row, 0)).collect()
 }
@@ -322,11 +327,11 @@ pub(super) fn digests(ids: &[ContentId]) -> Vec<&[u8]> {
 /// Reads id, collection, key, envelope, note and body from column `from` on.
 pub(super) fn stored_version(row: &PgRow, from: usize) -> Result<StoredVersion, StoreError> {
     Ok(StoredVersion {
-        id: id(row.try_get(from).map_err(failed)?)?,
-        collection: unescape(row.try_get(from + 1).map_err(failed)?),
-        key: row.try_get(from + 2).map_err(failed)?,
-        envelope: row.try_get(from + 3).map_err(failed)?,
-        proof: row.try_get(from + 4).map_err(failed)?,
-        body: row.try_get(from + 5).map_err(failed)?,
+        id: id(row.try_get(from).map_err(store_error)?)?,
+        collection: unescape(row.try_get(from + 1).map_err(store_error)?),
+        key: row.try_get(from + 2).map_err(store_error)?,
+        envelope: row.try_get(from + 3).map_err(store_error)?,
+        proof: row.try_get(from + 4).map_err(store_error)?,
+        body: row.try_get(from + 5).map_err(store_error)?,
     })
 }

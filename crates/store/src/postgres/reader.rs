@@ -8,13 +8,13 @@ use minca_record::content_id::ContentId;
 use sqlx::{PgConnection, Row};
 use tokio::time::timeout;
 
-use super::error::{NO_ANSWER, failed};
+use super::error::{NO_ANSWER, store_error};
 use super::migrate::check_schema;
 use super::read::stored_version;
 use super::spaces::carried_space;
 use super::{OpenError, PostgresOptions};
 use crate::failure::unavailable;
-use crate::{HeldSpace, SpaceReader, StoreError};
+use crate::{SpaceReader, SpaceStatus, StoreError};
 
 /// A deployment's entries, to be read only, over one connection.
 pub struct PostgresReader {
@@ -32,7 +32,7 @@ impl PostgresReader {
         // A statement that streams a whole space runs as long as its consumer.
         session.settings.push(("statement_timeout", "0".to_owned()));
         let mut connection = options.connector.connect(session).await?;
-        let checked = timeout(options.longest_step(), check_schema(&mut connection)).await;
+        let checked = timeout(options.operation_timeout(), check_schema(&mut connection)).await;
         checked.map_err(|_| unavailable(NO_ANSWER))??;
         Ok(PostgresReader { connection })
     }
@@ -52,16 +52,16 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 
 #[async_trait]
 impl SpaceReader for PostgresReader {
-    async fn held(&mut self, space: &ContentId) -> Result<Option<HeldSpace>, StoreError> {
+    async fn space_status(&mut self, space: &ContentId) -> Result<Option<SpaceStatus>, StoreError> {
         let row = sqlx::query(HELD)
             .bind(space.digest().as_slice())
             .fetch_optional(&mut self.connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let held = row.map(|row| {
-            Ok(HeldSpace {
+            Ok(SpaceStatus {
                 row: carried_space(&row)?,
-                is_lost: row.try_get(8).map_err(failed)?,
+                needs_restore: row.try_get(8).map_err(store_error)?,
             })
         });
         held.transpose()
@@ -75,11 +75,11 @@ impl SpaceReader for PostgresReader {
             .bind(space.digest().as_slice())
             .fetch_optional(&mut self.connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let rows = sqlx::query(ALL_VERSIONS)
-            .bind(number.ok_or(StoreError::NotHeld)?)
+            .bind(number.ok_or(StoreError::NotHosted)?)
             .fetch(&mut self.connection);
-        let versions = rows.map(|row| stored_version(&row.map_err(failed)?, 0));
+        let versions = rows.map(|row| stored_version(&row.map_err(store_error)?, 0));
         Ok(versions.boxed())
     }
 }

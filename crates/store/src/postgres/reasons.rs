@@ -1,18 +1,18 @@
-//! [`Reasons`] in the same database as the entries.
+//! [`SpaceRefStore`] in the same database as the entries.
 
 use async_trait::async_trait;
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 
 use super::{PostgresStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
-    Suspended, WhyHeld,
+    ChangedPass, HostingState, Lease, NewSpace, PassTarget, Shard, SpaceRefStore, SpaceReferences,
+    StoreError, SuspensionTarget, Usage,
 };
 
 #[async_trait]
-impl Reasons for PostgresStore {
+impl SpaceRefStore for PostgresStore {
     async fn changed_passes(
         &self,
         shard: Shard,
@@ -21,7 +21,7 @@ impl Reasons for PostgresStore {
         self.within(passes::changed(&self.pool, shard, limit)).await
     }
 
-    async fn changed_passes_of(
+    async fn changed_passes_in(
         &self,
         carry_space: &ContentId,
         limit: usize,
@@ -30,11 +30,11 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn write_pass(
+    async fn apply_pass(
         &self,
         lease: &Lease,
         changed: &ChangedPass,
-        asked: Option<&AskedSpace>,
+        asked: Option<&PassTarget>,
         delete_at: u64,
     ) -> Result<(), StoreError> {
         self.within(passes::write(
@@ -48,7 +48,7 @@ impl Reasons for PostgresStore {
         .await
     }
 
-    async fn subscriptions_of(
+    async fn subscriptions_for(
         &self,
         carry_space: &ContentId,
     ) -> Result<Vec<Subscription>, StoreError> {
@@ -56,7 +56,7 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn room_taken(&self, carry_space: &ContentId) -> Result<RoomTaken, StoreError> {
+    async fn usage(&self, carry_space: &ContentId) -> Result<Usage, StoreError> {
         self.within(room::taken(&self.pool, carry_space)).await
     }
 
@@ -70,18 +70,18 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn write_room(
+    async fn set_quota_state(
         &self,
         carry_space: &ContentId,
         waiting: &[ContentId],
         frozen: &[ContentId],
-        fullness: Fullness,
+        fullness: QuotaLevel,
     ) -> Result<(), StoreError> {
         self.within(room::write(self, carry_space, waiting, frozen, fullness))
             .await
     }
 
-    async fn track_full(
+    async fn track_quota_reached(
         &self,
         carry_space: &ContentId,
         is_full: bool,
@@ -100,23 +100,29 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn has_unexplained(&self) -> Result<bool, StoreError> {
+    async fn has_unclaimed_spaces(&self) -> Result<bool, StoreError> {
         self.within(giving_up::has_unexplained(&self.pool)).await
     }
 
-    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
+    async fn hosting_states(
+        &self,
+        spaces: &[ContentId],
+    ) -> Result<Vec<Option<HostingState>>, StoreError> {
         self.within(giving_up::held_as(&self.pool, spaces)).await
     }
 
-    async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {
+    async fn carry_spaces_under_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Vec<ContentId>, StoreError> {
         room::with_room(&self.pool, space).await
     }
 
-    async fn why_held(&self, space: &ContentId) -> Result<Option<WhyHeld>, StoreError> {
+    async fn references(&self, space: &ContentId) -> Result<Option<SpaceReferences>, StoreError> {
         self.within(giving_up::why(&self.pool, space)).await
     }
 
-    async fn spaces_given_up(
+    async fn orphaned_spaces(
         &self,
         shard: Shard,
         now: u64,
@@ -126,7 +132,7 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn begin_deleting_given_up(
+    async fn begin_deleting_orphan(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -136,7 +142,7 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn spaces_to_narrow(
+    async fn spaces_to_prune(
         &self,
         shard: Shard,
         now: u64,
@@ -146,25 +152,33 @@ impl Reasons for PostgresStore {
             .await
     }
 
-    async fn narrow(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError> {
+    async fn prune(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError> {
         self.within(narrowing::narrow(&self.pool, lease, space, now))
             .await
     }
 
-    async fn is_restored(&self) -> Result<bool, StoreError> {
+    async fn is_restore_complete(&self) -> Result<bool, StoreError> {
         self.within(giving_up::is_restored(&self.pool)).await
     }
 
-    async fn knows_all_reasons(&self) -> Result<bool, StoreError> {
+    async fn are_references_current(&self) -> Result<bool, StoreError> {
         self.within(giving_up::knows_all(&self.pool)).await
     }
 
-    async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError> {
+    async fn orphan_unclaimed_spaces(
+        &self,
+        delete_at: u64,
+        limit: usize,
+    ) -> Result<u64, StoreError> {
         self.within(giving_up::give_up_unexplained(self, delete_at, limit))
             .await
     }
 
-    async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {
+    async fn set_suspended(
+        &self,
+        whom: &SuspensionTarget,
+        is_suspended: bool,
+    ) -> Result<bool, StoreError> {
         self.within(suspending::suspend(
             &self.pool,
             self.shards,
@@ -174,16 +188,16 @@ impl Reasons for PostgresStore {
         .await
     }
 
-    async fn is_suspended(&self, whom: &Suspended) -> Result<bool, StoreError> {
+    async fn is_suspended(&self, whom: &SuspensionTarget) -> Result<bool, StoreError> {
         self.within(suspending::is_suspended(&self.pool, whom))
             .await
     }
 
-    async fn suspended(
+    async fn suspensions(
         &self,
-        after: Option<&Suspended>,
+        after: Option<&SuspensionTarget>,
         limit: usize,
-    ) -> Result<Vec<Suspended>, StoreError> {
+    ) -> Result<Vec<SuspensionTarget>, StoreError> {
         self.within(suspending::suspended(&self.pool, after, limit))
             .await
     }

@@ -6,20 +6,20 @@ use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_fenced, begin_fenced_for_reasons};
 use super::transaction::Transaction;
 use crate::codec::{count, to_integer};
 use crate::recovery::{self as sql, RecoveryStore, RollbackDetector, Watermark};
-use crate::{Lease, LostSpace, StoreError};
+use crate::{BackedUpSpace, Lease, StoreError};
 
 pub(super) async fn check_counters(
     connection: &mut PgConnection,
     detector: &RollbackDetector,
 ) -> Result<(), StoreError> {
     let query = sqlx::query_as(sql::COUNTERS).fetch_all(connection);
-    detector.check(query.map_err(failed)).await
+    detector.check(query.map_err(store_error)).await
 }
 
 #[async_trait]
@@ -32,7 +32,7 @@ impl RecoveryStore for PostgresStore {
         self.within(async {
             let mut connection = self.pool.get().await?;
             let row = sqlx::query_as(sql::WATERMARK).fetch_one(&mut *connection);
-            let row = row.await.map_err(failed)?;
+            let row = row.await.map_err(store_error)?;
             connection.done();
             Watermark::from_row(row)
         })
@@ -67,9 +67,9 @@ impl RecoveryStore for PostgresStore {
                 .bind(to_integer(epoch))
                 .bind(to_integer(checkpoint))
                 .execute(&mut *transaction);
-            if begun.await.map_err(failed)?.rows_affected() == 1 {
+            if begun.await.map_err(store_error)?.rows_affected() == 1 {
                 let revoked = sqlx::query(sql::REVOKE_LEASES).execute(&mut *transaction);
-                revoked.await.map_err(failed)?;
+                revoked.await.map_err(store_error)?;
             }
             transaction.commit().await
         })
@@ -81,7 +81,10 @@ impl RecoveryStore for PostgresStore {
             let (mut transaction, _) = begin_fenced(&self.pool, lease, &[]).await?;
             for statement in sql::INVALIDATE_SHARD {
                 let query = sqlx::query(statement).bind(i64::from(lease.shard.0));
-                query.execute(&mut *transaction).await.map_err(failed)?;
+                query
+                    .execute(&mut *transaction)
+                    .await
+                    .map_err(store_error)?;
             }
             transaction.commit().await
         })
@@ -91,7 +94,7 @@ impl RecoveryStore for PostgresStore {
     async fn update_stale_spaces(
         &self,
         lease: &Lease,
-        spaces: &[LostSpace],
+        spaces: &[BackedUpSpace],
     ) -> Result<Vec<ContentId>, StoreError> {
         self.within(async {
             let ids: Vec<_> = spaces.iter().map(|lost| lost.space.space).collect();
@@ -108,7 +111,7 @@ impl RecoveryStore for PostgresStore {
                     .bind(lost.space.read_key.map(|key| key.to_string()))
                     .bind(lost.by_operator)
                     .fetch_optional(&mut *transaction);
-                match is_deleting.await.map_err(failed)? {
+                match is_deleting.await.map_err(store_error)? {
                     Some(true) => deleting.push(lost.space.space),
                     Some(false) => updated.push(lost.space.space),
                     None => {}
@@ -126,7 +129,10 @@ impl RecoveryStore for PostgresStore {
         self.within(async {
             let mut transaction = Transaction::begin(&self.pool, "").await?;
             let query = sqlx::query(sql::FINISH_RECOVERY).bind(to_integer(epoch));
-            query.execute(&mut *transaction).await.map_err(failed)?;
+            query
+                .execute(&mut *transaction)
+                .await
+                .map_err(store_error)?;
             transaction.commit().await
         })
         .await

@@ -3,7 +3,7 @@
 use hosting::request::ReplayKey;
 use sqlx::PgConnection;
 
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use crate::codec::to_integer;
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
@@ -30,14 +30,14 @@ pub(super) async fn remember(
         .bind(FORGOTTEN_AT_ONCE)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let remembered = sqlx::query(REMEMBER)
         .bind(request.key.0.as_slice())
-        .bind(to_integer(request.remember_until))
+        .bind(to_integer(request.expires_at))
         .bind(to_integer(request.now))
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(remembered.rows_affected() > 0)
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn has_accepted(
     .bind(to_integer(now))
     .fetch_optional(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     Ok(found.is_some())
 }

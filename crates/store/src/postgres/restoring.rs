@@ -3,14 +3,14 @@
 use hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_fenced_for_reasons, begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use super::spaces::of_shard;
 use crate::codec::{count, to_integer};
-use crate::{Lease, LostSpace, Shard, StoreError};
+use crate::{BackedUpSpace, Lease, Shard, StoreError};
 
 /// Writes the rows of spaces that were never held here, and has those that are held be read
 /// back too, if asked to.
@@ -37,7 +37,7 @@ pub(super) async fn carry_lost(
     pool: &Pool,
     shards: u32,
     lease: &Lease,
-    spaces: &[LostSpace],
+    spaces: &[BackedUpSpace],
     also_held: bool,
 ) -> Result<u64, StoreError> {
     let ids: Vec<ContentId> = spaces.iter().map(|lost| lost.space.space).collect();
@@ -58,7 +58,7 @@ pub(super) async fn carry_lost(
         )
         .bind(
             each()
-                .map(|lost| to_integer(lost.written))
+                .map(|lost| to_integer(lost.last_written_at))
                 .collect::<Vec<_>>(),
         )
         .bind(
@@ -71,7 +71,7 @@ pub(super) async fn carry_lost(
         .bind(ids.iter().map(pass_key).collect::<Vec<_>>())
         .fetch_one(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if also_held {
         // What a segment had the last time may not be there any more.
         sqlx::query(
@@ -82,7 +82,7 @@ pub(super) async fn carry_lost(
         .bind(digests(&ids))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     }
     // Others may ask for some of them already, or they are suspended. All have rows by now, locked.
     let locked = ids.iter().copied().collect();
@@ -124,7 +124,7 @@ pub(super) async fn note_dropped_bodies(
     .bind(digests(versions))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }
 
@@ -148,6 +148,6 @@ pub(super) async fn mark_restored(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }

@@ -1,17 +1,17 @@
 //! What carry spaces take with all that their passes name, and what there is no room for.
 
-use hosting::room::{Fullness, PassedSpace};
+use hosting::quota::{QuotaLevel, RequestedSpace};
 use minca_record::content_id::ContentId;
 use sqlx::Row;
 
 use super::PostgresStore;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{lock, lock_carry_spaces, settle};
 use super::pool::Pool;
 use super::read::digests;
 use crate::codec::{count, id, to_integer, to_limit};
 use crate::holding::by_number;
-use crate::{RoomTaken, StoreError, reasons};
+use crate::{StoreError, Usage, reasons};
 
 /// The carry space's own row, which names no space, and its passes in the order they were first seen.
 const TAKEN: &str =
@@ -34,26 +34,26 @@ const TAKEN: &str =
     WHERE p.carry = $1
     ORDER BY pass";
 
-pub(super) async fn taken(pool: &Pool, carry: &ContentId) -> Result<RoomTaken, StoreError> {
+pub(super) async fn taken(pool: &Pool, carry: &ContentId) -> Result<Usage, StoreError> {
     let mut connection = pool.get().await?;
     let rows = sqlx::query(TAKEN)
         .bind(carry.digest().as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
-    let mut taken = RoomTaken::default();
+    let mut taken = Usage::default();
     for row in &rows {
-        let bytes = count(row.try_get(2).map_err(failed)?)?;
-        let Some(space) = row.try_get::<Option<&[u8]>, _>(1).map_err(failed)? else {
+        let bytes = count(row.try_get(2).map_err(store_error)?)?;
+        let Some(space) = row.try_get::<Option<&[u8]>, _>(1).map_err(store_error)? else {
             taken.carry_space_bytes = bytes;
             continue;
         };
-        taken.passed.push(PassedSpace {
+        taken.passed.push(RequestedSpace {
             space: id(space)?,
             bytes,
-            is_carried: row.try_get(3).map_err(failed)?,
-            have_others_room: row.try_get(4).map_err(failed)?,
+            is_hosted: row.try_get(3).map_err(store_error)?,
+            is_freeze_exempt: row.try_get(4).map_err(store_error)?,
         });
     }
     Ok(taken)
@@ -74,7 +74,7 @@ pub(super) async fn with_room(
         .bind(reasons::WITH_ROOM)
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.iter().map(|carry| id(carry)).collect()
 }
@@ -97,7 +97,7 @@ pub(super) async fn track_full(
     let mut since: Option<Option<i64>> = read
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if since.is_some_and(|since| since.is_some() != is_full) {
         let written = sqlx::query_scalar(SET_FULL_SINCE)
             .bind(carry)
@@ -106,7 +106,7 @@ pub(super) async fn track_full(
         since = written
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?
+            .map_err(store_error)?
             .pop();
     }
     connection.done();
@@ -168,7 +168,7 @@ pub(super) async fn to_measure(
         .bind(to_limit(limit.saturating_add(1)))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let has_more = page.len() > limit;
     page.truncate(limit);
     let last = page.last().filter(|_| has_more);
@@ -178,7 +178,7 @@ pub(super) async fn to_measure(
         .bind(quota.map(to_integer))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     let found = found.iter().map(|carry| id(carry));
     Ok((found.collect::<Result<_, _>>()?, last))
@@ -206,7 +206,7 @@ pub(super) async fn write(
     carry: &ContentId,
     waiting: &[ContentId],
     frozen: &[ContentId],
-    fullness: Fullness,
+    fullness: QuotaLevel,
 ) -> Result<(), StoreError> {
     let mut transaction = store.begin_hosting().await?;
     lock_carry_spaces(&mut transaction, std::slice::from_ref(carry)).await?;
@@ -217,7 +217,7 @@ pub(super) async fn write(
         .bind(by_number(fullness))
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let changed = changed.iter().map(|space| id(space));
     let changed: Vec<ContentId> = changed.collect::<Result<_, _>>()?;
     let locked = lock(&mut transaction, &changed).await?;
@@ -228,7 +228,7 @@ pub(super) async fn write(
         .bind(by_number(fullness))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     settle(&mut transaction, store.shards, &changed, &locked).await?;
     transaction.commit().await
 }

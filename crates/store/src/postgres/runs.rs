@@ -1,4 +1,4 @@
-//! Runs of neighbouring items, kept with the items they sum.
+//! Keeps the runs of a collection in step with its items, as part of a commit.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,16 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::collection_name::escape;
 use super::commit::column;
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use crate::StoreError;
-use crate::codec::{item, item_key, item_of_key, span_ends, sum_columns, sums, to_integer};
+use crate::codec::{decode_item_key, item, item_key, span_bounds, sum_columns, sums, to_integer};
 use crate::runs::{
-    Grown, ItemSums, LongRun, StoredRun, Touched, among, by_place, cut, grow, reach,
+    ItemSums, LongRun, RunUpdate, StoredRun, TouchedRun, group_by_position, grow, lookahead,
+    select_touched, split,
 };
 
-/// A collection, by its space's number and its own.
+/// A space number and a collection number.
 pub(super) type CollectionNumber = (i64, i32);
 
 /// The collection's index in the request, `first`, `items`, `sum` and `shallow`.
@@ -50,24 +51,24 @@ pub(super) async fn read(
         )
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
-    let rows = rows.iter().map(|(place, first, items, value, shallow)| {
+    let rows = rows.iter().map(|(position, first, items, value, shallow)| {
         let run = Run {
-            first: item_of_key(first)?,
+            first: decode_item_key(first)?,
             sum: sums(*items, value, shallow)?.at(depth),
         };
-        Ok((*place, run))
+        Ok((*position, run))
     });
-    by_place(rows, collections.len(), |run| run.first)
+    group_by_position(rows, collections.len(), |run| run.first)
 }
 
-/// What is between two places of a collection, off the index alone: of the first place's
-/// second, of all between, and of the last place's. As one condition on both columns, Postgres
-/// would go on to the end of a second, in which an import may have thousands of versions. A
-/// query that sorts stands for itself too: put into the one around it, all of the space is gone
-/// through for each span. Only a statement that uses `is_shallow` reads the table.
-const OF_EACH_SPAN: &str = "CROSS JOIN LATERAL (
+/// Selects the items of each span with three index-only range scans: the first second, the seconds
+/// in between, and the last second. With a single row comparison, Postgres would scan to the end of
+/// a second, which can contain thousands of imported versions. The subquery must not sort, or
+/// Postgres scans the whole space for each span. Only a statement that uses `is_shallow` reads the
+/// table.
+const SPAN_ITEMS: &str = "CROSS JOIN LATERAL (
         SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
         WHERE space = asked.space AND collection = asked.collection
           AND timestamp = asked.from_time AND id >= asked.from_id
@@ -102,7 +103,7 @@ pub(super) async fn items(
     depth: Depth,
     spans: &[Span],
 ) -> Result<Vec<Vec<Item>>, StoreError> {
-    let (from, to): (Vec<_>, Vec<_>) = spans.iter().map(span_ends).unzip();
+    let (from, to): (Vec<_>, Vec<_>) = spans.iter().map(span_bounds).unzip();
     let (from_times, from_ids): (Vec<i64>, Vec<Vec<u8>>) = from.into_iter().unzip();
     let (to_times, to_ids): (Vec<i64>, Vec<Vec<u8>>) = to.into_iter().unzip();
     let mut connection = pool.get().await?;
@@ -111,7 +112,7 @@ pub(super) async fn items(
         Depth::Shallow => "WHERE v.is_shallow",
     };
     let rows: Vec<(i64, i64, Vec<u8>)> =
-        sqlx::query_as(AssertSqlSafe(format!("{ITEMS} {OF_EACH_SPAN} {filter}")))
+        sqlx::query_as(AssertSqlSafe(format!("{ITEMS} {SPAN_ITEMS} {filter}")))
             .bind(space.digest().as_slice())
             .bind(escape(collection))
             .bind(from_times)
@@ -120,43 +121,41 @@ pub(super) async fn items(
             .bind(to_ids)
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     connection.done();
     let rows = rows.iter();
-    let rows = rows.map(|(place, timestamp, id)| Ok((*place, item(*timestamp, id)?)));
-    by_place(rows, spans.len(), |item| *item)
+    let rows = rows.map(|(position, timestamp, id)| Ok((*position, item(*timestamp, id)?)));
+    group_by_position(rows, spans.len(), |item| *item)
 }
 
-/// Adds items, which are not written yet, to the runs of their collections. Of runs that
-/// come out longer than [`RUN_ITEMS`](minca_sync::run::RUN_ITEMS) the items held are read, and
-/// cut together with these.
+/// Adds items that are not written yet to the runs of their collections. A run that exceeds
+/// [`MAX_RUN_ITEMS`](minca_sync::run::RUN_ITEMS) is split, which requires reading its stored items.
 pub(super) async fn add(connection: &mut PgConnection, items: Items) -> Result<(), sqlx::Error> {
     let mut touched = touched(connection, &items).await?;
     let mut written: Vec<(CollectionNumber, StoredRun)> = Vec::new();
     let mut long: Vec<(CollectionNumber, LongRun)> = Vec::new();
     for (collection, items) in &items {
-        let grown: Grown = grow(touched.remove(collection).unwrap_or_default(), items);
-        written.extend(grown.written.into_iter().map(|run| (*collection, run)));
-        long.extend(grown.long.into_iter().map(|run| (*collection, run)));
+        let update: RunUpdate = grow(touched.remove(collection).unwrap_or_default(), items);
+        written.extend(update.written.into_iter().map(|run| (*collection, run)));
+        long.extend(update.long.into_iter().map(|run| (*collection, run)));
     }
     if !long.is_empty() {
-        let held = items_between(connection, &long).await?;
-        for ((collection, run), held) in long.iter().zip(held) {
-            let mut held = ItemSums::from_iter(held);
+        let stored = items_between(connection, &long).await?;
+        for ((collection, run), stored) in long.iter().zip(stored) {
+            let mut stored = ItemSums::from_iter(stored);
             let changes = items.get(collection).into_iter().flatten();
             for (item, change) in changes.filter(|(item, _)| run.span.contains(item)) {
-                held.entry(*item).or_default().merge(change);
+                stored.entry(*item).or_default().merge(change);
             }
-            written.extend(cut(&held).into_iter().map(|run| (*collection, run)));
+            written.extend(split(&stored).into_iter().map(|run| (*collection, run)));
         }
         remove(connection, &long).await?;
     }
     write(connection, &written).await
 }
 
-/// The run that the least of a collection's items belongs to, and so many behind it: a few
-/// searches a collection.
-const AROUND: &str =
+/// For each collection, the run that contains the smallest item and the next `count` runs.
+const NEARBY_RUNS: &str =
     "SELECT asked.space, asked.collection, r.first, r.items, r.sum, r.shallow, r.is_first
     FROM unnest($1::bigint[], $2::integer[], $3::bytea[], $4::bigint[])
         AS asked (space, collection, least, count)
@@ -177,8 +176,8 @@ const AROUND: &str =
     ) r
     ORDER BY r.first";
 
-/// The runs that items belong to, by a search per item: the last that begins at or before
-/// it, or the first of all. For items that lie far apart.
+/// The run of each item, with one index search per item: the last run that starts at or before it,
+/// or else the first run. Used for scattered items.
 const TOUCHED: &str = "WITH touched AS (
         SELECT DISTINCT space, collection, coalesce(
             (SELECT r.first FROM runs r
@@ -203,15 +202,15 @@ const TOUCHED: &str = "WITH touched AS (
     ORDER BY t.first";
 
 type Items = BTreeMap<CollectionNumber, ItemSums>;
-type TouchedRuns = BTreeMap<CollectionNumber, Vec<Touched>>;
+type TouchedRuns = BTreeMap<CollectionNumber, Vec<TouchedRun>>;
 
-/// The runs that items, each collection's in order, belong to, in order.
+/// The runs that contain the items, in order, by collection.
 async fn touched(connection: &mut PgConnection, items: &Items) -> Result<TouchedRuns, sqlx::Error> {
-    let mut around = around(connection, items).await?;
+    let mut nearby = nearby_runs(connection, items).await?;
     let (mut touched, mut scattered) = (TouchedRuns::new(), Items::new());
     for (collection, items) in items {
         let keys: Vec<Item> = items.keys().copied().collect();
-        match among(around.remove(collection).unwrap_or_default(), &keys) {
+        match select_touched(nearby.remove(collection).unwrap_or_default(), &keys) {
             Some(runs) => {
                 touched.insert(*collection, runs);
             }
@@ -221,12 +220,15 @@ async fn touched(connection: &mut PgConnection, items: &Items) -> Result<Touched
         }
     }
     if !scattered.is_empty() {
-        touched.extend(touched_one_by_one(connection, &scattered).await?);
+        touched.extend(touched_by_search(connection, &scattered).await?);
     }
     Ok(touched)
 }
 
-async fn around(connection: &mut PgConnection, items: &Items) -> Result<TouchedRuns, sqlx::Error> {
+async fn nearby_runs(
+    connection: &mut PgConnection,
+    items: &Items,
+) -> Result<TouchedRuns, sqlx::Error> {
     let (spaces, collections): (Vec<i64>, Vec<i32>) = items.keys().copied().unzip();
     let least = items
         .values()
@@ -234,28 +236,28 @@ async fn around(connection: &mut PgConnection, items: &Items) -> Result<TouchedR
     let least: Vec<_> = least.map(|key| key.map(|key| key.to_vec())).collect();
     let counts: Vec<_> = items
         .values()
-        .map(|it| to_integer(reach(it.len()) as u64))
+        .map(|items| to_integer(lookahead(items.len()) as u64))
         .collect();
-    let rows = sqlx::query(AROUND)
+    let rows = sqlx::query(NEARBY_RUNS)
         .bind(spaces)
         .bind(collections)
         .bind(least)
         .bind(counts)
         .fetch_all(connection)
         .await?;
-    let mut around = TouchedRuns::new();
+    let mut nearby = TouchedRuns::new();
     for row in &rows {
         let collection = (row.try_get(0)?, row.try_get(1)?);
-        around.entry(collection).or_default().push(Touched {
-            run: run_of(row)?,
+        nearby.entry(collection).or_default().push(TouchedRun {
+            run: decode_run(row)?,
             is_first: row.try_get(6)?,
             next: None,
         });
     }
-    Ok(around)
+    Ok(nearby)
 }
 
-async fn touched_one_by_one(
+async fn touched_by_search(
     connection: &mut PgConnection,
     items: &Items,
 ) -> Result<TouchedRuns, sqlx::Error> {
@@ -277,20 +279,23 @@ async fn touched_one_by_one(
     for row in &rows {
         let collection = (row.try_get(0)?, row.try_get(1)?);
         let next: Option<&[u8]> = row.try_get(7)?;
-        touched.entry(collection).or_default().push(Touched {
-            run: run_of(row)?,
+        touched.entry(collection).or_default().push(TouchedRun {
+            run: decode_run(row)?,
             is_first: row.try_get(6)?,
-            next: next.map(item_of_key).transpose().map_err(decoding)?,
+            next: next
+                .map(decode_item_key)
+                .transpose()
+                .map_err(decode_error)?,
         });
     }
     Ok(touched)
 }
 
-/// A run from the third column on.
-fn run_of(row: &PgRow) -> Result<StoredRun, sqlx::Error> {
+/// Decodes a run, starting at the third column.
+fn decode_run(row: &PgRow) -> Result<StoredRun, sqlx::Error> {
     Ok(StoredRun {
-        first: item_of_key(row.try_get(2)?).map_err(decoding)?,
-        sums: sums(row.try_get(3)?, row.try_get(4)?, row.try_get(5)?).map_err(decoding)?,
+        first: decode_item_key(row.try_get(2)?).map_err(decode_error)?,
+        sums: sums(row.try_get(3)?, row.try_get(4)?, row.try_get(5)?).map_err(decode_error)?,
     })
 }
 
@@ -299,19 +304,19 @@ const BETWEEN: &str = "SELECT asked.place - 1, v.timestamp, v.id, v.is_shallow
     FROM unnest($1::bigint[], $2::integer[], $3::bigint[], $4::bytea[], $5::bigint[], $6::bytea[])
         WITH ORDINALITY AS asked (space, collection, from_time, from_id, to_time, to_id, place)";
 
-/// The items of each of some runs, in order.
+/// The stored items of each run, in order.
 async fn items_between(
     connection: &mut PgConnection,
     runs: &[(CollectionNumber, LongRun)],
 ) -> Result<Vec<Vec<(Item, Sums)>>, sqlx::Error> {
     let (spaces, collections): (Vec<i64>, Vec<i32>) =
         runs.iter().map(|(number, _)| *number).unzip();
-    let ends = runs.iter().map(|(_, run)| span_ends(&run.span));
-    let (from, to): (Vec<_>, Vec<_>) = ends.unzip();
+    let bounds = runs.iter().map(|(_, run)| span_bounds(&run.span));
+    let (from, to): (Vec<_>, Vec<_>) = bounds.unzip();
     let (from_times, from_ids): (Vec<i64>, Vec<Vec<u8>>) = from.into_iter().unzip();
     let (to_times, to_ids): (Vec<i64>, Vec<Vec<u8>>) = to.into_iter().unzip();
     let rows: Vec<(i64, i64, Vec<u8>, bool)> =
-        sqlx::query_as(AssertSqlSafe(format!("{BETWEEN} {OF_EACH_SPAN}")))
+        sqlx::query_as(AssertSqlSafe(format!("{BETWEEN} {SPAN_ITEMS}")))
             .bind(spaces)
             .bind(collections)
             .bind(from_times)
@@ -321,11 +326,11 @@ async fn items_between(
             .fetch_all(connection)
             .await?;
     let rows = rows.iter();
-    let rows = rows.map(|(place, timestamp, id, is_shallow)| {
+    let rows = rows.map(|(position, timestamp, id, is_shallow)| {
         let item = item(*timestamp, id)?;
-        Ok((*place, (item, Sums::of_version(&item.id, *is_shallow))))
+        Ok((*position, (item, Sums::for_version(&item.id, *is_shallow))))
     });
-    by_place(rows, runs.len(), |(item, _)| *item).map_err(decoding)
+    group_by_position(rows, runs.len(), |(item, _)| *item).map_err(decode_error)
 }
 
 async fn remove(
@@ -379,7 +384,7 @@ async fn write(
     Ok(())
 }
 
-/// A stored value that is none of ours, among the driver's errors.
-fn decoding(error: StoreError) -> sqlx::Error {
+/// Wraps a decoding failure as a driver error.
+fn decode_error(error: StoreError) -> sqlx::Error {
     sqlx::Error::Decode(Box::new(error))
 }

@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 use sqlx::{PgConnection, Row};
 
 use super::compacting::keys;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{begin_fenced, begin_for_space};
 use super::pool::Pool;
 use super::read::{digests, stored_version};
@@ -13,7 +13,8 @@ use super::spaces::of_shard;
 use crate::codec::{count, id, to_integer, to_limit, writer_id};
 use crate::failure::corrupt;
 use crate::{
-    Backlog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter,
+    FlushBacklog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError,
+    StoreWriter,
 };
 
 /// A segment's writer, counter, name, length and ids.
@@ -83,7 +84,7 @@ pub(super) async fn unsegmented(
             .bind(page)
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         connection.done();
         for row in &rows {
             found.push(stored_version(row, 0)?);
@@ -91,8 +92,8 @@ pub(super) async fn unsegmented(
         let Some(end) = rows.last() else {
             return Ok(found);
         };
-        last = end.try_get(6).map_err(failed)?;
-        left -= end.try_get::<i64, _>(7).map_err(failed)?;
+        last = end.try_get(6).map_err(store_error)?;
+        left -= end.try_get::<i64, _>(7).map_err(store_error)?;
         // Short of a page: no more fitted, or no more waited.
         if rows.len() < page as usize || left <= 0 {
             return Ok(found);
@@ -110,15 +111,18 @@ const BACKLOG: &str = "SELECT v.no,
     JOIN versions v ON v.space = s.space AND v.no = t.version
     WHERE s.id = $1";
 
-pub(super) async fn backlog(pool: &Pool, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+pub(super) async fn backlog(
+    pool: &Pool,
+    space: &ContentId,
+) -> Result<Option<FlushBacklog>, StoreError> {
     let mut connection = pool.get().await?;
     let row = sqlx::query_as(BACKLOG)
         .bind(space.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
-    row.map(Backlog::from_row).transpose()
+    row.map(FlushBacklog::from_row).transpose()
 }
 
 pub(super) async fn store_writer(
@@ -139,7 +143,7 @@ pub(super) async fn store_writer(
     .bind(fresh.as_slice())
     .fetch_one(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if !announced {
         // What one before it wrote and could not note any more is to be looked for.
         sqlx::query(
@@ -151,7 +155,7 @@ pub(super) async fn store_writer(
         .bind(to_integer(lease.term))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     }
     transaction.commit().await?;
     Ok(StoreWriter {
@@ -174,7 +178,7 @@ pub(super) async fn mark_writer_announced(
             .bind(announced.as_slice())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     if marked.rows_affected() == 0 {
         return Err(corrupt("the space has no such store writer"));
     }
@@ -193,7 +197,7 @@ pub(super) async fn store_writers(
     .bind(space.digest().as_slice())
     .fetch_all(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     writers.iter().map(|writer| writer_id(writer)).collect()
 }
@@ -217,7 +221,7 @@ pub(super) async fn record_segment(
     .bind(to_integer(segment.counter))
     .fetch_optional(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     match recorded {
         // Told twice. Its versions may have changed since the first time.
         Some(name) if name == segment.name => return transaction.roll_back().await,
@@ -237,7 +241,7 @@ pub(super) async fn record_segment(
         .bind(number)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     }
     transaction.commit().await?;
 
@@ -279,7 +283,7 @@ pub(super) async fn insert_segment(
     .bind(versions)
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -312,7 +316,7 @@ async fn take_off_list(
     .bind(digests(versions))
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -333,7 +337,7 @@ pub(super) async fn note_what_waits(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }
 
@@ -351,7 +355,7 @@ pub(super) async fn segments(
     .bind(space.digest().as_slice())
     .fetch_all(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     rows.into_iter()
         .map(|(writer, counter, name, bytes, versions)| {

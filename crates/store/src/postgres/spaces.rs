@@ -5,13 +5,13 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use super::control::enqueue;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_fenced, begin_fenced_for_reasons, to_number};
 use super::pool::Pool;
 use super::shard_of;
 use crate::codec::{count, did, door_of, id, to_limit};
-use crate::{CarriedSpace, ChangeKind, Door, Lease, NewSpace, Shard, StoreError};
+use crate::{ChangeKind, HostedSpace, Lease, NewSpace, ReadPolicy, Shard, StoreError};
 
 /// Writes a space's row where it is new or changes. The constitution is what the id is
 /// the id of, so one that is there is the same one. A revision begins with the time: a
@@ -42,7 +42,7 @@ pub(super) async fn carry(
     shards: u32,
     lease: &Lease,
     space: &NewSpace,
-) -> Result<CarriedSpace, StoreError> {
+) -> Result<HostedSpace, StoreError> {
     if lease.shard != shard_of(&space.space, shards) {
         return Err(StoreError::Fenced);
     }
@@ -58,7 +58,7 @@ pub(super) async fn add(
     connection: &mut PgConnection,
     shards: u32,
     space: &NewSpace,
-) -> Result<CarriedSpace, StoreError> {
+) -> Result<HostedSpace, StoreError> {
     let spaces = std::slice::from_ref(&space.space);
     sqlx::query(CARRY)
         .bind(space.space.digest().as_slice())
@@ -67,12 +67,12 @@ pub(super) async fn add(
         .bind(space.constitution.as_slice())
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let deleting = sqlx::query("SELECT FROM spaces WHERE id = $1 AND deleting_since IS NOT NULL")
         .bind(space.space.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if deleting.is_some() {
         return Err(StoreError::Deleting);
     }
@@ -88,7 +88,7 @@ pub(super) async fn add(
         .bind(space.space.digest().as_slice())
         .fetch_one(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     enqueue(connection, &[space.space], ChangeKind::ReadKey).await?;
     carried_space(&row)
 }
@@ -122,7 +122,7 @@ pub(super) async fn remove(
     space: &ContentId,
 ) -> Result<bool, StoreError> {
     let query = sqlx::query(STOP_CARRYING).bind(space.digest().as_slice());
-    let removed = query.execute(&mut *connection).await.map_err(failed)?;
+    let removed = query.execute(&mut *connection).await.map_err(store_error)?;
     if removed.rows_affected() == 0 {
         return Ok(false);
     }
@@ -144,7 +144,7 @@ pub(super) async fn of_shard(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     ids.iter().map(|bytes| id(bytes)).collect()
 }
@@ -159,7 +159,7 @@ pub(super) async fn carried(
     pool: &Pool,
     after: Option<ContentId>,
     limit: usize,
-) -> Result<Vec<CarriedSpace>, StoreError> {
+) -> Result<Vec<HostedSpace>, StoreError> {
     // No id is empty, and all sort after it.
     let after = after.map_or_else(Vec::new, |id| id.digest().to_vec());
     let mut connection = pool.get().await?;
@@ -168,34 +168,34 @@ pub(super) async fn carried(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.iter().map(carried_space).collect()
 }
 
-pub(super) async fn door(pool: &Pool, space: &ContentId) -> Result<Option<Door>, StoreError> {
+pub(super) async fn door(pool: &Pool, space: &ContentId) -> Result<Option<ReadPolicy>, StoreError> {
     let mut connection = pool.get().await?;
     let found: Option<Option<String>> =
         sqlx::query_scalar("SELECT read_key FROM spaces WHERE id = $1 AND carried")
             .bind(space.digest().as_slice())
             .fetch_optional(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     connection.done();
     door_of(found)
 }
 
 /// Reads a space's row from the first eight columns.
-pub(super) fn carried_space(row: &PgRow) -> Result<CarriedSpace, StoreError> {
-    let read_key: Option<&str> = row.try_get(2).map_err(failed)?;
-    Ok(CarriedSpace {
-        space: id(row.try_get(0).map_err(failed)?)?,
-        constitution: row.try_get(1).map_err(failed)?,
+pub(super) fn carried_space(row: &PgRow) -> Result<HostedSpace, StoreError> {
+    let read_key: Option<&str> = row.try_get(2).map_err(store_error)?;
+    Ok(HostedSpace {
+        space: id(row.try_get(0).map_err(store_error)?)?,
+        constitution: row.try_get(1).map_err(store_error)?,
         read_key: read_key.map(did).transpose()?,
-        revision: count(row.try_get(3).map_err(failed)?)?,
-        bytes: count(row.try_get(4).map_err(failed)?)?,
-        versions: count(row.try_get(5).map_err(failed)?)?,
-        file_bytes: count(row.try_get(6).map_err(failed)?)?,
-        by_operator: row.try_get(7).map_err(failed)?,
+        revision: count(row.try_get(3).map_err(store_error)?)?,
+        bytes: count(row.try_get(4).map_err(store_error)?)?,
+        versions: count(row.try_get(5).map_err(store_error)?)?,
+        file_bytes: count(row.try_get(6).map_err(store_error)?)?,
+        by_operator: row.try_get(7).map_err(store_error)?,
     })
 }

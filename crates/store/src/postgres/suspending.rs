@@ -3,13 +3,13 @@
 use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{lock, lock_all_reasons, settle};
 use super::pool::Pool;
 use super::transaction::Transaction;
 use crate::codec::{id, to_limit};
 use crate::suspending::{columns, page_start, read};
-use crate::{StoreError, Suspended};
+use crate::{StoreError, SuspensionTarget};
 
 const SUSPEND: &str = "INSERT INTO suspended (kind, name, space) VALUES ($1, $2, $3)
     ON CONFLICT (kind, name) DO NOTHING";
@@ -20,13 +20,13 @@ const RESUME: &str =
 pub(super) async fn suspend(
     pool: &Pool,
     shards: u32,
-    whom: &Suspended,
+    whom: &SuspensionTarget,
     is_suspended: bool,
 ) -> Result<bool, StoreError> {
     let (kind, name) = columns(whom);
     let space = match whom {
-        Suspended::Space(space) => Some(space.digest().as_slice()),
-        Suspended::Account(_) | Suspended::Address(_) => None,
+        SuspensionTarget::Space(space) => Some(space.digest().as_slice()),
+        SuspensionTarget::Account(_) | SuspensionTarget::Address(_) => None,
     };
     let mut transaction = Transaction::begin(pool, &lock_all_reasons()).await?;
     let changed = sqlx::query(if is_suspended { SUSPEND } else { RESUME })
@@ -35,15 +35,17 @@ pub(super) async fn suspend(
         .bind(space)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if changed.rows_affected() == 0 {
         transaction.roll_back().await?;
         return Ok(false);
     }
     let touched = match whom {
-        Suspended::Account(_) => suspend_account(&mut transaction, &name, is_suspended).await?,
-        Suspended::Space(space) => vec![*space],
-        Suspended::Address(_) => Vec::new(),
+        SuspensionTarget::Account(_) => {
+            suspend_account(&mut transaction, &name, is_suspended).await?
+        }
+        SuspensionTarget::Space(space) => vec![*space],
+        SuspensionTarget::Address(_) => Vec::new(),
     };
     let locked = lock(&mut transaction, &touched).await?;
     settle(&mut transaction, shards, &touched, &locked).await?;
@@ -67,16 +69,16 @@ async fn suspend_account(
         .bind(is_suspended)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let asked: Vec<Vec<u8>> = sqlx::query_scalar(ASKED_BY_ACCOUNT)
         .bind(account)
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     asked.iter().map(|space| id(space)).collect()
 }
 
-pub(super) async fn is_suspended(pool: &Pool, whom: &Suspended) -> Result<bool, StoreError> {
+pub(super) async fn is_suspended(pool: &Pool, whom: &SuspensionTarget) -> Result<bool, StoreError> {
     let (kind, name) = columns(whom);
     let mut connection = pool.get().await?;
     let is_suspended =
@@ -85,7 +87,7 @@ pub(super) async fn is_suspended(pool: &Pool, whom: &Suspended) -> Result<bool, 
             .bind(name)
             .fetch_one(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     connection.done();
     Ok(is_suspended)
 }
@@ -96,9 +98,9 @@ const SUSPENDED: &str = "SELECT kind, name FROM suspended
 
 pub(super) async fn suspended(
     pool: &Pool,
-    after: Option<&Suspended>,
+    after: Option<&SuspensionTarget>,
     limit: usize,
-) -> Result<Vec<Suspended>, StoreError> {
+) -> Result<Vec<SuspensionTarget>, StoreError> {
     let (kind, name) = page_start(after);
     let mut connection = pool.get().await?;
     let found: Vec<(i16, String)> = sqlx::query_as(SUSPENDED)
@@ -107,7 +109,7 @@ pub(super) async fn suspended(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(read).collect()
 }

@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
-use super::error::failed;
+use super::error::store_error;
 use super::pool::{Pool, PoolConnection};
 use crate::{RollbackDetector, Shard, StoreError};
 
@@ -58,10 +58,10 @@ impl Transaction<'_> {
     /// takes one round trip, so a stalled client cannot keep the counter's row locked.
     pub(super) async fn commit_with(mut self, increment: &str) -> Result<i64, StoreError> {
         let sql = sqlx::raw_sql(AssertSqlSafe(format!("{increment}; COMMIT")));
-        let rows = self.connection.fetch_all(sql).await.map_err(failed)?;
+        let rows = self.connection.fetch_all(sql).await.map_err(store_error)?;
         self.connection.done();
         let row = rows.first().ok_or(sqlx::Error::RowNotFound);
-        row.and_then(|row| row.try_get(0)).map_err(failed)
+        row.and_then(|row| row.try_get(0)).map_err(store_error)
     }
 
     /// Rolls back.
@@ -81,7 +81,7 @@ impl Transaction<'_> {
         sql: impl sqlx::SqlSafeStr + Send,
     ) -> Result<(), StoreError> {
         let sql = sqlx::raw_sql(sql);
-        self.connection.execute(sql).await.map_err(failed)?;
+        self.connection.execute(sql).await.map_err(store_error)?;
         Ok(())
     }
 }

@@ -1,18 +1,18 @@
-//! Many values as one that SQLite can bind: it has no arrays.
+//! Encodes lists as JSON parameters for `json_each`, because SQLite has no arrays.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use minca_record::hex;
 use minca_sync::run::Span;
 
-use crate::codec::span_ends;
+use crate::codec::span_bounds;
 
-/// Ids as one bound value: a JSON array of hex, for `unhex(value)` over `json_each`.
+/// A JSON array of hex ids, to be read with `unhex(value)`.
 pub(super) fn ids_json<'a>(ids: impl IntoIterator<Item = &'a ContentId>) -> String {
     blobs_json(ids.into_iter().map(|id| id.digest().as_slice()))
 }
 
-/// Byte strings as one bound value, as [`ids_json`].
+/// A JSON array of hex strings.
 pub(super) fn blobs_json<B: AsRef<[u8]>>(blobs: impl IntoIterator<Item = B>) -> String {
     let mut json = String::from("[");
     for blob in blobs {
@@ -27,7 +27,7 @@ pub(super) fn blobs_json<B: AsRef<[u8]>>(blobs: impl IntoIterator<Item = B>) -> 
     json
 }
 
-/// Texts as one bound value: a JSON array, for `value` over `json_each`.
+/// A JSON array of strings.
 pub(super) fn texts_json<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
     let values = texts
         .into_iter()
@@ -35,17 +35,17 @@ pub(super) fn texts_json<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> S
     serde_json::Value::Array(values.collect()).to_string()
 }
 
-/// Files as one bound value: a JSON array of their ids in hex and their sizes.
-pub(super) fn files_json(files: &[NamedFile]) -> String {
+/// A JSON array of `[hex id, size]` pairs.
+pub(super) fn files_json(files: &[FileRef]) -> String {
     let files = files.iter();
     let files = files.map(|file| serde_json::json!([hex::encode(file.id.as_bytes()), file.size]));
     serde_json::Value::Array(files.collect()).to_string()
 }
 
-/// Spans of items as one bound value: a JSON array of their ends' timestamps and ids.
+/// A JSON array with the timestamp and hex id of each span's lower and upper bound.
 pub(super) fn spans_json(spans: &[Span]) -> String {
     let spans = spans.iter().map(|span| {
-        let (from, to) = span_ends(span);
+        let (from, to) = span_bounds(span);
         serde_json::json!([from.0, hex::encode(&from.1), to.0, hex::encode(&to.1)])
     });
     serde_json::Value::Array(spans.collect()).to_string()

@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 use sqlx::SqliteConnection;
 
 use super::control::{enqueue, tag_detached};
-use super::error::failed;
+use super::error::store_error;
 use super::holding::{make, settle};
 use super::passes;
 use crate::codec::{id, to_integer};
@@ -28,7 +28,7 @@ pub(super) async fn attach(
     asked: Option<&NewSpace>,
     is_lost: bool,
 ) -> Result<(), StoreError> {
-    let Some(asks_by) = subscription.asks_by() else {
+    let Some(asks_by) = subscription.referrer_id() else {
         return Ok(());
     };
     match (&subscription.carry, asked) {
@@ -42,8 +42,8 @@ pub(super) async fn attach(
                     .bind(asks_by.digest().as_slice())
                     .fetch_one(connection)
                     .await
-                    .map_err(failed)?;
-            is_attached.then_some(()).ok_or(StoreError::NotHeld)
+                    .map_err(store_error)?;
+            is_attached.then_some(()).ok_or(StoreError::NotHosted)
         }
     }
 }
@@ -59,7 +59,10 @@ async fn hold_by_itself(
     is_lost: bool,
 ) -> Result<(), StoreError> {
     let asking = sqlx::query(ASK_BY_ITSELF).bind(asks_by.digest().as_slice());
-    asking.execute(&mut *connection).await.map_err(failed)?;
+    asking
+        .execute(&mut *connection)
+        .await
+        .map_err(store_error)?;
     passes::ask(connection, asks_by, OWN_PASS, &asked_by_itself(space)).await?;
     if is_lost {
         make(connection, &[space.space], true).await?;
@@ -80,7 +83,7 @@ async fn attach_carry_space(
         .bind(space.constitution.as_slice())
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if is_lost {
         make(connection, &[carry.space], true).await?;
     }
@@ -118,7 +121,7 @@ pub(super) async fn detach(
             .bind(carry_id)
             .fetch_one(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     if is_others {
         return Ok(());
     }
@@ -128,19 +131,22 @@ pub(super) async fn detach(
         .bind(OWN_PASS)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let passed: Vec<Vec<u8>> =
         sqlx::query_scalar("DELETE FROM passes WHERE carry = ?1 RETURNING space")
             .bind(carry_id)
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     for statement in [
         "DELETE FROM changed_passes WHERE carry = ?1",
         "DELETE FROM carry_spaces WHERE carry = ?1",
     ] {
         let deleting = sqlx::query(statement).bind(carry_id);
-        deleting.execute(&mut *connection).await.map_err(failed)?;
+        deleting
+            .execute(&mut *connection)
+            .await
+            .map_err(store_error)?;
     }
     let mut spaces = vec![*carry];
     for space in passed {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use sqlx::SqlitePool;
 
-use super::error::failed;
+use super::error::store_error;
 use crate::codec::{count, to_limit};
-use crate::{Behind, Shard, StoreError};
+use crate::{BackupLag, Shard, StoreError};
 
 /// The first of each of three indexes, by how long it has waited, and how many files wait.
 pub(super) const BEHIND: &str = "SELECT
@@ -36,19 +36,19 @@ pub(super) async fn behind(
     readers: &SqlitePool,
     shards: &[Shard],
     most_files: usize,
-) -> Result<Behind, StoreError> {
-    let mut behind = Behind::default();
+) -> Result<BackupLag, StoreError> {
+    let mut behind = BackupLag::default();
     for shard in shards {
         let (to_write, to_rewrite, to_fetch, files): (i64, i64, i64, i64) = sqlx::query_as(BEHIND)
             .bind(shard.0)
             .bind(to_limit(most_files))
             .fetch_one(readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let milliseconds = |since| Ok(Duration::from_millis(count(since)?));
-        behind.to_write = behind.to_write.max(milliseconds(to_write)?);
-        behind.to_rewrite = behind.to_rewrite.max(milliseconds(to_rewrite)?);
-        behind.to_fetch = behind.to_fetch.max(Duration::from_secs(count(to_fetch)?));
+        behind.flush = behind.flush.max(milliseconds(to_write)?);
+        behind.compaction = behind.compaction.max(milliseconds(to_rewrite)?);
+        behind.file_fetch = behind.file_fetch.max(Duration::from_secs(count(to_fetch)?));
         behind.files_to_fetch += count(files)?;
     }
     Ok(behind)

@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 
 use super::SqliteStore;
-use super::error::failed;
+use super::error::store_error;
 use crate::clock::{CLAMP, NEWEST_SUBSCRIPTION, SELECT, SWAP};
-use crate::{ClockState, ClockStore, StoreError, Subscriptions};
+use crate::{ClockState, ClockStore, StoreError, SubscriptionStore};
 
 const CLAMP_SCHEDULES: [(&str, i64); 2] = [
     ("UPDATE spaces SET proven = $1 WHERE proven > $1", 0),
@@ -20,11 +20,11 @@ impl ClockStore for SqliteStore {
     async fn read_clock(&self) -> Result<(ClockState, u64), StoreError> {
         let now = self.database_clock().await?;
         let stored = sqlx::query_as(SELECT).fetch_optional(&self.readers);
-        let state = match stored.await.map_err(failed)? {
+        let state = match stored.await.map_err(store_error)? {
             Some(state) => state,
             None => {
                 let newest = sqlx::query_scalar(NEWEST_SUBSCRIPTION).fetch_one(&self.readers);
-                ClockState::initial(now, newest.await.map_err(failed)?)
+                ClockState::initial(now, newest.await.map_err(store_error)?)
             }
         };
         Ok((state, now))
@@ -35,14 +35,14 @@ impl ClockStore for SqliteStore {
             .columns()
             .into_iter()
             .fold(sqlx::query(SWAP), sqlx::query::Query::bind);
-        let swapped = swap.execute(&self.writer).await.map_err(failed)?;
+        let swapped = swap.execute(&self.writer).await.map_err(store_error)?;
         Ok(swapped.rows_affected() == 1)
     }
 
     async fn clamp_timestamps(&self, now: i64) -> Result<(), StoreError> {
         for (statement, ahead) in CLAMP.into_iter().chain(CLAMP_SCHEDULES) {
             let clamp = sqlx::query(statement).bind(now.saturating_add(ahead));
-            clamp.execute(&self.writer).await.map_err(failed)?;
+            clamp.execute(&self.writer).await.map_err(store_error)?;
         }
         Ok(())
     }

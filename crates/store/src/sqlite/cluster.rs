@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, SqliteExecutor};
 
 use super::SqliteStore;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{begin, begin_fenced};
 use super::recovery::commit_counted;
 use crate::cluster::{DEREGISTER, SET_DRAINING, snapshot};
@@ -36,7 +36,7 @@ pub(super) async fn renew(
         .bind(to_integer(lease.term))
         .bind(to_milliseconds(ttl))
         .execute(executor);
-    Ok(renewed.await.map_err(failed)?.rows_affected() == 1)
+    Ok(renewed.await.map_err(store_error)?.rows_affected() == 1)
 }
 
 /// Returns whether the lease was current.
@@ -48,7 +48,7 @@ pub(super) async fn release(store: &SqliteStore, lease: &Lease) -> Result<bool, 
         .bind(lease.holder.0.as_slice())
         .bind(to_integer(lease.term))
         .execute(&store.writer);
-    Ok(store.notify_cluster_if(released.await.map_err(failed)?.rows_affected() == 1))
+    Ok(store.notify_cluster_if(released.await.map_err(store_error)?.rows_affected() == 1))
 }
 
 impl SqliteStore {
@@ -75,7 +75,7 @@ impl ClusterStore for SqliteStore {
         let is_joining = live
             .fetch_optional(&mut *transaction)
             .await
-            .map_err(failed)?
+            .map_err(store_error)?
             .is_none();
         let sql = format!(
             "INSERT INTO workers
@@ -95,14 +95,14 @@ impl ClusterStore for SqliteStore {
             .bind(to_integer(load.versions_committed))
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let mut renewed = Vec::new();
         for lease in leases {
             if renew(&mut *transaction, lease, ttl).await? {
                 renewed.push(*lease);
             }
         }
-        transaction.commit().await.map_err(failed)?;
+        transaction.commit().await.map_err(store_error)?;
         self.notify_cluster_if(is_joining);
         Ok(renewed)
     }
@@ -128,7 +128,7 @@ impl ClusterStore for SqliteStore {
                 .bind(holder.0.as_slice())
                 .bind(to_milliseconds(ttl))
                 .fetch_optional(&mut *transaction);
-            if let Some(term) = term.await.map_err(failed)?.map(count).transpose()? {
+            if let Some(term) = term.await.map_err(store_error)?.map(count).transpose()? {
                 commit_counted(transaction, &self.detector, shard).await?;
                 leases.push(Lease {
                     shard,
@@ -151,7 +151,7 @@ impl ClusterStore for SqliteStore {
 
     async fn deregister(&self, worker: Holder) -> Result<(), StoreError> {
         let query = sqlx::query(DEREGISTER).bind(worker.0.as_slice());
-        let deleted = query.execute(&self.writer).await.map_err(failed)?;
+        let deleted = query.execute(&self.writer).await.map_err(store_error)?;
         self.notify_cluster_if(deleted.rows_affected() == 1);
         Ok(())
     }
@@ -159,17 +159,17 @@ impl ClusterStore for SqliteStore {
     async fn set_draining(&self, worker: Holder, is_draining: bool) -> Result<bool, StoreError> {
         let query = sqlx::query(SET_DRAINING).bind(worker.0.as_slice());
         let updated = query.bind(is_draining).execute(&self.writer);
-        Ok(self.notify_cluster_if(updated.await.map_err(failed)?.rows_affected() == 1))
+        Ok(self.notify_cluster_if(updated.await.map_err(store_error)?.rows_affected() == 1))
     }
 
     async fn cluster_snapshot(&self) -> Result<ClusterSnapshot, StoreError> {
         let rows = sqlx::query_as(snapshot::query(REMAINING)).fetch_all(&self.readers);
-        ClusterSnapshot::from_rows(self.shards(), rows.await.map_err(failed)?)
+        ClusterSnapshot::from_rows(self.shards(), rows.await.map_err(store_error)?)
     }
 
     async fn check_leader(&self, leader: &LeaderLease) -> Result<(), StoreError> {
         let transaction = begin_fenced(&self.writer, leader.lease()).await?;
-        transaction.rollback().await.map_err(failed)
+        transaction.rollback().await.map_err(store_error)
     }
 
     async fn notify(&self, topic: Topic) -> Result<(), StoreError> {

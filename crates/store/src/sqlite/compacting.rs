@@ -6,11 +6,11 @@ use minca_record::content_id::ContentId;
 use sqlx::SqlitePool;
 
 use super::arrays::ids_json;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::begin_for_space;
 use super::segments::insert_segment;
 use crate::codec::{count, id, to_integer, to_limit, to_milliseconds, writer_id};
-use crate::{Lease, Replacement, SegmentKey, Shard, StoreError};
+use crate::{Lease, SegmentKey, SegmentReplacement, Shard, StoreError};
 
 /// Off an index of those that wait.
 pub(super) const SPACES_TO_COMPACT: &str = "SELECT id FROM spaces
@@ -30,7 +30,7 @@ pub(super) async fn spaces_to_compact(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     ids.iter().map(|bytes| id(bytes)).collect()
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn dropped_bodies(
         .bind(space.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     ids.iter().map(|bytes| id(bytes)).collect()
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn removed_versions(
         .bind(space.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     ids.iter().map(|bytes| id(bytes)).collect()
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn replace_segments(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
-    replacement: &Replacement,
+    replacement: &SegmentReplacement,
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
     for segment in &replacement.new {
@@ -91,7 +91,7 @@ pub(super) async fn replace_segments(
                 .bind(old.name.as_str())
                 .execute(&mut *transaction)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
         }
     }
     let dropped = ids_json(&replacement.dropped);
@@ -108,9 +108,9 @@ pub(super) async fn replace_segments(
             .bind(dropped.as_str())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }
 
 pub(super) async fn replaced_segments(
@@ -133,7 +133,7 @@ pub(super) async fn keys(
         .bind(space.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let key = |(writer, counter, name): (Vec<u8>, i64, String)| {
         Ok(SegmentKey {
             writer: writer_id(&writer)?,
@@ -164,7 +164,7 @@ pub(super) async fn mark_compacted(
             .bind(space)
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

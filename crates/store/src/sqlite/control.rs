@@ -7,13 +7,13 @@ use sqlx::{AssertSqlSafe, SqliteConnection};
 use tokio::sync::RwLock;
 
 use super::arrays::ids_json;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::begin;
 use super::{SqliteStore, deleting, spaces};
 use crate::codec::{to_integer, to_limit};
 use crate::control::sql;
 use crate::{
-    CarriedSpace, ChangeKind, ControlStore, FlushStatus, Holder, NewSpace, PauseState, Scope,
+    ChangeKind, ControlStore, FlushStatus, Holder, HostedSpace, NewSpace, PauseState, Scope,
     SpaceChange, StoreError,
 };
 
@@ -30,7 +30,7 @@ pub(super) async fn enqueue(
         let query = sqlx::query(ENQUEUE)
             .bind(ids_json(spaces))
             .bind(kind as i16);
-        query.execute(connection).await.map_err(failed)?;
+        query.execute(connection).await.map_err(store_error)?;
     }
     Ok(())
 }
@@ -48,23 +48,23 @@ pub(super) async fn tag_detached(
     let query = sqlx::query(TAG_DETACHED)
         .bind(ids_json(spaces))
         .bind(subscription.to_string());
-    query.execute(connection).await.map_err(failed)?;
+    query.execute(connection).await.map_err(store_error)?;
     Ok(())
 }
 
 #[async_trait]
 impl ControlStore for SqliteStore {
-    async fn add_space(&self, space: &NewSpace) -> Result<CarriedSpace, StoreError> {
+    async fn add_space(&self, space: &NewSpace) -> Result<HostedSpace, StoreError> {
         let mut transaction = begin(&self.writer).await?;
         let carried = spaces::add(&mut transaction, space).await?;
-        transaction.commit().await.map_err(failed)?;
+        transaction.commit().await.map_err(store_error)?;
         Ok(carried)
     }
 
     async fn remove_space(&self, space: &ContentId) -> Result<bool, StoreError> {
         let mut transaction = begin(&self.writer).await?;
         let is_removed = spaces::remove(&mut transaction, space).await?;
-        transaction.commit().await.map_err(failed)?;
+        transaction.commit().await.map_err(store_error)?;
         Ok(is_removed)
     }
 
@@ -75,7 +75,7 @@ impl ControlStore for SqliteStore {
         if is_marked {
             enqueue(&mut transaction, &[*space], ChangeKind::Reset).await?;
         }
-        transaction.commit().await.map_err(failed)?;
+        transaction.commit().await.map_err(store_error)?;
         Ok(is_marked)
     }
 
@@ -86,7 +86,7 @@ impl ControlStore for SqliteStore {
         let is_restoring: Option<bool> = query
             .fetch_optional(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         // A hosted space may have a later read key.
         if is_restoring.is_none() {
             spaces::add(&mut transaction, space).await?;
@@ -99,11 +99,14 @@ impl ControlStore for SqliteStore {
                     .bind(to_integer(now)),
                 sqlx::query(sql::RESET_IN_BUCKET).bind(id),
             ] {
-                query.execute(&mut *transaction).await.map_err(failed)?;
+                query
+                    .execute(&mut *transaction)
+                    .await
+                    .map_err(store_error)?;
             }
             enqueue(&mut transaction, &[space.space], ChangeKind::Reset).await?;
         }
-        transaction.commit().await.map_err(failed)?;
+        transaction.commit().await.map_err(store_error)?;
         Ok(is_scheduled)
     }
 
@@ -119,14 +122,14 @@ impl ControlStore for SqliteStore {
         if let Some(space) = &space {
             query = query.bind(space.digest().as_slice());
         }
-        let rows = query.fetch_all(&self.readers).await.map_err(failed)?;
+        let rows = query.fetch_all(&self.readers).await.map_err(store_error)?;
         rows.into_iter().map(sql::space_change).collect()
     }
 
     async fn complete_changes(&self, ids: &[i64]) -> Result<(), StoreError> {
         let query = sqlx::query("DELETE FROM outbox WHERE id IN (SELECT value FROM json_each($1))")
             .bind(serde_json::Value::from(ids).to_string());
-        query.execute(&self.writer).await.map_err(failed)?;
+        query.execute(&self.writer).await.map_err(store_error)?;
         Ok(())
     }
 
@@ -136,19 +139,19 @@ impl ControlStore for SqliteStore {
             .bind(space)
             .bind(account)
             .bind(subscription);
-        let has_pending = query.fetch_one(&self.readers).await.map_err(failed)?;
+        let has_pending = query.fetch_one(&self.readers).await.map_err(store_error)?;
         Ok(has_pending)
     }
 
     async fn request_flush(&self) -> Result<Vec<FlushStatus>, StoreError> {
         let query = sqlx::query_as(AssertSqlSafe(sql::request_flush("carried = 1")));
-        let rows = query.fetch_all(&self.writer).await.map_err(failed)?;
+        let rows = query.fetch_all(&self.writer).await.map_err(store_error)?;
         rows.into_iter().map(sql::flush_status).collect()
     }
 
     async fn flush_status(&self) -> Result<Vec<FlushStatus>, StoreError> {
         let query = sqlx::query_as(sql::FLUSH_STATUS);
-        let rows = query.fetch_all(&self.readers).await.map_err(failed)?;
+        let rows = query.fetch_all(&self.readers).await.map_err(store_error)?;
         rows.into_iter().map(sql::flush_status).collect()
     }
 
@@ -161,21 +164,24 @@ impl ControlStore for SqliteStore {
             .bind(i64::from(request.shard.0))
             .bind(request.requested)
             .bind(is_flushed);
-        query.execute(&self.writer).await.map_err(failed)?;
+        query.execute(&self.writer).await.map_err(store_error)?;
         Ok(())
     }
 
     async fn pause_state(&self) -> Result<PauseState, StoreError> {
         let query = sqlx::query_as(sql::PAUSE_STATE);
-        let state = query.fetch_one(&self.readers).await.map_err(failed)?;
+        let state = query.fetch_one(&self.readers).await.map_err(store_error)?;
         Ok(state)
     }
 
     async fn set_paused(&self, is_paused: bool) -> Result<i64, StoreError> {
         let mut transaction = begin(&self.writer).await?;
         let query = sqlx::query_scalar(sql::SET_PAUSED).bind(is_paused);
-        let version = query.fetch_one(&mut *transaction).await.map_err(failed)?;
-        transaction.commit().await.map_err(failed)?;
+        let version = query
+            .fetch_one(&mut *transaction)
+            .await
+            .map_err(store_error)?;
+        transaction.commit().await.map_err(store_error)?;
         Ok(version)
     }
 
@@ -183,13 +189,13 @@ impl ControlStore for SqliteStore {
         let query = sqlx::query(sql::ACKNOWLEDGE_PAUSE)
             .bind(worker.0.as_slice())
             .bind(version);
-        query.execute(&self.writer).await.map_err(failed)?;
+        query.execute(&self.writer).await.map_err(store_error)?;
         Ok(())
     }
 
     async fn workers_behind(&self, version: i64) -> Result<Vec<Holder>, StoreError> {
         let query = sqlx::query_scalar(sql::WORKERS_BEHIND).bind(version);
-        let rows = query.fetch_all(&self.readers).await.map_err(failed)?;
+        let rows = query.fetch_all(&self.readers).await.map_err(store_error)?;
         rows.into_iter().map(sql::worker_id).collect()
     }
 

@@ -3,7 +3,7 @@
 use minca_record::content_id::ContentId;
 use sqlx::{AssertSqlSafe, SqlitePool};
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_for_space, begin_removing};
 use super::spaces::of_shard;
@@ -41,7 +41,7 @@ pub(super) async fn begin_deleting(
 ) -> Result<bool, StoreError> {
     let (mut transaction, _) = begin_for_space(writer, lease, space).await?;
     let is_marked = mark(&mut transaction, space).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(is_marked)
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn mark(
     .bind(space.digest().as_slice())
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(begun.rows_affected() == 1)
 }
 
@@ -95,13 +95,13 @@ pub(super) async fn delete_some(
             .bind(left)
             .execute(&mut *removing.transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         left -= i64::try_from(deleted.rows_affected()).unwrap_or(AT_ONCE);
         if left <= 0 {
             break;
         }
     }
-    removing.transaction.commit().await.map_err(failed)?;
+    removing.transaction.commit().await.map_err(store_error)?;
     Ok(left == AT_ONCE)
 }
 
@@ -115,13 +115,13 @@ pub(super) async fn end_deleting(
         .bind(number)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query("DELETE FROM changed_passes WHERE carry = ?1")
         .bind(space.digest().as_slice())
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     // Whoever asked for it meanwhile has it held now, with nothing in it.
     settle(&mut transaction, &[*space]).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

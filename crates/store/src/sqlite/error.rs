@@ -1,18 +1,18 @@
-//! What SQLite's errors are to a caller of the store.
+//! Translates SQLite errors into a cause and a remedy.
 //!
-//! Messages are ours and fixed: SQLite's own could carry a path or a value.
+//! The messages are fixed, because SQLite's own could contain a path or a value.
 
 use sqlx::Error;
 
 use crate::StoreError;
-use crate::failure::of_driver;
+use crate::failure::driver_error;
 
 /// Translates the failure of a statement.
-pub(super) fn failed(error: Error) -> StoreError {
-    extended_code(&error).map_or_else(|| of_driver(&error), of_code)
+pub(super) fn store_error(error: Error) -> StoreError {
+    extended_code(&error).map_or_else(|| driver_error(&error), describe_code)
 }
 
-/// Whether a statement failed on one of the schema's constraints.
+/// Whether a statement violated a constraint.
 pub(super) fn is_constraint(error: &Error) -> bool {
     extended_code(error).is_some_and(|code| code & 0xff == 19)
 }
@@ -23,7 +23,7 @@ fn extended_code(error: &Error) -> Option<i32> {
 
 /// The low byte is the primary code, and the next refines it: <https://sqlite.org/rescode.html>.
 #[rustfmt::skip]
-fn of_code(code: i32) -> StoreError {
+fn describe_code(code: i32) -> StoreError {
     use StoreError::{Aborted, Corrupt, Unavailable};
     let (kind, text): (fn(String) -> StoreError, _) = match (code & 0xff, code >> 8) {
         (1, _) => (Corrupt, "the schema does not match a statement"),
@@ -58,11 +58,11 @@ mod tests {
     use super::*;
 
     async fn fails(connection: &mut SqliteConnection, sql: &'static str) -> StoreError {
-        failed(sqlx::query(sql).execute(connection).await.unwrap_err())
+        store_error(sqlx::query(sql).execute(connection).await.unwrap_err())
     }
 
     #[tokio::test]
-    async fn what_fails_is_told_apart_and_repeats_no_value() {
+    async fn errors_are_classified_and_contain_no_value() {
         let folder = tempfile::tempdir().unwrap();
         let options = SqliteConnectOptions::new()
             .filename(folder.path().join("secret.sqlite"))
@@ -87,7 +87,7 @@ mod tests {
         let full = fails(&mut one, fill).await;
         let read_only = fails(&mut one, "PRAGMA query_only = 1; DELETE FROM facts").await;
         let missing = options.filename(folder.path().join("secret/missing"));
-        let missing = failed(missing.connect().await.unwrap_err());
+        let missing = store_error(missing.connect().await.unwrap_err());
         for (error, cause) in [
             (broken, "violates a constraint"),
             (unknown, "schema does not match"),

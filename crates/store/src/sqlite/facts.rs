@@ -2,7 +2,7 @@
 
 use sqlx::SqlitePool;
 
-use super::error::failed;
+use super::error::store_error;
 use crate::StoreError;
 use crate::subscriptions::{FREE, TERMS, charges_since};
 
@@ -14,7 +14,7 @@ pub(super) async fn host_fact(
         .bind(name)
         .fetch_optional(readers)
         .await
-        .map_err(failed)
+        .map_err(store_error)
 }
 
 pub(super) async fn keep_host_fact(
@@ -32,7 +32,7 @@ pub(super) async fn keep_host_fact(
     .bind(value)
     .fetch_one(writer)
     .await
-    .map_err(failed)
+    .map_err(store_error)
 }
 
 pub(super) async fn note_terms(
@@ -47,7 +47,7 @@ pub(super) async fn note_terms(
         .bind(FREE)
         .fetch_optional(writer)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(charges_since(noted.as_deref()))
 }
 
@@ -69,7 +69,10 @@ pub(super) async fn probe(writer: &SqlitePool) -> Result<(), StoreError> {
         "REPLACE INTO host_facts (name, value) VALUES ('probe', hex(randomblob(64 * 1024)))",
         "DELETE FROM host_facts WHERE name = 'probe'",
     ] {
-        sqlx::query(sql).execute(writer).await.map_err(failed)?;
+        sqlx::query(sql)
+            .execute(writer)
+            .await
+            .map_err(store_error)?;
     }
     Ok(())
 }

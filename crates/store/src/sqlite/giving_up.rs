@@ -6,12 +6,12 @@ use sqlx::SqlitePool;
 use super::SHARD;
 use super::SqliteStore;
 use super::arrays::ids_json;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin_for_space;
 use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
-use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
+use crate::{HostingState, Lease, Shard, SpaceReferences, StoreError};
 
 /// Of each space that is held, as [`HeldRow`] has it.
 pub(super) const HELD_AS: &str = "SELECT s.id, s.read_key, s.is_carry_space, s.takes, s.bytes
@@ -21,18 +21,18 @@ pub(super) const HELD_AS: &str = "SELECT s.id, s.read_key, s.is_carry_space, s.t
 pub(super) async fn held_as(
     readers: &SqlitePool,
     spaces: &[ContentId],
-) -> Result<Vec<Option<HeldAs>>, StoreError> {
+) -> Result<Vec<Option<HostingState>>, StoreError> {
     let rows: Vec<HeldRow> = sqlx::query_as(HELD_AS)
         .bind(ids_json(spaces))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     reasons::held_as(spaces, rows)
 }
 
 pub(super) async fn has_unexplained(readers: &SqlitePool) -> Result<bool, StoreError> {
     let any = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unexplained = 1)");
-    any.fetch_one(readers).await.map_err(failed)
+    any.fetch_one(readers).await.map_err(store_error)
 }
 
 /// What the host knows of the space, and who asks for it, as [`WhyRow`] has it.
@@ -55,12 +55,12 @@ pub(super) const WHY_HELD: &str = "SELECT NULL AS subscription, 0 AS is_carry_sp
 pub(super) async fn why(
     readers: &SqlitePool,
     space: &ContentId,
-) -> Result<Option<WhyHeld>, StoreError> {
+) -> Result<Option<SpaceReferences>, StoreError> {
     let rows: Vec<WhyRow> = sqlx::query_as(WHY_HELD)
         .bind(space.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     why_held(space, rows)
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn given_up(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.iter().map(|space| id(space)).collect()
 }
 
@@ -100,8 +100,8 @@ pub(super) async fn begin_deleting(
     .bind(to_integer(now))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
-    transaction.commit().await.map_err(failed)?;
+    .map_err(store_error)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(begun.rows_affected() == 1)
 }
 
@@ -117,12 +117,12 @@ const IS_RESTORED: &str = "SELECT NOT EXISTS (
 
 pub(super) async fn is_restored(readers: &SqlitePool) -> Result<bool, StoreError> {
     let is_restored = sqlx::query_scalar(IS_RESTORED).bind(SHARD.0);
-    is_restored.fetch_one(readers).await.map_err(failed)
+    is_restored.fetch_one(readers).await.map_err(store_error)
 }
 
 pub(super) async fn knows_all(readers: &SqlitePool) -> Result<bool, StoreError> {
     let knows_all = sqlx::query_scalar(KNOWS_ALL).bind(SHARD.0);
-    knows_all.fetch_one(readers).await.map_err(failed)
+    knows_all.fetch_one(readers).await.map_err(store_error)
 }
 
 /// None while a carry space is yet to be read: that of somebody suspended isn't until they are back,
@@ -148,10 +148,10 @@ pub(super) async fn give_up_unexplained(
         .bind(SHARD.0)
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let spaces = given_up.iter().map(|space| id(space));
     let spaces: Vec<ContentId> = spaces.collect::<Result<_, _>>()?;
     settle(&mut transaction, &spaces).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(given_up.len() as u64)
 }

@@ -5,7 +5,7 @@ use sqlx::SqliteConnection;
 
 use super::arrays::ids_json;
 use super::control::enqueue;
-use super::error::failed;
+use super::error::store_error;
 use super::rows::write_rows;
 use crate::holding::{HeldFor, Holding, spaces_to_notify};
 use crate::{ChangeKind, StoreError};
@@ -64,7 +64,7 @@ pub(super) async fn make(
     are_lost: bool,
 ) -> Result<(), StoreError> {
     let making = sqlx::query(MAKE).bind(ids_json(spaces)).bind(are_lost);
-    making.execute(connection).await.map_err(failed)?;
+    making.execute(connection).await.map_err(store_error)?;
     Ok(())
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn settle(
         .bind(asked)
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let changed = found.iter().map(|it| (it, it.holding()));
     let changed: Vec<(&HeldFor, Holding)> = changed.filter(|(it, now)| *now != it.before).collect();
     enqueue(
@@ -105,6 +105,6 @@ pub(super) async fn settle(
         HOLD_END,
     )
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }

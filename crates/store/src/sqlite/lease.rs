@@ -4,14 +4,17 @@ use minca_record::content_id::ContentId;
 use sqlx::pool::PoolConnection;
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
-use super::error::failed;
+use super::error::store_error;
 use crate::codec::to_integer;
 use crate::{Lease, StoreError};
 
 /// Starts a transaction that writes. It takes SQLite's write lock at once: a
 /// transaction that took it later would be refused if another wrote in between.
 pub(super) async fn begin(writer: &SqlitePool) -> Result<Transaction<'static, Sqlite>, StoreError> {
-    writer.begin_with("BEGIN IMMEDIATE").await.map_err(failed)
+    writer
+        .begin_with("BEGIN IMMEDIATE")
+        .await
+        .map_err(store_error)
 }
 
 /// Starts a transaction that writes under `lease`, which is current for as long
@@ -29,7 +32,7 @@ pub(super) async fn begin_fenced(
     .bind(to_integer(lease.term))
     .fetch_optional(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     match current {
         Some(_) => Ok(transaction),
         None => Err(StoreError::Fenced),
@@ -47,9 +50,9 @@ pub(super) async fn begin_for_space(
         .bind(space.digest().as_slice())
         .fetch_optional(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     match found {
-        None => Err(StoreError::NotHeld),
+        None => Err(StoreError::NotHosted),
         Some((_, shard)) if shard != lease.shard.0 => Err(StoreError::Fenced),
         Some((number, _)) => Ok((transaction, number)),
     }
@@ -73,7 +76,7 @@ pub(super) async fn begin_removing(
     lease: &Lease,
     space: &ContentId,
 ) -> Result<(Removing, i64), StoreError> {
-    let _turn = writer.acquire().await.map_err(failed)?;
+    let _turn = writer.acquire().await.map_err(store_error)?;
     let (transaction, number) = begin_for_space(remover, lease, space).await?;
     Ok((Removing { transaction, _turn }, number))
 }

@@ -4,11 +4,11 @@ use minca_record::content_id::ContentId;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Row, SqlitePool};
 
-use super::error::failed;
+use super::error::store_error;
 use super::lease::begin_for_space;
 use super::spaces::carried_space;
 use crate::codec::{to_integer, to_limit};
-use crate::{Lease, Shard, StoreError, UnlistedSpace};
+use crate::{Lease, PendingMetadata, Shard, StoreError};
 
 macro_rules! select_rows {
     ($filter:literal) => {
@@ -27,32 +27,32 @@ pub(super) async fn spaces_to_list(
     readers: &SqlitePool,
     shard: Shard,
     limit: usize,
-) -> Result<Vec<UnlistedSpace>, StoreError> {
+) -> Result<Vec<PendingMetadata>, StoreError> {
     let rows = sqlx::query(SPACES_TO_LIST)
         .bind(shard.0)
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.iter().map(unlisted_space).collect()
 }
 
 pub(super) async fn unlisted(
     readers: &SqlitePool,
     space: &ContentId,
-) -> Result<Option<UnlistedSpace>, StoreError> {
+) -> Result<Option<PendingMetadata>, StoreError> {
     let row = sqlx::query(select_rows!("WHERE id = ?1 AND listed <> revision"))
         .bind(space.digest().as_slice())
         .fetch_optional(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     row.as_ref().map(unlisted_space).transpose()
 }
 
-fn unlisted_space(row: &SqliteRow) -> Result<UnlistedSpace, StoreError> {
-    Ok(UnlistedSpace {
+fn unlisted_space(row: &SqliteRow) -> Result<PendingMetadata, StoreError> {
+    Ok(PendingMetadata {
         row: carried_space(row)?,
-        is_held: row.try_get(8).map_err(failed)?,
+        is_referenced: row.try_get(8).map_err(store_error)?,
     })
 }
 
@@ -68,6 +68,6 @@ pub(super) async fn mark_listed(
         .bind(to_integer(revision))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
-    transaction.commit().await.map_err(failed)
+        .map_err(store_error)?;
+    transaction.commit().await.map_err(store_error)
 }

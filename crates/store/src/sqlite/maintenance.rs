@@ -7,7 +7,7 @@ use hosting::policy::Policy;
 use sqlx::{Sqlite, Transaction};
 
 use super::SqliteStore;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::{begin, begin_fenced};
 use crate::codec::{count, to_integer};
 use crate::maintenance::{CLEAR_BACKLOG, RECORD_BACKLOG};
@@ -39,8 +39,11 @@ impl MaintenanceStore for SqliteStore {
             Some(now) => sqlx::query_scalar(RECORD_BACKLOG).bind(to_integer(now)),
             None => sqlx::query_scalar(CLEAR_BACKLOG),
         };
-        let mut since = query.fetch_all(&mut *transaction).await.map_err(failed)?;
-        transaction.commit().await.map_err(failed)?;
+        let mut since = query
+            .fetch_all(&mut *transaction)
+            .await
+            .map_err(store_error)?;
+        transaction.commit().await.map_err(store_error)?;
         since.pop().map(count).transpose()
     }
 
@@ -50,6 +53,6 @@ impl MaintenanceStore for SqliteStore {
             .bind(charges_since)
             .bind(active_from)
             .bind(grace_from);
-        Totals::from_row(query.fetch_one(&self.readers).await.map_err(failed)?)
+        Totals::from_row(query.fetch_one(&self.readers).await.map_err(store_error)?)
     }
 }

@@ -49,9 +49,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use engine::rows::{FileToFetch, FilesToFetch, Found, OpenedSpace, StoredVersion, Wanted};
+use engine::rows::{OpenedSpace, PendingFile, PendingFiles, RowQuery, RowSet, StoredVersion};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
@@ -60,9 +60,9 @@ use sqlx::SqlitePool;
 use crate::cluster::notifications::Notifier;
 use crate::lease::fenced_unless;
 use crate::{
-    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard, SpaceBatch,
-    Store, StoreError, StoreWriter, Tally, UnlistedSpace,
+    BackedUpSpace, BackupLag, BatchError, DroppedFile, FileUpload, FlushBacklog, HostedSpace,
+    Lease, NewSpace, PendingMetadata, ReadPolicy, RollbackDetector, SegmentKey, SegmentReplacement,
+    SegmentRow, Shard, SpaceBatch, SpaceCounters, Store, StoreError, StoreWriter, StoredFile,
 };
 
 pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
@@ -111,31 +111,31 @@ impl Store for SqliteStore {
         fenced_unless(cluster::release(self, lease).await?)
     }
 
-    async fn carry(&self, lease: &Lease, space: &NewSpace) -> Result<CarriedSpace, StoreError> {
+    async fn host_space(&self, lease: &Lease, space: &NewSpace) -> Result<HostedSpace, StoreError> {
         spaces::carry(&self.writer, lease, space).await
     }
 
-    async fn stop_carrying(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
+    async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
         spaces::stop_carrying(&self.writer, lease, space).await
     }
 
-    async fn carried(
+    async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> Result<Vec<CarriedSpace>, StoreError> {
+    ) -> Result<Vec<HostedSpace>, StoreError> {
         spaces::carried(&self.readers, after, limit).await
     }
 
-    async fn door(&self, space: &ContentId) -> Result<Option<Door>, StoreError> {
+    async fn read_policy(&self, space: &ContentId) -> Result<Option<ReadPolicy>, StoreError> {
         spaces::door(&self.readers, space).await
     }
 
-    async fn open(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError> {
+    async fn open_space(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError> {
         read::open(&self.readers, space).await
     }
 
-    async fn read(&self, space: &ContentId, wanted: &Wanted) -> Result<Found, StoreError> {
+    async fn read(&self, space: &ContentId, wanted: &RowQuery) -> Result<RowSet, StoreError> {
         read::read(&self.readers, space, wanted).await
     }
 
@@ -175,10 +175,10 @@ impl Store for SqliteStore {
         commit::commit(&self.writer, &self.detector, lease, batches).await
     }
 
-    async fn carry_lost(
+    async fn schedule_restores(
         &self,
         lease: &Lease,
-        spaces: &[LostSpace],
+        spaces: &[BackedUpSpace],
         also_held: bool,
     ) -> Result<u64, StoreError> {
         restoring::carry_lost(&self.writer, lease, spaces, also_held).await
@@ -192,7 +192,7 @@ impl Store for SqliteStore {
         restoring::spaces_to_restore(&self.readers, shard, limit).await
     }
 
-    async fn note_dropped_bodies(
+    async fn record_dropped_bodies(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -205,19 +205,22 @@ impl Store for SqliteStore {
         restoring::mark_restored(&self.writer, lease, space).await
     }
 
-    async fn spaces_to_list(
+    async fn pending_metadata_backups(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> Result<Vec<UnlistedSpace>, StoreError> {
+    ) -> Result<Vec<PendingMetadata>, StoreError> {
         listing::spaces_to_list(&self.readers, shard, limit).await
     }
 
-    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError> {
+    async fn pending_metadata_backup(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<PendingMetadata>, StoreError> {
         listing::unlisted(&self.readers, space).await
     }
 
-    async fn mark_listed(
+    async fn mark_metadata_backed_up(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -226,7 +229,7 @@ impl Store for SqliteStore {
         listing::mark_listed(&self.writer, lease, space, revision).await
     }
 
-    async fn spaces_to_segment(
+    async fn spaces_to_flush(
         &self,
         shard: Shard,
         limit: usize,
@@ -234,11 +237,15 @@ impl Store for SqliteStore {
         segments::spaces_to_segment(&self.readers, shard, limit).await
     }
 
-    async fn behind(&self, shards: &[Shard], most_files: usize) -> Result<Behind, StoreError> {
+    async fn backup_lag(
+        &self,
+        shards: &[Shard],
+        most_files: usize,
+    ) -> Result<BackupLag, StoreError> {
         behind::behind(&self.readers, shards, most_files).await
     }
 
-    async fn unsegmented(
+    async fn unflushed_versions(
         &self,
         space: &ContentId,
         max_bytes: usize,
@@ -246,7 +253,7 @@ impl Store for SqliteStore {
         segments::unsegmented(&self.readers, space, max_bytes).await
     }
 
-    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+    async fn flush_backlog(&self, space: &ContentId) -> Result<Option<FlushBacklog>, StoreError> {
         segments::backlog(&self.readers, space).await
     }
 
@@ -278,7 +285,7 @@ impl Store for SqliteStore {
     }
 
     /// None does: segments are recorded in one transaction.
-    async fn none_to_segment(&self, _: &Lease, _: &ContentId) -> Result<(), StoreError> {
+    async fn refresh_flush_state(&self, _: &Lease, _: &ContentId) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -311,7 +318,7 @@ impl Store for SqliteStore {
         &self,
         lease: &Lease,
         space: &ContentId,
-        replacement: &Replacement,
+        replacement: &SegmentReplacement,
     ) -> Result<(), StoreError> {
         compacting::replace_segments(&self.writer, lease, space, replacement).await
     }
@@ -336,24 +343,24 @@ impl Store for SqliteStore {
         deleting::spaces_to_delete(&self.readers, shard, limit).await
     }
 
-    async fn delete_some(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
+    async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> Result<bool, StoreError> {
         deleting::delete_some(&self.writer, &self.remover, lease, space).await
     }
 
-    async fn end_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
+    async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
         deleting::end_deleting(&self.writer, lease, space).await
     }
 
     async fn files_to_fetch(
         &self,
         space: &ContentId,
-        after: Option<&FileToFetch>,
+        after: Option<&PendingFile>,
         limit: usize,
-    ) -> Result<FilesToFetch, StoreError> {
+    ) -> Result<PendingFiles, StoreError> {
         files::to_fetch(&self.readers, space, after, limit).await
     }
 
-    async fn withheld(
+    async fn withheld_versions(
         &self,
         space: &ContentId,
         after: Option<&ContentId>,
@@ -365,27 +372,27 @@ impl Store for SqliteStore {
     async fn file_upload(
         &self,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
     ) -> Result<Option<FileUpload>, StoreError> {
         files::upload(&self.readers, space, file).await
     }
 
-    async fn begin_file(
+    async fn begin_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
         upload: Option<&str>,
     ) -> Result<bool, StoreError> {
         files::begin(&self.writer, lease, space, file, writer, upload).await
     }
 
-    async fn note_file_part(
+    async fn record_file_part(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         upload: &str,
         index: u32,
         tag: &str,
@@ -393,34 +400,34 @@ impl Store for SqliteStore {
         files::note_part(&self.writer, lease, space, file, upload, (index, tag)).await
     }
 
-    async fn keep_file(
+    async fn finish_file_upload(
         &self,
         lease: &Lease,
         space: &ContentId,
-        file: &NamedFile,
+        file: &FileRef,
         writer: [u8; 16],
     ) -> Result<bool, StoreError> {
         files::keep(&self.writer, lease, space, file, writer).await
     }
 
-    async fn kept_file(
+    async fn stored_file(
         &self,
         space: &ContentId,
         id: &FileId,
-    ) -> Result<Option<KeptFile>, StoreError> {
+    ) -> Result<Option<StoredFile>, StoreError> {
         files::kept(&self.readers, space, id).await
     }
 
-    async fn kept_files(
+    async fn stored_files(
         &self,
         space: &ContentId,
         after: Option<FileId>,
         limit: usize,
-    ) -> Result<Vec<KeptFile>, StoreError> {
+    ) -> Result<Vec<StoredFile>, StoreError> {
         files::kept_files(&self.readers, space, after, limit).await
     }
 
-    async fn lose_file(
+    async fn mark_file_lost(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -448,16 +455,16 @@ impl Store for SqliteStore {
         files::begin_deleting(&self.writer, lease, space, cutoff, limit).await
     }
 
-    async fn end_deleting_files(
+    async fn finish_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
-        files: &[NamedFile],
+        files: &[FileRef],
     ) -> Result<(), StoreError> {
         files::end_deleting(&self.writer, lease, space, files).await
     }
 
-    async fn bytes_taken(&self, space: &ContentId) -> Result<u64, StoreError> {
+    async fn bytes_used(&self, space: &ContentId) -> Result<u64, StoreError> {
         read::bytes_taken(&self.readers, space).await
     }
 
@@ -465,11 +472,11 @@ impl Store for SqliteStore {
         compacting::removed_versions(&self.readers, space).await
     }
 
-    async fn tally(&self, space: &ContentId) -> Result<Option<Tally>, StoreError> {
+    async fn space_counters(&self, space: &ContentId) -> Result<Option<SpaceCounters>, StoreError> {
         proving::tally(&self.readers, space).await
     }
 
-    async fn segment_again(
+    async fn requeue_for_flush(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -478,11 +485,11 @@ impl Store for SqliteStore {
         proving::segment_again(&self.writer, lease, space, versions).await
     }
 
-    async fn set_aside(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
+    async fn quarantine(&self, lease: &Lease, space: &ContentId) -> Result<(), StoreError> {
         proving::set_aside(&self.writer, lease, space).await
     }
 
-    async fn spaces_to_prove(
+    async fn spaces_to_scrub(
         &self,
         shard: Shard,
         limit: usize,
@@ -490,7 +497,7 @@ impl Store for SqliteStore {
         proving::spaces_to_prove(&self.readers, shard, limit).await
     }
 
-    async fn mark_proven(
+    async fn mark_scrubbed(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -499,11 +506,11 @@ impl Store for SqliteStore {
         proving::mark_proven(&self.writer, lease, space, is_whole).await
     }
 
-    async fn host_fact(&self, name: &str) -> Result<Option<String>, StoreError> {
+    async fn host_property(&self, name: &str) -> Result<Option<String>, StoreError> {
         facts::host_fact(&self.readers, name).await
     }
 
-    async fn keep_host_fact(&self, name: &str, value: &str) -> Result<String, StoreError> {
+    async fn init_host_property(&self, name: &str, value: &str) -> Result<String, StoreError> {
         facts::keep_host_fact(&self.writer, name, value).await
     }
 

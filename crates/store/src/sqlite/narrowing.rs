@@ -6,8 +6,8 @@ use minca_record::content_id::ContentId;
 use sqlx::{SqliteConnection, SqlitePool};
 
 use super::arrays::ids_json;
-use super::commit::write_within;
-use super::error::failed;
+use super::commit::write_in_transaction;
+use super::error::store_error;
 use super::lease::begin_removing;
 use crate::codec::{id, sum_columns, sums, to_integer, to_limit};
 use crate::{Lease, Shard, StoreError};
@@ -31,7 +31,7 @@ pub(super) async fn spaces_to_narrow(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.iter().map(|space| id(space)).collect()
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn narrow(
         .bind(to_integer(now))
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let Some(run) = run else {
         return Ok(true);
     };
@@ -84,16 +84,16 @@ pub(super) async fn narrow(
         ..Batch::default()
     };
     // As any commit does, with the files that they name.
-    write_within(connection, lease, space, &batch).await?;
+    write_in_transaction(connection, lease, space, &batch).await?;
     remove(connection, number, &versions).await?;
     // Dropping the bodies changed the shallow sums.
     let run = sqlx::query_as(FIRST_RUN).bind(number).bind(to_integer(now));
-    let run = run.fetch_one(&mut *connection).await.map_err(failed)?;
+    let run = run.fetch_one(&mut *connection).await.map_err(store_error)?;
     let is_last = take_off(connection, number, &run).await?;
     if is_last {
         forget_unused(connection, number).await?;
     }
-    removing.transaction.commit().await.map_err(failed)?;
+    removing.transaction.commit().await.map_err(store_error)?;
     Ok(is_last)
 }
 
@@ -123,7 +123,7 @@ async fn versions_of(
         .bind(run.collection)
         .bind(run.run_items)
         .fetch_all(connection);
-    found.await.map_err(failed)
+    found.await.map_err(store_error)
 }
 
 /// What names versions first, then these. `?2` are their ids.
@@ -163,7 +163,7 @@ async fn remove(
             .bind(ids.as_str())
             .execute(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     sqlx::query(
         "UPDATE spaces SET bytes = bytes - ?2, versions = versions - ?3,
@@ -178,7 +178,7 @@ async fn remove(
     .bind(to_limit(versions.len()))
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -198,7 +198,7 @@ async fn take_off(
         .bind(run.first.as_slice())
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     sqlx::query(
         "UPDATE collections SET items = ?3, sum = ?4, shallow = ?5
          WHERE space = ?1 AND collection = ?2",
@@ -210,20 +210,20 @@ async fn take_off(
     .bind(shallow)
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query("DELETE FROM collections WHERE space = ?1 AND collection = ?2 AND items = 0")
         .bind(space)
         .bind(run.collection)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let is_last = sqlx::query_scalar(
         "SELECT NOT EXISTS (
              SELECT 1 FROM collections WHERE space = ?1 AND name NOT GLOB 'sys.*'
          )",
     );
     let is_last = is_last.bind(space).fetch_one(connection);
-    is_last.await.map_err(failed)
+    is_last.await.map_err(store_error)
 }
 
 /// Forgets accounts and notes that no version names any more. Takes a look at all that are left.
@@ -237,7 +237,10 @@ async fn forget_unused(connection: &mut SqliteConnection, space: i64) -> Result<
          )",
     ] {
         let forgetting = sqlx::query(statement).bind(space);
-        forgetting.execute(&mut *connection).await.map_err(failed)?;
+        forgetting
+            .execute(&mut *connection)
+            .await
+            .map_err(store_error)?;
     }
     Ok(())
 }

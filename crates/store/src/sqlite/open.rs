@@ -1,4 +1,4 @@
-//! Opening a data folder: the lock, the settings, the schema.
+//! Opens a data folder: takes its lock, checks the durability settings and migrates the schema.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -6,14 +6,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use minca_sync::run::RUN_ITEMS;
+use minca_sync::run::MAX_RUN_ITEMS;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
 use super::SqliteStore;
-use super::error::failed;
-use crate::{StoreError, make_folder, schema};
+use super::error::store_error;
+use crate::{StoreError, create_folder, schema};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/sqlite");
 
@@ -22,58 +22,56 @@ pub const LOCK_FILE: &str = "holdfast.lock";
 /// Name of the SQLite database in the data folder.
 pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
-/// Connections that read beside the one that writes.
+/// The number of read connections.
 const READERS: u32 = 8;
-/// How long a statement waits for a lock. Nothing of ours holds one against
-/// another for long; a backup tool that copies the file may.
+/// How long a statement waits for a lock. The store's own connections never block each other for
+/// long, but a backup tool may.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Statements each connection keeps prepared. The store has about 150.
 const PREPARED_STATEMENTS: usize = 256;
-/// Rows read ahead of whoever takes them. A row may be a version of 15 MiB.
+/// The rows buffered ahead of a reader. One row can be a version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
-/// The same where a change is written. There rows are short, and many are read where a run of items
-/// has grown too long: the two threads would wake each other for each.
-const ROWS_OF_WRITER: usize = 2 * RUN_ITEMS;
-/// Pages the writer keeps in memory, in KiB (SQLite takes that as a negative number).
+/// The same for the writer. Its rows are short, and splitting a run reads many, so a small buffer
+/// would wake the two threads for every row.
+const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
+/// The writer's page cache. A negative value is in KiB.
 const WRITER_CACHE: &str = "-16384";
-/// Pages of the log after which a commit folds it into the file: 32 MiB. Ids fall all
-/// over the index, so the longer it waits, the more often it writes a page once for
-/// several commits.
-const LOG_PAGES: &str = "8192";
-/// The log is cut to this once it was folded into the file: 64 MiB.
-const LOG_BYTES_KEPT: &str = "67108864";
+/// The WAL size that triggers a checkpoint, in pages: 32 MiB. Ids are spread over the whole index,
+/// so a longer interval merges more writes to the same page.
+const WAL_CHECKPOINT_PAGES: &str = "8192";
+/// The size to which the WAL is truncated after a checkpoint: 64 MiB.
+const WAL_SIZE_LIMIT: &str = "67108864";
 
-/// `synchronous = FULL`: what is committed is on the disk before the commit returns.
+/// `synchronous = FULL`: a commit is on disk before it returns.
 const SYNCHRONOUS_FULL: i64 = 2;
 
-/// Why a data folder could not be opened.
+/// The failure to open a data folder.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The folder can't be made, or its files can't be opened.
+    /// The folder cannot be created, or its files cannot be opened.
     #[error("cannot use the data folder: {0}; check its path and permissions")]
     Folder(ErrorKind),
-    /// Another process has it, or this one has it twice.
+    /// The folder is already open, in this process or another.
     #[error("the data folder is already in use; stop the other process or choose another folder")]
     InUse,
-    /// SQLite did not take a setting that what is acknowledged rests on.
-    #[error("the SQLite setting {setting} must be {wanted}, but is {found}")]
+    /// SQLite did not apply a setting that durability depends on.
+    #[error("the SQLite setting {setting} must be {expected}, but is {found}")]
     Setting {
         /// The pragma.
         setting: &'static str,
-        /// The values that will do.
-        wanted: &'static str,
-        /// The value it has.
+        /// The acceptable values.
+        expected: &'static str,
+        /// The actual value.
         found: String,
     },
-    /// The database can't be used.
+    /// A query failed, or the schema is incompatible.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl SqliteStore {
-    /// Opens the store in `folder`, which is made if it isn't there, and brings its
-    /// schema up to date. At most one process has a folder open, once, until the
-    /// store is dropped.
+    /// Opens the store in `folder`, creating it if necessary, and migrates the schema. The folder
+    /// stays locked until the store is closed or dropped.
     pub async fn open(folder: &Path) -> Result<SqliteStore, OpenError> {
         let lock = lock_folder(folder)?;
         // SQLite would create it world-readable, and a volume's root often is too.
@@ -92,31 +90,31 @@ impl SqliteStore {
             .busy_timeout(BUSY_TIMEOUT)
             .statement_cache_capacity(PREPARED_STATEMENTS)
             .row_buffer_size(ROWS_READ_AHEAD)
-            .pragma("wal_autocheckpoint", LOG_PAGES)
-            .pragma("journal_size_limit", LOG_BYTES_KEPT)
+            .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
+            .pragma("journal_size_limit", WAL_SIZE_LIMIT)
             // A container may have no writable temporary directory.
             .pragma("temp_store", "MEMORY")
             // Where flushing a file does not flush the drive (macOS), ask for both.
             .pragma("fullfsync", "1");
-        // The pools would try again and again what fails here.
-        let mut first = options.connect().await.map_err(failed)?;
+        // Connect once directly, because the pools would retry a failure until they time out.
+        let mut first = options.connect().await.map_err(store_error)?;
         check_settings(&mut first, true).await?;
-        first.close().await.map_err(failed)?;
-        let writing = options.clone().pragma("cache_size", WRITER_CACHE);
-        let writing = writing.row_buffer_size(ROWS_OF_WRITER);
-        let writer = pool(1, true).connect_with(writing);
-        let writer = writer.await.map_err(failed)?;
+        first.close().await.map_err(store_error)?;
+        let writer_options = options.clone().pragma("cache_size", WRITER_CACHE);
+        let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
+        let writer = pool(1, true).connect_with(writer_options);
+        let writer = writer.await.map_err(store_error)?;
         check_schema(&writer).await?;
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
-        migrated.map_err(|error| schema::error(error, failed))?;
-        end_leases(&writer).await.map_err(failed)?;
+        migrated.map_err(|error| schema::error(error, store_error))?;
+        end_leases(&writer).await.map_err(store_error)?;
         let remover = pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
-        let reading = options.pragma("query_only", "1");
-        let readers = pool(READERS, true).connect_with(reading);
+        let reader_options = options.pragma("query_only", "1");
+        let readers = pool(READERS, true).connect_with(reader_options);
         Ok(SqliteStore {
             writer,
             remover,
-            readers: readers.await.map_err(failed)?,
+            readers: readers.await.map_err(store_error)?,
             lock: Some(lock.into()),
             detector: Default::default(),
             notifier: Default::default(),
@@ -135,24 +133,24 @@ async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-/// Takes the lock of a data folder, making the folder if need be: for as long as the file
-/// is open, nobody else's. [`SqliteStore::open`] takes it by itself.
+/// Locks a data folder for as long as the returned file is open. Creates the folder if necessary.
+/// Opening the store takes this lock itself.
 ///
 /// # Errors
 /// [`OpenError::Folder`], [`OpenError::InUse`].
 pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
-    let cannot = |error: std::io::Error| OpenError::Folder(error.kind());
-    make_folder(folder).map_err(cannot)?;
+    let folder_error = |error: std::io::Error| OpenError::Folder(error.kind());
+    create_folder(folder).map_err(folder_error)?;
     let file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
         .open(folder.join(LOCK_FILE))
-        .map_err(cannot)?;
+        .map_err(folder_error)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(OpenError::InUse),
-        Err(TryLockError::Error(error)) => Err(cannot(error)),
+        Err(TryLockError::Error(error)) => Err(folder_error(error)),
     }
 }
 
@@ -172,16 +170,16 @@ pub fn is_folder_locked(folder: &Path) -> std::io::Result<bool> {
     }
 }
 
-/// Connections that live as long as the store and are each checked when made.
+/// Options for a pool whose connections never expire and are checked when they are opened.
 fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .idle_timeout(None)
         .max_lifetime(None)
-        // A connection to a file doesn't go stale.
+        // A connection to a file cannot go stale.
         .test_before_acquire(false)
-        // But where the disk is full or fails, SQLite takes a transaction back itself.
-        // The driver counts on as if it were open, and can begin no other any more.
+        // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
+        // considers it open and could never begin another, so discard the connection.
         .before_acquire(|connection, _| {
             Box::pin(async move { Ok(!connection.is_in_transaction()) })
         })
@@ -194,7 +192,7 @@ fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
         })
 }
 
-/// Reads back the settings that an acknowledged commit rests on.
+/// Reads back the settings that durability depends on.
 async fn check_settings(
     connection: &mut SqliteConnection,
     foreign_keys: bool,
@@ -203,7 +201,7 @@ async fn check_settings(
     if synchronous < SYNCHRONOUS_FULL {
         return Err(OpenError::Setting {
             setting: "synchronous",
-            wanted: "2 (FULL) or more",
+            expected: "2 (FULL) or more",
             found: synchronous.to_string(),
         });
     }
@@ -211,7 +209,7 @@ async fn check_settings(
     if journal != "wal" {
         return Err(OpenError::Setting {
             setting: "journal_mode",
-            wanted: "wal",
+            expected: "wal",
             found: journal,
         });
     }
@@ -219,7 +217,7 @@ async fn check_settings(
     if found != foreign_keys {
         return Err(OpenError::Setting {
             setting: "foreign_keys",
-            wanted: if foreign_keys { "1" } else { "0" },
+            expected: if foreign_keys { "1" } else { "0" },
             found: i64::from(found).to_string(),
         });
     }
@@ -234,7 +232,7 @@ where
     T: for<'r> sqlx::Decode<'r, sqlx::Sqlite> + sqlx::Type<sqlx::Sqlite> + Send + Unpin,
 {
     let value = sqlx::query_scalar(pragma).fetch_one(connection).await;
-    Ok(value.map_err(failed)?)
+    Ok(value.map_err(store_error)?)
 }
 
 /// Refuses a newer schema unless it is declared compatible with this program.
@@ -244,17 +242,17 @@ pub(super) async fn check_schema(pool: &SqlitePool) -> Result<(), StoreError> {
     )
     .fetch_one(pool)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if migrated == 0 {
         return Ok(());
     }
     let found: i64 = sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM _sqlx_migrations")
         .fetch_one(pool)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let known = schema::latest(&MIGRATIONS);
     let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
-    if found > known && !is_compatible.fetch_one(pool).await.map_err(failed)? {
+    if found > known && !is_compatible.fetch_one(pool).await.map_err(store_error)? {
         return Err(StoreError::UnknownSchema { found, known });
     }
     Ok(())
@@ -264,7 +262,7 @@ pub(super) async fn check_schema(pool: &SqlitePool) -> Result<(), StoreError> {
 mod tests {
     use super::*;
 
-    async fn settings_found_wanting(options: SqliteConnectOptions) -> &'static str {
+    async fn rejected_setting(options: SqliteConnectOptions) -> &'static str {
         let mut connection = options.connect().await.unwrap();
         match check_settings(&mut connection, true).await.unwrap_err() {
             OpenError::Setting { setting, .. } => setting,
@@ -273,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_risks_what_it_acknowledged_is_refused() {
+    async fn a_connection_with_unsafe_settings_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let good = SqliteConnectOptions::new()
             .filename(folder.path().join("one.sqlite"))
@@ -286,13 +284,13 @@ mod tests {
         drop(connection);
 
         let normal = good.clone().synchronous(SqliteSynchronous::Normal);
-        assert_eq!(settings_found_wanting(normal).await, "synchronous");
+        assert_eq!(rejected_setting(normal).await, "synchronous");
         let loose = good.clone().foreign_keys(false);
-        assert_eq!(settings_found_wanting(loose).await, "foreign_keys");
+        assert_eq!(rejected_setting(loose).await, "foreign_keys");
         let rollback = good
             .filename(folder.path().join("another.sqlite"))
             .journal_mode(SqliteJournalMode::Delete);
-        assert_eq!(settings_found_wanting(rollback).await, "journal_mode");
+        assert_eq!(rejected_setting(rollback).await, "journal_mode");
     }
 
     #[tokio::test]
@@ -317,7 +315,11 @@ mod tests {
             OpenError::Store(StoreError::UnknownSchema { found: 9999, known }) => {
                 assert_eq!(
                     known,
-                    MIGRATIONS.iter().map(|one| one.version).max().unwrap()
+                    MIGRATIONS
+                        .iter()
+                        .map(|migration| migration.version)
+                        .max()
+                        .unwrap()
                 );
             }
             other => panic!("expected an unknown schema, got {other}"),
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_is_no_database_is_refused() {
+    async fn a_file_that_is_not_a_database_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(DATABASE_FILE), [7; 8192]).unwrap();
         let error = SqliteStore::open(folder.path()).await.err().unwrap();

@@ -1,19 +1,19 @@
 //! Passes in attached carry spaces: which were written and not read yet, and what each asks for.
 
 use engine::rows::Batch;
-use hosting::names::PASSES;
+use hosting::constants::PASSES;
 use minca_record::content_id::ContentId;
-use minca_record::required::ACCESS_COLLECTIONS;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use sqlx::{SqliteConnection, SqlitePool};
 
 use super::SHARD;
 use super::arrays::{ids_json, texts_json};
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin_fenced;
 use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{changed_pass, new_space};
-use crate::{AskedSpace, ChangedPass, Lease, NewSpace, StoreError};
+use crate::{ChangedPass, Lease, NewSpace, PassTarget, StoreError};
 
 /// Notes the current versions of records that a commit touched: by their keys, or by a body that
 /// came. One that was a pass and is none any more counts too.
@@ -55,18 +55,18 @@ pub(super) async fn note(
     batch: &Batch,
 ) -> Result<(), StoreError> {
     let is_access = |name: &str| ACCESS_COLLECTIONS.contains(&name);
-    if batch.keep.iter().any(|row| is_access(&row.collection)) {
+    if batch.inserts.iter().any(|row| is_access(&row.collection)) {
         return note_all(connection, carry).await;
     }
     sqlx::query(NOTE)
         .bind(number)
         .bind(carry.digest().as_slice())
         .bind(texts_json(batch.records.iter().map(|record| &record.key)))
-        .bind(ids_json(batch.fill.iter().map(|(id, _)| id)))
+        .bind(ids_json(batch.add_bodies.iter().map(|(id, _)| id)))
         .bind(PASSES)
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn note_all(
         .bind(PASSES)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn changed(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.into_iter().map(changed_pass).collect()
 }
 
@@ -114,7 +114,7 @@ pub(super) async fn changed_of(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.into_iter().map(changed_pass).collect()
 }
 
@@ -135,7 +135,7 @@ pub(super) async fn space_by_key(
         .bind(key)
         .fetch_optional(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     row.map(new_space).transpose()
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn write(
     writer: &SqlitePool,
     lease: &Lease,
     changed: &ChangedPass,
-    asked: Option<&AskedSpace>,
+    asked: Option<&PassTarget>,
     delete_at: u64,
 ) -> Result<(), StoreError> {
     if lease.shard != SHARD {
@@ -151,7 +151,7 @@ pub(super) async fn write(
     }
     let mut transaction = begin_fenced(writer, lease).await?;
     if !take_note(&mut transaction, changed).await? {
-        return transaction.commit().await.map_err(failed);
+        return transaction.commit().await.map_err(store_error);
     }
     let mut touched = Vec::new();
     touched.extend(end_other(&mut transaction, changed, asked, delete_at).await?);
@@ -160,7 +160,7 @@ pub(super) async fn write(
         touched.push(asked.space.space);
     }
     settle(&mut transaction, &touched).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }
 
 /// Takes the note of a change away, or the mark that it is to be read once more.
@@ -181,7 +181,7 @@ async fn take_note(
     .bind(changed.version.digest().as_slice())
     .fetch_one(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if !is_current {
         return Ok(false);
     }
@@ -192,7 +192,10 @@ async fn take_note(
         let taking = sqlx::query(statement)
             .bind(carry)
             .bind(changed.key.as_str());
-        taking.execute(&mut *connection).await.map_err(failed)?;
+        taking
+            .execute(&mut *connection)
+            .await
+            .map_err(store_error)?;
     }
     Ok(true)
 }
@@ -202,7 +205,7 @@ async fn take_note(
 async fn end_other(
     connection: &mut SqliteConnection,
     changed: &ChangedPass,
-    asked: Option<&AskedSpace>,
+    asked: Option<&PassTarget>,
     delete_at: u64,
 ) -> Result<Option<ContentId>, StoreError> {
     let ended: Option<(Vec<u8>, bool)> = sqlx::query_as(
@@ -214,7 +217,7 @@ async fn end_other(
     .bind(asked.map(|asked| asked.space.space.digest().as_slice()))
     .fetch_optional(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let Some((space, waits)) = ended else {
         return Ok(None);
     };
@@ -228,7 +231,7 @@ async fn end_other(
         .bind(changed.key.as_str())
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     }
     id(&space).map(Some)
 }
@@ -247,17 +250,17 @@ pub(super) async fn ask(
     connection: &mut SqliteConnection,
     carry: &ContentId,
     key: &str,
-    asked: &AskedSpace,
+    asked: &PassTarget,
 ) -> Result<(), StoreError> {
     sqlx::query(ASK)
         .bind(carry.digest().as_slice())
         .bind(key)
         .bind(asked.space.space.digest().as_slice())
-        .bind(asked.waits)
+        .bind(asked.is_waiting)
         .bind(asked.space.read_key.map(|key| key.to_string()))
         .bind(asked.space.constitution.as_slice())
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use sqlx::{AssertSqlSafe, Row};
 
-use super::commit::{self, heads, keep};
+use super::commit::{self, heads, versions};
 use super::files::{deleting as deleting_files, keeping, putting, withheld};
 use super::{
     SqliteStore, attaching, audit, behind, compacting, deleting, giving_up, holding, listing,
@@ -82,7 +82,7 @@ async fn nothing_is_read_that_was_not_named() {
         runs::ITEMS,
         runs::TOUCHED,
         runs::BETWEEN,
-        keep::LOCATE,
+        versions::LOCATE,
         segments::UNSEGMENTED,
         segments::SPACES_TO_SEGMENT,
         behind::BEHIND,
@@ -135,13 +135,13 @@ async fn nothing_is_read_that_was_not_named() {
         room::WRITE,
         suspending::ASKED_BY_ACCOUNT,
         suspending::SUSPENDED,
-        keep::COUNT_BODIES,
-        keep::DROP,
+        versions::COUNT_BODIES,
+        versions::DROP,
         commit::SPACE,
         commit::files::TOUCHED,
-        commit::files::NAME,
-        commit::files::UNNAME,
-        commit::files::FORGET,
+        commit::files::ADD_REFS,
+        commit::files::REMOVE_REFS,
+        commit::files::DELETE,
         putting::TO_FETCH,
         putting::UPLOAD,
         withheld::WITHHELD,
@@ -159,8 +159,8 @@ async fn nothing_is_read_that_was_not_named() {
         deleting_files::END_DELETING[2],
         &format!(
             "{}VALUES (?1, ?2, ?3), (?4, ?5, ?6){}",
-            keep::FILL_START,
-            keep::FILL_END
+            versions::FILL_START,
+            versions::FILL_END
         ),
         &format!(
             "{}VALUES (?1, ?2, ?3, ?4), (?5, ?6, ?7, ?8){}",

@@ -6,12 +6,12 @@ use minca_record::content_id::ContentId;
 use sqlx::{Row, SqlitePool};
 
 use super::arrays::ids_json;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin_for_space;
 use crate::codec::{count, id, to_limit};
 use crate::proving::id_set_aside;
-use crate::{Lease, Shard, StoreError, Tally};
+use crate::{Lease, Shard, SpaceCounters, StoreError};
 
 /// The space's own row first, then the versions that wait.
 pub(super) const TALLY: &str =
@@ -25,22 +25,22 @@ pub(super) const TALLY: &str =
 pub(super) async fn tally(
     readers: &SqlitePool,
     space: &ContentId,
-) -> Result<Option<Tally>, StoreError> {
+) -> Result<Option<SpaceCounters>, StoreError> {
     let rows = sqlx::query(TALLY)
         .bind(space.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if rows.is_empty() {
         return Ok(None);
     }
-    let mut tally = Tally::default();
+    let mut tally = SpaceCounters::default();
     for row in &rows {
-        match row.try_get::<Option<&[u8]>, _>(2).map_err(failed)? {
-            Some(waits) => tally.waiting.push(id(waits)?),
+        match row.try_get::<Option<&[u8]>, _>(2).map_err(store_error)? {
+            Some(waits) => tally.unflushed.push(id(waits)?),
             None => {
-                tally.bytes = count(row.try_get(0).map_err(failed)?)?;
-                tally.versions = count(row.try_get(1).map_err(failed)?)?;
+                tally.bytes = count(row.try_get(0).map_err(store_error)?)?;
+                tally.versions = count(row.try_get(1).map_err(store_error)?)?;
             }
         }
     }
@@ -66,7 +66,7 @@ pub(super) async fn segment_again(
     .bind(ids_json(versions))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "UPDATE spaces SET to_segment_since = (
              SELECT since FROM to_segment WHERE space = ?1 ORDER BY version LIMIT 1
@@ -75,8 +75,8 @@ pub(super) async fn segment_again(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
-    transaction.commit().await.map_err(failed)
+    .map_err(store_error)?;
+    transaction.commit().await.map_err(store_error)
 }
 
 /// What is there belongs to the space's number, so that only its row changes. Deleting
@@ -94,7 +94,7 @@ pub(super) async fn set_aside(
     .bind(id_set_aside(space, number).digest().as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "INSERT INTO spaces
              (id, shard, carried, by_operator, is_unexplained, is_carry_space, takes, keep_until,
@@ -107,7 +107,7 @@ pub(super) async fn set_aside(
     .bind(space.digest().as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     // Nobody asks for what is set aside.
     sqlx::query(
         "UPDATE spaces SET by_operator = 0, is_unexplained = 0, is_carry_space = 0, delete_at = NULL
@@ -116,10 +116,10 @@ pub(super) async fn set_aside(
     .bind(number)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     // It may be that nobody does for the space either, since a moment ago.
     settle(&mut transaction, &[*space]).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }
 
 /// Off an index, by when they were proven.
@@ -137,7 +137,7 @@ pub(super) async fn spaces_to_prove(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let rows = rows.iter();
     rows.map(|(space, ago)| Ok((id(space)?, Duration::from_secs(count(*ago)?))))
         .collect()
@@ -161,13 +161,13 @@ pub(super) async fn mark_proven(
         .bind(number)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if is_whole {
         sqlx::query(DELETE_SET_ASIDE)
             .bind(space.digest().as_slice())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

@@ -3,18 +3,18 @@
 use std::collections::HashMap;
 
 use engine::rows::{
-    Found, HeldVersion, OpenedSpace, RecordRow, StoredVersion, Takes, Terms, Wanted,
+    IngestMode, IngestPolicy, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
 };
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
-use minca_record::did::Dids;
-use minca_record::required::ACCESS_COLLECTIONS;
+use minca_record::did::DidCache;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::message::is_system;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Row, SqlitePool};
 
 use super::arrays::{ids_json, texts_json};
-use super::error::failed;
+use super::error::store_error;
 use super::open::ROWS_READ_AHEAD;
 use crate::codec::{self, count, id, optional_id};
 use crate::failure::corrupt;
@@ -66,56 +66,61 @@ pub(super) async fn open(
         .bind(texts_json(ACCESS_COLLECTIONS))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
 
     let mut constitution = None;
     let mut is_lost = false;
-    let mut terms = Terms::default();
+    let mut terms = IngestPolicy::default();
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
     let mut waiting = Vec::new();
-    let mut dids = Dids::default();
+    let mut dids = DidCache::default();
     for row in &rows {
-        match row.try_get(0).map_err(failed)? {
+        match row.try_get(0).map_err(store_error)? {
             CONSTITUTION => {
-                constitution = Some(row.try_get(4).map_err(failed)?);
-                is_lost = row.try_get::<Option<i64>, _>(7).map_err(failed)?.is_some();
+                constitution = Some(row.try_get(4).map_err(store_error)?);
+                is_lost = row
+                    .try_get::<Option<i64>, _>(7)
+                    .map_err(store_error)?
+                    .is_some();
                 terms = holding::terms(
-                    row.try_get(8).map_err(failed)?,
-                    row.try_get(9).map_err(failed)?,
-                    count(row.try_get(10).map_err(failed)?)?,
+                    row.try_get(8).map_err(store_error)?,
+                    row.try_get(9).map_err(store_error)?,
+                    count(row.try_get(10).map_err(store_error)?)?,
                 );
             }
             COLLECTION => {
-                let items = row.try_get(7).map_err(failed)?;
-                let value: &[u8] = row.try_get(4).map_err(failed)?;
-                let both = codec::sums(items, value, row.try_get(5).map_err(failed)?)?;
-                sums.push((row.try_get(2).map_err(failed)?, both));
+                let items = row.try_get(7).map_err(store_error)?;
+                let value: &[u8] = row.try_get(4).map_err(store_error)?;
+                let both = codec::sums(items, value, row.try_get(5).map_err(store_error)?)?;
+                sums.push((row.try_get(2).map_err(store_error)?, both));
             }
             WANTS_FILES => wants_files = true,
             WAITING => waiting.push(crate::waiting::decode(
-                row.try_get(1).map_err(failed)?,
-                row.try_get(4).map_err(failed)?,
+                row.try_get(1).map_err(store_error)?,
+                row.try_get(4).map_err(store_error)?,
                 &mut dids,
             )?),
             VERSION => access.push(stored_version(row, 1)?),
             _ => return Err(corrupt("a query returned an unknown row kind")),
         }
     }
-    if let Takes::System { bytes, .. } = &mut terms.takes
+    if let IngestMode::SystemOnly {
+        used_bytes: bytes, ..
+    } = &mut terms.mode
         && sums.iter().any(|(name, _): &(String, _)| !is_system(name))
     {
         *bytes = bytes_taken(readers, space).await?;
     }
     Ok(constitution.map(|constitution| OpenedSpace {
         constitution,
-        is_lost,
-        wants_files,
+        needs_restore: is_lost,
+        has_pending_files: wants_files,
         sums,
         access,
         waiting,
-        terms,
+        policy: terms,
     }))
 }
 
@@ -142,7 +147,7 @@ pub(super) async fn bytes_taken(
         .bind(space.digest().as_slice())
         .fetch_optional(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     count(bytes.unwrap_or_default())
 }
 
@@ -174,10 +179,10 @@ pub(super) const READ: &str = "WITH here (space) AS (SELECT space FROM spaces WH
 pub(super) async fn read(
     readers: &SqlitePool,
     space: &ContentId,
-    wanted: &Wanted,
-) -> Result<Found, StoreError> {
+    wanted: &RowQuery,
+) -> Result<RowSet, StoreError> {
     if wanted.is_empty() {
-        return Ok(Found::default());
+        return Ok(RowSet::default());
     }
     let rows = sqlx::query(READ)
         .bind(space.digest().as_slice())
@@ -185,15 +190,15 @@ pub(super) async fn read(
         .bind(texts_json(&wanted.records))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
 
-    let mut found = Found::default();
-    let mut dids = Dids::default();
+    let mut found = RowSet::default();
+    let mut dids = DidCache::default();
     for row in &rows {
-        let id = id(row.try_get(0).map_err(failed)?)?;
-        let key: String = row.try_get(2).map_err(failed)?;
-        let named = optional_id(row.try_get(4).map_err(failed)?)?;
-        let Some(collection) = row.try_get(1).map_err(failed)? else {
+        let id = id(row.try_get(0).map_err(store_error)?)?;
+        let key: String = row.try_get(2).map_err(store_error)?;
+        let named = optional_id(row.try_get(4).map_err(store_error)?)?;
+        let Some(collection) = row.try_get(1).map_err(store_error)? else {
             let head = RecordRow {
                 key: key.clone(),
                 current: id,
@@ -202,18 +207,18 @@ pub(super) async fn read(
             found.records.insert(key, head);
             continue;
         };
-        let held = HeldVersion {
+        let held = VersionMeta {
             id,
             collection,
             key,
-            seq: count(row.try_get(3).map_err(failed)?)?,
+            seq: count(row.try_get(3).map_err(store_error)?)?,
             genesis: named,
             root: dids
-                .parse(row.try_get(5).map_err(failed)?)
+                .parse(row.try_get(5).map_err(store_error)?)
                 .map_err(|_| corrupt("a DID is malformed"))?,
-            retain: row.try_get(6).map_err(failed)?,
-            deleted: row.try_get(7).map_err(failed)?,
-            whole: row.try_get(8).map_err(failed)?,
+            retain: row.try_get(6).map_err(store_error)?,
+            deleted: row.try_get(7).map_err(store_error)?,
+            whole: row.try_get(8).map_err(store_error)?,
         };
         found.versions.insert(id, held);
     }
@@ -250,10 +255,10 @@ async fn blobs(
         .bind(ids_json(wanted))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let rows = rows.iter().map(|row| {
-        let id = id(row.try_get(0).map_err(failed)?)?;
-        Ok((id, row.try_get(1).map_err(failed)?))
+        let id = id(row.try_get(0).map_err(store_error)?)?;
+        Ok((id, row.try_get(1).map_err(store_error)?))
     });
     rows.collect()
 }
@@ -275,7 +280,7 @@ pub(super) async fn versions(
     max_bytes: usize,
 ) -> Result<Vec<StoredVersion>, StoreError> {
     let mut taken = Taken::of_at_most(max_bytes);
-    let mut reader = readers.acquire().await.map_err(failed)?;
+    let mut reader = readers.acquire().await.map_err(store_error)?;
     // As many as are read ahead, with the end of the statement, which counts as one: a reader that
     // has to wait for each row to be taken is woken for each, and that costs more than the row.
     for ids in ids.chunks(ROWS_READ_AHEAD - 1) {
@@ -312,7 +317,7 @@ impl Taken {
         &mut self,
         mut rows: impl TryStreamExt<Ok = SqliteRow, Error = sqlx::Error> + Unpin,
     ) -> Result<bool, StoreError> {
-        while let Some(row) = rows.try_next().await.map_err(failed)? {
+        while let Some(row) = rows.try_next().await.map_err(store_error)? {
             let version = stored_version(&row, 0)?;
             self.bytes += version.stored_bytes();
             if self.bytes > self.max_bytes && !self.versions.is_empty() {
@@ -327,11 +332,11 @@ impl Taken {
 /// Reads id, collection, key, envelope, note and body from column `from` on.
 pub(super) fn stored_version(row: &SqliteRow, from: usize) -> Result<StoredVersion, StoreError> {
     Ok(StoredVersion {
-        id: id(row.try_get(from).map_err(failed)?)?,
-        collection: row.try_get(from + 1).map_err(failed)?,
-        key: row.try_get(from + 2).map_err(failed)?,
-        envelope: row.try_get(from + 3).map_err(failed)?,
-        proof: row.try_get(from + 4).map_err(failed)?,
-        body: row.try_get(from + 5).map_err(failed)?,
+        id: id(row.try_get(from).map_err(store_error)?)?,
+        collection: row.try_get(from + 1).map_err(store_error)?,
+        key: row.try_get(from + 2).map_err(store_error)?,
+        envelope: row.try_get(from + 3).map_err(store_error)?,
+        proof: row.try_get(from + 4).map_err(store_error)?,
+        body: row.try_get(from + 5).map_err(store_error)?,
     })
 }

@@ -12,11 +12,11 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteConnectOptions;
 
 use super::SqliteStore;
-use super::error::failed;
+use super::error::store_error;
 use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
 use super::read::stored_version;
 use super::spaces::carried_space;
-use crate::{HeldSpace, SpaceReader, StoreError};
+use crate::{SpaceReader, SpaceStatus, StoreError};
 
 /// A data folder's entries, to be read only: no lock and no lease is taken and nothing
 /// is written, so a host may run on the folder or start meanwhile.
@@ -58,7 +58,7 @@ impl SqliteReader {
             })
             .connect_with(options)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         check_schema(&pool).await?;
         let store = SqliteStore {
             writer: pool.clone(),
@@ -97,16 +97,16 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 
 #[async_trait]
 impl SpaceReader for SqliteReader {
-    async fn held(&mut self, space: &ContentId) -> Result<Option<HeldSpace>, StoreError> {
+    async fn space_status(&mut self, space: &ContentId) -> Result<Option<SpaceStatus>, StoreError> {
         let row = sqlx::query(HELD)
             .bind(space.digest().as_slice())
             .fetch_optional(&self.store.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let held = row.map(|row| {
-            Ok(HeldSpace {
+            Ok(SpaceStatus {
                 row: carried_space(&row)?,
-                is_lost: row.try_get(8).map_err(failed)?,
+                needs_restore: row.try_get(8).map_err(store_error)?,
             })
         });
         held.transpose()
@@ -120,11 +120,11 @@ impl SpaceReader for SqliteReader {
             .bind(space.digest().as_slice())
             .fetch_optional(&self.store.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let rows = sqlx::query(ALL_VERSIONS)
-            .bind(number.ok_or(StoreError::NotHeld)?)
+            .bind(number.ok_or(StoreError::NotHosted)?)
             .fetch(&self.store.readers);
-        let versions = rows.map(|row| stored_version(&row.map_err(failed)?, 0));
+        let versions = rows.map(|row| stored_version(&row.map_err(store_error)?, 0));
         Ok(versions.boxed())
     }
 }

@@ -1,20 +1,20 @@
-//! [`Reasons`] over the same file as the entries.
+//! [`SpaceRefStore`] over the same file as the entries.
 
 use async_trait::async_trait;
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 
-use super::error::failed;
+use super::error::store_error;
 use super::{SHARD, SqliteStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::subscriptions::Columns;
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
-    Suspended, WhyHeld,
+    ChangedPass, HostingState, Lease, NewSpace, PassTarget, Shard, SpaceRefStore, SpaceReferences,
+    StoreError, SuspensionTarget, Usage,
 };
 
 #[async_trait]
-impl Reasons for SqliteStore {
+impl SpaceRefStore for SqliteStore {
     async fn changed_passes(
         &self,
         shard: Shard,
@@ -26,7 +26,7 @@ impl Reasons for SqliteStore {
         passes::changed(&self.readers, limit).await
     }
 
-    async fn changed_passes_of(
+    async fn changed_passes_in(
         &self,
         carry_space: &ContentId,
         limit: usize,
@@ -34,17 +34,17 @@ impl Reasons for SqliteStore {
         passes::changed_of(&self.readers, carry_space, limit).await
     }
 
-    async fn write_pass(
+    async fn apply_pass(
         &self,
         lease: &Lease,
         changed: &ChangedPass,
-        asked: Option<&AskedSpace>,
+        asked: Option<&PassTarget>,
         delete_at: u64,
     ) -> Result<(), StoreError> {
         passes::write(&self.writer, lease, changed, asked, delete_at).await
     }
 
-    async fn subscriptions_of(
+    async fn subscriptions_for(
         &self,
         carry_space: &ContentId,
     ) -> Result<Vec<Subscription>, StoreError> {
@@ -52,11 +52,11 @@ impl Reasons for SqliteStore {
             .bind(carry_space.digest().as_slice())
             .fetch_all(&self.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         found.into_iter().map(Columns::read).collect()
     }
 
-    async fn room_taken(&self, carry_space: &ContentId) -> Result<RoomTaken, StoreError> {
+    async fn usage(&self, carry_space: &ContentId) -> Result<Usage, StoreError> {
         room::taken(&self.readers, carry_space).await
     }
 
@@ -69,17 +69,17 @@ impl Reasons for SqliteStore {
         room::to_measure(&self.readers, quota, after, limit).await
     }
 
-    async fn write_room(
+    async fn set_quota_state(
         &self,
         carry_space: &ContentId,
         waiting: &[ContentId],
         frozen: &[ContentId],
-        fullness: Fullness,
+        fullness: QuotaLevel,
     ) -> Result<(), StoreError> {
         room::write(self, carry_space, waiting, frozen, fullness).await
     }
 
-    async fn track_full(
+    async fn track_quota_reached(
         &self,
         carry_space: &ContentId,
         is_full: bool,
@@ -96,23 +96,29 @@ impl Reasons for SqliteStore {
         passes::space_by_key(&self.readers, carry_space, key).await
     }
 
-    async fn has_unexplained(&self) -> Result<bool, StoreError> {
+    async fn has_unclaimed_spaces(&self) -> Result<bool, StoreError> {
         giving_up::has_unexplained(&self.readers).await
     }
 
-    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
+    async fn hosting_states(
+        &self,
+        spaces: &[ContentId],
+    ) -> Result<Vec<Option<HostingState>>, StoreError> {
         giving_up::held_as(&self.readers, spaces).await
     }
 
-    async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {
+    async fn carry_spaces_under_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Vec<ContentId>, StoreError> {
         room::with_room(&self.readers, space).await
     }
 
-    async fn why_held(&self, space: &ContentId) -> Result<Option<WhyHeld>, StoreError> {
+    async fn references(&self, space: &ContentId) -> Result<Option<SpaceReferences>, StoreError> {
         giving_up::why(&self.readers, space).await
     }
 
-    async fn spaces_given_up(
+    async fn orphaned_spaces(
         &self,
         shard: Shard,
         now: u64,
@@ -121,7 +127,7 @@ impl Reasons for SqliteStore {
         giving_up::given_up(&self.readers, shard, now, limit).await
     }
 
-    async fn begin_deleting_given_up(
+    async fn begin_deleting_orphan(
         &self,
         lease: &Lease,
         space: &ContentId,
@@ -130,7 +136,7 @@ impl Reasons for SqliteStore {
         giving_up::begin_deleting(&self.writer, lease, space, now).await
     }
 
-    async fn spaces_to_narrow(
+    async fn spaces_to_prune(
         &self,
         shard: Shard,
         now: u64,
@@ -139,35 +145,43 @@ impl Reasons for SqliteStore {
         narrowing::spaces_to_narrow(&self.readers, shard, now, limit).await
     }
 
-    async fn narrow(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError> {
+    async fn prune(&self, lease: &Lease, space: &ContentId, now: u64) -> Result<bool, StoreError> {
         narrowing::narrow(&self.writer, &self.remover, lease, space, now).await
     }
 
-    async fn is_restored(&self) -> Result<bool, StoreError> {
+    async fn is_restore_complete(&self) -> Result<bool, StoreError> {
         giving_up::is_restored(&self.readers).await
     }
 
-    async fn knows_all_reasons(&self) -> Result<bool, StoreError> {
+    async fn are_references_current(&self) -> Result<bool, StoreError> {
         giving_up::knows_all(&self.readers).await
     }
 
-    async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError> {
+    async fn orphan_unclaimed_spaces(
+        &self,
+        delete_at: u64,
+        limit: usize,
+    ) -> Result<u64, StoreError> {
         giving_up::give_up_unexplained(self, delete_at, limit).await
     }
 
-    async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {
+    async fn set_suspended(
+        &self,
+        whom: &SuspensionTarget,
+        is_suspended: bool,
+    ) -> Result<bool, StoreError> {
         suspending::suspend(&self.writer, whom, is_suspended).await
     }
 
-    async fn is_suspended(&self, whom: &Suspended) -> Result<bool, StoreError> {
+    async fn is_suspended(&self, whom: &SuspensionTarget) -> Result<bool, StoreError> {
         suspending::is_suspended(&self.readers, whom).await
     }
 
-    async fn suspended(
+    async fn suspensions(
         &self,
-        after: Option<&Suspended>,
+        after: Option<&SuspensionTarget>,
         limit: usize,
-    ) -> Result<Vec<Suspended>, StoreError> {
+    ) -> Result<Vec<SuspensionTarget>, StoreError> {
         suspending::suspended(&self.readers, after, limit).await
     }
 }

@@ -3,7 +3,7 @@
 use hosting::request::ReplayKey;
 use sqlx::{SqliteConnection, SqlitePool};
 
-use super::error::failed;
+use super::error::store_error;
 use crate::codec::to_integer;
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
 use crate::{AcceptedRequest, StoreError};
@@ -28,14 +28,14 @@ pub(super) async fn remember(
         .bind(FORGOTTEN_AT_ONCE)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let remembered = sqlx::query(REMEMBER)
         .bind(request.key.0.as_slice())
-        .bind(to_integer(request.remember_until))
+        .bind(to_integer(request.expires_at))
         .bind(to_integer(request.now))
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(remembered.rows_affected() > 0)
 }
 
@@ -51,6 +51,6 @@ pub(super) async fn has_accepted(
     .bind(to_integer(now))
     .fetch_optional(readers)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(found.is_some())
 }

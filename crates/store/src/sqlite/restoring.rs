@@ -5,17 +5,17 @@ use minca_record::content_id::ContentId;
 use sqlx::SqlitePool;
 
 use super::arrays::ids_json;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::{begin_fenced, begin_for_space};
 use super::spaces::of_shard;
 use crate::codec::to_integer;
-use crate::{Lease, LostSpace, Shard, StoreError};
+use crate::{BackedUpSpace, Lease, Shard, StoreError};
 
 pub(super) async fn carry_lost(
     writer: &SqlitePool,
     lease: &Lease,
-    spaces: &[LostSpace],
+    spaces: &[BackedUpSpace],
     also_held: bool,
 ) -> Result<u64, StoreError> {
     let mut transaction = begin_fenced(writer, lease).await?;
@@ -34,13 +34,13 @@ pub(super) async fn carry_lost(
         .bind(lost.space.constitution.as_slice())
         .bind(lost.space.read_key.map(|key| key.to_string()))
         .bind(to_integer(lost.revision))
-        .bind(to_integer(lost.written))
+        .bind(to_integer(lost.last_written_at))
         .bind(also_held)
         .bind(lost.by_operator)
         .bind(pass_key(&lost.space.space))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
         written += row.rows_affected();
         if also_held {
             // What a segment had the last time may not be there any more.
@@ -51,13 +51,13 @@ pub(super) async fn carry_lost(
             .bind(lost.space.space.digest().as_slice())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         }
     }
     // Others may ask for some of them already, or they are suspended.
     let ids: Vec<ContentId> = spaces.iter().map(|lost| lost.space.space).collect();
     settle(&mut transaction, &ids).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(written)
 }
 
@@ -93,8 +93,8 @@ pub(super) async fn note_dropped_bodies(
     .bind(ids_json(versions))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
-    transaction.commit().await.map_err(failed)
+    .map_err(store_error)?;
+    transaction.commit().await.map_err(store_error)
 }
 
 pub(super) async fn mark_restored(
@@ -118,6 +118,6 @@ pub(super) async fn mark_restored(
     .bind(space)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
-    transaction.commit().await.map_err(failed)
+    .map_err(store_error)?;
+    transaction.commit().await.map_err(store_error)
 }

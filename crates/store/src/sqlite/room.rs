@@ -1,16 +1,16 @@
 //! What carry spaces take with all that their passes name, and what there is no room for.
 
-use hosting::room::{Fullness, PassedSpace};
+use hosting::quota::{QuotaLevel, RequestedSpace};
 use minca_record::content_id::ContentId;
 use sqlx::{Row, SqlitePool};
 
 use super::SqliteStore;
 use super::arrays::{blobs_json, ids_json};
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use crate::codec::{count, id, to_integer, to_limit};
 use crate::holding::by_number;
-use crate::{RoomTaken, StoreError, reasons};
+use crate::{StoreError, Usage, reasons};
 
 /// The carry space's own row first, which names no space; then its passes.
 pub(super) const TAKEN: &str = "SELECT 0, NULL, bytes + file_bytes, NULL, NULL
@@ -30,30 +30,27 @@ pub(super) const TAKEN: &str = "SELECT 0, NULL, bytes + file_bytes, NULL, NULL
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry = ?1";
 
-pub(super) async fn taken(
-    readers: &SqlitePool,
-    carry: &ContentId,
-) -> Result<RoomTaken, StoreError> {
+pub(super) async fn taken(readers: &SqlitePool, carry: &ContentId) -> Result<Usage, StoreError> {
     let rows = sqlx::query(TAKEN)
         .bind(carry.digest().as_slice())
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
-    let mut taken = RoomTaken::default();
-    let mut passed: Vec<(i64, PassedSpace)> = Vec::with_capacity(rows.len());
+        .map_err(store_error)?;
+    let mut taken = Usage::default();
+    let mut passed: Vec<(i64, RequestedSpace)> = Vec::with_capacity(rows.len());
     for row in &rows {
-        let bytes = count(row.try_get(2).map_err(failed)?)?;
-        let Some(space) = row.try_get::<Option<&[u8]>, _>(1).map_err(failed)? else {
+        let bytes = count(row.try_get(2).map_err(store_error)?)?;
+        let Some(space) = row.try_get::<Option<&[u8]>, _>(1).map_err(store_error)? else {
             taken.carry_space_bytes = bytes;
             continue;
         };
-        let space = PassedSpace {
+        let space = RequestedSpace {
             space: id(space)?,
             bytes,
-            is_carried: row.try_get(3).map_err(failed)?,
-            have_others_room: row.try_get(4).map_err(failed)?,
+            is_hosted: row.try_get(3).map_err(store_error)?,
+            is_freeze_exempt: row.try_get(4).map_err(store_error)?,
         };
-        passed.push((row.try_get(0).map_err(failed)?, space));
+        passed.push((row.try_get(0).map_err(store_error)?, space));
     }
     // In the order they were first seen.
     passed.sort_unstable_by_key(|(pass, _)| *pass);
@@ -75,7 +72,7 @@ pub(super) async fn with_room(
         .bind(reasons::WITH_ROOM)
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.iter().map(|carry| id(carry)).collect()
 }
 
@@ -94,13 +91,13 @@ pub(super) async fn track_full(
 ) -> Result<Option<u64>, StoreError> {
     let carry = carry.digest().as_slice();
     let read = sqlx::query_scalar(FULL_SINCE).bind(carry);
-    let mut since: Option<Option<i64>> = read.fetch_optional(readers).await.map_err(failed)?;
+    let mut since: Option<Option<i64>> = read.fetch_optional(readers).await.map_err(store_error)?;
     if since.is_some_and(|since| since.is_some() != is_full) {
         let written = sqlx::query_scalar(SET_FULL_SINCE)
             .bind(carry)
             .bind(is_full)
             .bind(to_integer(now));
-        since = written.fetch_all(writer).await.map_err(failed)?.pop();
+        since = written.fetch_all(writer).await.map_err(store_error)?.pop();
     }
     since.flatten().map(count).transpose()
 }
@@ -160,7 +157,7 @@ pub(super) async fn to_measure(
         .bind(to_limit(limit.saturating_add(1)))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let has_more = page.len() > limit;
     page.truncate(limit);
     let last = page.last().filter(|_| has_more);
@@ -170,7 +167,7 @@ pub(super) async fn to_measure(
         .bind(quota.map(to_integer))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let found = found.iter().map(|carry| id(carry));
     Ok((found.collect::<Result<_, _>>()?, last))
 }
@@ -197,7 +194,7 @@ pub(super) async fn write(
     carry: &ContentId,
     waiting: &[ContentId],
     frozen: &[ContentId],
-    fullness: Fullness,
+    fullness: QuotaLevel,
 ) -> Result<(), StoreError> {
     let carry = carry.digest().as_slice();
     let mut transaction = store.begin_hosting().await?;
@@ -206,23 +203,23 @@ pub(super) async fn write(
         .bind(by_number(fullness))
         .fetch_optional(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let mut changed: Vec<Vec<u8>> = sqlx::query_scalar(WRITE)
         .bind(carry)
         .bind(ids_json(waiting))
         .bind(ids_json(frozen))
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if refilled.is_some() {
         changed = sqlx::query_scalar(CARRIED)
             .bind(carry)
             .fetch_all(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     let changed = changed.iter().map(|space| id(space));
     let changed: Vec<ContentId> = changed.collect::<Result<_, _>>()?;
     settle(&mut transaction, &changed).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

@@ -1,19 +1,18 @@
-//! Statements that write many rows at once.
+//! Multi-row statements.
 //!
-//! A statement per row would cost a trip to the connection's thread per row. A
-//! statement of any number of rows would be prepared anew each time. So rows go
-//! in statements of 64, and the rest in statements of 32, 16, 8, 4, 2 and 1,
-//! which are each prepared once and kept.
+//! One statement per row would cost a message to the connection's thread per row, and statements of
+//! arbitrary length could not be cached. So rows are written in statements of 64, 32, 16, 8, 4, 2
+//! and 1, each of which is prepared once.
 
 use sqlx::{QueryBuilder, Sqlite, SqliteConnection};
 
-const MOST_ROWS: usize = 64;
+const MAX_ROWS: usize = 64;
 
 /// Binds one row's columns, in order.
 pub(super) type Columns<'builder> = sqlx::query_builder::Separated<'builder, Sqlite, &'static str>;
 
-/// Writes `rows` by `<start> (…), (…) <end>` statements. Says how many rows were
-/// written by SQLite's count.
+/// Writes `rows` with statements of the form `<start> VALUES (…), (…) <end>`, and returns the
+/// number of affected rows.
 pub(super) async fn write_rows<T>(
     connection: &mut SqliteConnection,
     start: &'static str,
@@ -24,10 +23,10 @@ pub(super) async fn write_rows<T>(
     let mut written = 0;
     let mut rest = rows;
     while !rest.is_empty() {
-        let (some, more) = rest.split_at(statement_rows(rest.len()));
-        rest = more;
+        let (chunk, remainder) = rest.split_at(statement_rows(rest.len()));
+        rest = remainder;
         let mut statement: QueryBuilder<Sqlite> = QueryBuilder::new(start);
-        statement.push_values(some, |mut columns, row| bind(&mut columns, row));
+        statement.push_values(chunk, |mut columns, row| bind(&mut columns, row));
         statement.push(end);
         written += statement
             .build()
@@ -38,10 +37,10 @@ pub(super) async fn write_rows<T>(
     Ok(written)
 }
 
-/// The largest power of two up to `rows`, and up to [`MOST_ROWS`].
+/// The largest power of two that exceeds neither `rows` nor [`MAX_ROWS`].
 fn statement_rows(rows: usize) -> usize {
     let power = 1 << rows.max(1).ilog2();
-    MOST_ROWS.min(power)
+    MAX_ROWS.min(power)
 }
 
 #[cfg(test)]
@@ -49,7 +48,7 @@ mod tests {
     use super::statement_rows;
 
     #[test]
-    fn rows_go_in_few_sizes_of_statement() {
+    fn rows_are_split_into_powers_of_two() {
         let mut rest = 227;
         let mut sizes = Vec::new();
         while rest > 0 {

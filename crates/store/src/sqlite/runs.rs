@@ -1,4 +1,4 @@
-//! Runs of neighbouring items, kept with the items they sum.
+//! Reads runs and items, and keeps the runs in step with the items as part of a commit.
 
 use data_encoding::HEXUPPER;
 use minca_record::content_id::ContentId;
@@ -8,15 +8,17 @@ use minca_sync::shallow::{Depth, Sums};
 use sqlx::{SqliteConnection, SqlitePool};
 
 use super::arrays::{blobs_json, spans_json, texts_json};
-use super::error::failed;
+use super::error::store_error;
 use super::rows::write_rows;
 use crate::StoreError;
-use crate::codec::{item, item_key, item_of_key, span_ends, sum_columns, sums};
+use crate::codec::{decode_item_key, item, item_key, span_bounds, sum_columns, sums};
 use crate::failure::corrupt;
-use crate::runs::{Grown, ItemSums, LongRun, StoredRun, Touched, by_place, cut, grow};
+use crate::runs::{
+    ItemSums, LongRun, RunUpdate, StoredRun, TouchedRun, group_by_position, grow, split,
+};
 
-/// The runs of collections, those of one in one text: a row costs several times what is in
-/// it.
+/// The runs of each collection, concatenated into one string, because fetching a row costs several
+/// times more than decoding it.
 pub(super) const RUNS: &str = "SELECT asked.key, (
         SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
         WHERE r.space = c.space AND r.collection = c.collection
@@ -37,17 +39,17 @@ pub(super) async fn read(
         .bind(texts_json(collections))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
-    let runs = listed(&rows, |text| {
+        .map_err(store_error)?;
+    let runs = parse_lists(&rows, |text| {
         let (first, text) = take_bytes::<40>(text)?;
         let (value, text) = take_bytes::<32>(text)?;
         let (shallow, items) = take_bytes::<40>(text)?;
         Ok(Run {
-            first: item_of_key(&first)?,
+            first: decode_item_key(&first)?,
             sum: sums(number(items)?, &value, &shallow)?.at(depth),
         })
     });
-    by_place(runs, collections.len(), |run| run.first)
+    group_by_position(runs, collections.len(), |run| run.first)
 }
 
 /// The items of spans of a collection, one text per span. With `?4` (the full set), only the
@@ -84,49 +86,53 @@ pub(super) async fn items(
         .bind(depth == Depth::Full)
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
-    let items = listed(&rows, |text| {
+        .map_err(store_error)?;
+    let items = parse_lists(&rows, |text| {
         let (id, timestamp) = take_bytes::<32>(text)?;
         item(number(timestamp)?, &id)
     });
-    by_place(items, spans.len(), |item| *item)
+    group_by_position(items, spans.len(), |item| *item)
 }
 
-/// What the texts of some rows list, each with its row's place.
-fn listed<T>(
+/// Parses comma-separated lists, and pairs each element with its row's position.
+fn parse_lists<T>(
     rows: &[(i64, Option<String>)],
-    read: impl Fn(&str) -> Result<T, StoreError>,
+    parse: impl Fn(&str) -> Result<T, StoreError>,
 ) -> impl Iterator<Item = Result<(i64, T), StoreError>> {
     let texts = rows
         .iter()
-        .filter_map(|(place, text)| Some((*place, text.as_deref()?)));
-    let texts = texts.flat_map(|(place, text)| text.split(',').map(move |text| (place, text)));
-    texts.map(move |(place, text)| Ok((place, read(text)?)))
+        .filter_map(|(position, text)| Some((*position, text.as_deref()?)));
+    let texts =
+        texts.flat_map(|(position, text)| text.split(',').map(move |text| (position, text)));
+    texts.map(move |(position, text)| Ok((position, parse(text)?)))
 }
 
-/// The bytes a text begins with in SQLite's hex, and the rest of it.
+/// Decodes `LENGTH` bytes of hex from the start of `text`, and returns the remainder too.
 fn take_bytes<const LENGTH: usize>(text: &str) -> Result<([u8; LENGTH], &str), StoreError> {
     let mut bytes = [0; LENGTH];
-    let (hex, rest) = text.split_at_checked(2 * LENGTH).ok_or_else(not_listed)?;
+    let (hex, rest) = text
+        .split_at_checked(2 * LENGTH)
+        .ok_or_else(malformed_list)?;
     HEXUPPER
         .decode_mut(hex.as_bytes(), &mut bytes)
-        .map_err(|_| not_listed())?;
+        .map_err(|_| malformed_list())?;
     Ok((bytes, rest))
 }
 
 fn number(text: &str) -> Result<i64, StoreError> {
-    text.parse().map_err(|_| not_listed())
+    text.parse().map_err(|_| malformed_list())
 }
 
-fn not_listed() -> StoreError {
+fn malformed_list() -> StoreError {
     corrupt("a query returned a malformed list")
 }
 
-/// A run's first item, count and sum, whether it is the first, and where the next begins.
+/// A run's `first`, `items`, `sum` and `shallow`, whether it is the first run, and the start of the
+/// next.
 type TouchedColumns = (Vec<u8>, i64, Vec<u8>, Vec<u8>, bool, Option<Vec<u8>>);
 
-/// Adds `items`, which are written already, to the runs of a collection. Runs
-/// that come out longer than [`RUN_ITEMS`](minca_sync::run::RUN_ITEMS) are read and cut.
+/// Adds `items`, which are already written, to the runs of a collection. A run that exceeds
+/// [`MAX_RUN_ITEMS`](minca_sync::run::RUN_ITEMS) is read and split.
 pub(super) async fn add(
     connection: &mut SqliteConnection,
     space: i64,
@@ -134,16 +140,16 @@ pub(super) async fn add(
     items: &ItemSums,
 ) -> Result<(), StoreError> {
     let touched = touched(connection, space, collection, items).await?;
-    let Grown { mut written, long } = grow(touched, items);
+    let RunUpdate { mut written, long } = grow(touched, items);
     for LongRun { first, span } in long {
         let items = items_between(connection, space, collection, &span).await?;
         remove(connection, space, collection, &first).await?;
-        written.extend(cut(&items));
+        written.extend(split(&items));
     }
     write(connection, space, collection, &written).await
 }
 
-/// The runs that items belong to, by a search per item.
+/// The run of each item, with one index search per item.
 pub(super) const TOUCHED: &str = "SELECT first, items, sum, shallow,
         first = (SELECT min(first) FROM runs WHERE space = ?1 AND collection = ?2),
         (SELECT min(first) FROM runs AS after
@@ -159,28 +165,28 @@ pub(super) const TOUCHED: &str = "SELECT first, items, sum, shallow,
     )
     ORDER BY first";
 
-/// The runs that `items` belong to, in order.
+/// The runs that contain `items`, in order.
 async fn touched(
     connection: &mut SqliteConnection,
     space: i64,
     collection: i64,
     items: &ItemSums,
-) -> Result<Vec<Touched>, StoreError> {
+) -> Result<Vec<TouchedRun>, StoreError> {
     let rows: Vec<TouchedColumns> = sqlx::query_as(TOUCHED)
         .bind(space)
         .bind(collection)
         .bind(blobs_json(items.keys().map(item_key)))
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.iter()
         .map(|(first, items, value, shallow, is_first, next)| {
             let run = StoredRun {
-                first: item_of_key(first)?,
+                first: decode_item_key(first)?,
                 sums: sums(*items, value, shallow)?,
             };
-            let next = next.as_deref().map(item_of_key).transpose()?;
-            Ok(Touched {
+            let next = next.as_deref().map(decode_item_key).transpose()?;
+            Ok(TouchedRun {
                 run,
                 is_first: *is_first,
                 next,
@@ -203,7 +209,7 @@ async fn items_between(
     collection: i64,
     span: &Span,
 ) -> Result<ItemSums, StoreError> {
-    let (from, to) = span_ends(span);
+    let (from, to) = span_bounds(span);
     let rows: Vec<(i64, Vec<u8>, bool)> = sqlx::query_as(BETWEEN)
         .bind(space)
         .bind(collection)
@@ -213,11 +219,11 @@ async fn items_between(
         .bind(to.1)
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.iter()
         .map(|(timestamp, id, is_shallow)| {
             let item = item(*timestamp, id)?;
-            Ok((item, Sums::of_version(&item.id, *is_shallow)))
+            Ok((item, Sums::for_version(&item.id, *is_shallow)))
         })
         .collect()
 }
@@ -234,7 +240,7 @@ async fn remove(
         .bind(item_key(first).as_slice())
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -262,6 +268,6 @@ async fn write(
           DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }

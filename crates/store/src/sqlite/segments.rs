@@ -6,14 +6,15 @@ use sqlx::{SqliteConnection, SqlitePool};
 
 use super::arrays::ids_json;
 use super::compacting::keys;
-use super::error::failed;
+use super::error::store_error;
 use super::lease::begin_for_space;
 use super::read::Taken;
 use super::spaces::of_shard;
 use crate::codec::{count, id, to_integer, writer_id};
 use crate::failure::corrupt;
 use crate::{
-    Backlog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter,
+    FlushBacklog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError,
+    StoreWriter,
 };
 
 /// A segment's writer, counter, name, length and ids.
@@ -68,13 +69,13 @@ const BACKLOG: &str = "SELECT v.no,
 pub(super) async fn backlog(
     readers: &SqlitePool,
     space: &ContentId,
-) -> Result<Option<Backlog>, StoreError> {
+) -> Result<Option<FlushBacklog>, StoreError> {
     let row = sqlx::query_as(BACKLOG)
         .bind(space.digest().as_slice())
         .fetch_optional(readers)
         .await
-        .map_err(failed)?;
-    row.map(Backlog::from_row).transpose()
+        .map_err(store_error)?;
+    row.map(FlushBacklog::from_row).transpose()
 }
 
 pub(super) async fn store_writer(
@@ -93,7 +94,7 @@ pub(super) async fn store_writer(
     .bind(fresh.as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let (id, last_counter, announced): (Vec<u8>, i64, bool) = sqlx::query_as(
         "SELECT writer, last_counter, announced FROM store_writers
          WHERE space = ?1 AND term = ?2",
@@ -102,7 +103,7 @@ pub(super) async fn store_writer(
     .bind(to_integer(lease.term))
     .fetch_one(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if !announced {
         // What one before it wrote and could not note any more is to be looked for.
         sqlx::query(
@@ -115,9 +116,9 @@ pub(super) async fn store_writer(
         .bind(to_integer(lease.term))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(StoreWriter {
         id: writer_id(&id)?,
         last_counter: count(last_counter)?,
@@ -138,11 +139,11 @@ pub(super) async fn mark_writer_announced(
             .bind(announced.as_slice())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     if marked.rows_affected() == 0 {
         return Err(corrupt("the space has no such store writer"));
     }
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }
 
 pub(super) async fn store_writers(
@@ -156,7 +157,7 @@ pub(super) async fn store_writers(
     .bind(space.digest().as_slice())
     .fetch_all(readers)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     writers.iter().map(|writer| writer_id(writer)).collect()
 }
 
@@ -175,7 +176,7 @@ pub(super) async fn record_segment(
     .bind(to_integer(segment.counter))
     .fetch_optional(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     match recorded {
         // Told twice. Its versions may have changed since the first time.
         Some(name) if name == segment.name => return Ok(()),
@@ -188,7 +189,7 @@ pub(super) async fn record_segment(
     }
     insert_segment(&mut transaction, space, segment).await?;
     mark_known(&mut transaction, space, segment).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }
 
 /// Writes a segment's row, and how far its store writer's counter got. One that was to be
@@ -215,7 +216,7 @@ pub(super) async fn insert_segment(
     .bind(versions)
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "DELETE FROM replaced_segments
          WHERE space = ?1 AND writer = ?2 AND counter = ?3 AND name = ?4",
@@ -226,7 +227,7 @@ pub(super) async fn insert_segment(
     .bind(segment.name.as_str())
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "UPDATE store_writers SET last_counter = max(last_counter, ?3)
          WHERE space = ?1 AND writer = ?2",
@@ -236,7 +237,7 @@ pub(super) async fn insert_segment(
     .bind(to_integer(segment.counter))
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -258,7 +259,7 @@ async fn mark_known(
     .bind(ids.as_str())
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "UPDATE to_segment SET again = 0 WHERE space = ?1 AND again = 1 AND version IN (
              SELECT v.no FROM json_each(?2) AS known
@@ -269,7 +270,7 @@ async fn mark_known(
     .bind(ids.as_str())
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     sqlx::query(
         "UPDATE spaces SET to_segment_since = (
              SELECT since FROM to_segment
@@ -285,7 +286,7 @@ async fn mark_known(
     .bind(segment.counter.is_multiple_of(SEGMENTS_TO_COMPACT))
     .execute(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }
 
@@ -302,7 +303,7 @@ pub(super) async fn segments(
     .bind(space.digest().as_slice())
     .fetch_all(readers)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     rows.into_iter()
         .map(|(writer, counter, name, bytes, versions)| {
             Ok(SegmentRow {

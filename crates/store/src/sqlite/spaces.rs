@@ -6,11 +6,11 @@ use sqlx::{Row, SqliteConnection, SqlitePool};
 
 use super::SHARD;
 use super::control::enqueue;
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin_fenced;
 use crate::codec::{count, did, door_of, id, to_limit};
-use crate::{CarriedSpace, ChangeKind, Door, Lease, NewSpace, Shard, StoreError};
+use crate::{ChangeKind, HostedSpace, Lease, NewSpace, ReadPolicy, Shard, StoreError};
 
 /// The constitution is what the id is the id of, so one that is there is the same one. A revision
 /// begins with the time: a database that was lost may have had a row of the space, whose record in
@@ -30,13 +30,13 @@ pub(super) async fn carry(
     writer: &SqlitePool,
     lease: &Lease,
     space: &NewSpace,
-) -> Result<CarriedSpace, StoreError> {
+) -> Result<HostedSpace, StoreError> {
     if lease.shard != SHARD {
         return Err(StoreError::Fenced);
     }
     let mut transaction = begin_fenced(writer, lease).await?;
     let carried = add(&mut transaction, space).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(carried)
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn carry(
 pub(super) async fn add(
     connection: &mut SqliteConnection,
     space: &NewSpace,
-) -> Result<CarriedSpace, StoreError> {
+) -> Result<HostedSpace, StoreError> {
     sqlx::query(CARRY)
         .bind(space.space.digest().as_slice())
         .bind(SHARD.0)
@@ -52,12 +52,12 @@ pub(super) async fn add(
         .bind(space.read_key.map(|key| key.to_string()))
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let deleting = sqlx::query("SELECT 1 FROM spaces WHERE id = ?1 AND deleting_since IS NOT NULL")
         .bind(space.space.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if deleting.is_some() {
         return Err(StoreError::Deleting);
     }
@@ -69,7 +69,7 @@ pub(super) async fn add(
     .bind(space.space.digest().as_slice())
     .fetch_one(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     enqueue(connection, &[space.space], ChangeKind::ReadKey).await?;
     carried_space(&row)
 }
@@ -90,7 +90,7 @@ pub(super) async fn stop_carrying(
     }
     let mut transaction = begin_fenced(writer, lease).await?;
     let is_removed = remove(&mut transaction, space).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(is_removed)
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn remove(
     space: &ContentId,
 ) -> Result<bool, StoreError> {
     let query = sqlx::query(STOP_CARRYING).bind(space.digest().as_slice());
-    let removed = query.execute(&mut *connection).await.map_err(failed)?;
+    let removed = query.execute(&mut *connection).await.map_err(store_error)?;
     if removed.rows_affected() == 0 {
         return Ok(false);
     }
@@ -121,7 +121,7 @@ pub(super) async fn of_shard(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     ids.iter().map(|bytes| id(bytes)).collect()
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn carried(
     readers: &SqlitePool,
     after: Option<ContentId>,
     limit: usize,
-) -> Result<Vec<CarriedSpace>, StoreError> {
+) -> Result<Vec<HostedSpace>, StoreError> {
     // No id is empty, and all sort after it.
     let after = after.map_or_else(Vec::new, |id| id.digest().to_vec());
     let rows = sqlx::query(CARRIED)
@@ -142,34 +142,34 @@ pub(super) async fn carried(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.iter().map(carried_space).collect()
 }
 
 pub(super) async fn door(
     readers: &SqlitePool,
     space: &ContentId,
-) -> Result<Option<Door>, StoreError> {
+) -> Result<Option<ReadPolicy>, StoreError> {
     let found: Option<Option<String>> =
         sqlx::query_scalar("SELECT read_key FROM spaces WHERE id = ?1 AND carried = 1")
             .bind(space.digest().as_slice())
             .fetch_optional(readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     door_of(found)
 }
 
 /// Reads a space's row from the first eight columns.
-pub(super) fn carried_space(row: &SqliteRow) -> Result<CarriedSpace, StoreError> {
-    let read_key: Option<&str> = row.try_get(2).map_err(failed)?;
-    Ok(CarriedSpace {
-        space: id(row.try_get(0).map_err(failed)?)?,
-        constitution: row.try_get(1).map_err(failed)?,
+pub(super) fn carried_space(row: &SqliteRow) -> Result<HostedSpace, StoreError> {
+    let read_key: Option<&str> = row.try_get(2).map_err(store_error)?;
+    Ok(HostedSpace {
+        space: id(row.try_get(0).map_err(store_error)?)?,
+        constitution: row.try_get(1).map_err(store_error)?,
         read_key: read_key.map(did).transpose()?,
-        revision: count(row.try_get(3).map_err(failed)?)?,
-        bytes: count(row.try_get(4).map_err(failed)?)?,
-        versions: count(row.try_get(5).map_err(failed)?)?,
-        file_bytes: count(row.try_get(6).map_err(failed)?)?,
-        by_operator: row.try_get(7).map_err(failed)?,
+        revision: count(row.try_get(3).map_err(store_error)?)?,
+        bytes: count(row.try_get(4).map_err(store_error)?)?,
+        versions: count(row.try_get(5).map_err(store_error)?)?,
+        file_bytes: count(row.try_get(6).map_err(store_error)?)?,
+        by_operator: row.try_get(7).map_err(store_error)?,
     })
 }

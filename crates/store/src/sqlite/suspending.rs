@@ -3,12 +3,12 @@
 use minca_record::content_id::ContentId;
 use sqlx::{SqliteConnection, SqlitePool};
 
-use super::error::failed;
+use super::error::store_error;
 use super::holding::settle;
 use super::lease::begin;
 use crate::codec::{id, to_limit};
 use crate::suspending::{columns, page_start, read};
-use crate::{StoreError, Suspended};
+use crate::{StoreError, SuspensionTarget};
 
 const SUSPEND: &str = "INSERT INTO suspended (kind, name, space) VALUES (?1, ?2, ?3)
     ON CONFLICT (kind, name) DO NOTHING";
@@ -17,13 +17,13 @@ const RESUME: &str = "DELETE FROM suspended WHERE kind = ?1 AND name = ?2 AND sp
 
 pub(super) async fn suspend(
     writer: &SqlitePool,
-    whom: &Suspended,
+    whom: &SuspensionTarget,
     is_suspended: bool,
 ) -> Result<bool, StoreError> {
     let (kind, name) = columns(whom);
     let space = match whom {
-        Suspended::Space(space) => Some(space.digest().as_slice()),
-        Suspended::Account(_) | Suspended::Address(_) => None,
+        SuspensionTarget::Space(space) => Some(space.digest().as_slice()),
+        SuspensionTarget::Account(_) | SuspensionTarget::Address(_) => None,
     };
     let mut transaction = begin(writer).await?;
     let changed = sqlx::query(if is_suspended { SUSPEND } else { RESUME })
@@ -32,18 +32,20 @@ pub(super) async fn suspend(
         .bind(space)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if changed.rows_affected() == 0 {
-        transaction.rollback().await.map_err(failed)?;
+        transaction.rollback().await.map_err(store_error)?;
         return Ok(false);
     }
     let touched = match whom {
-        Suspended::Account(_) => suspend_account(&mut transaction, &name, is_suspended).await?,
-        Suspended::Space(space) => vec![*space],
-        Suspended::Address(_) => Vec::new(),
+        SuspensionTarget::Account(_) => {
+            suspend_account(&mut transaction, &name, is_suspended).await?
+        }
+        SuspensionTarget::Space(space) => vec![*space],
+        SuspensionTarget::Address(_) => Vec::new(),
     };
     settle(&mut transaction, &touched).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(true)
 }
 
@@ -64,18 +66,18 @@ async fn suspend_account(
         .bind(is_suspended)
         .execute(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let asked: Vec<Vec<u8>> = sqlx::query_scalar(ASKED_BY_ACCOUNT)
         .bind(account)
         .fetch_all(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     asked.iter().map(|space| id(space)).collect()
 }
 
 pub(super) async fn is_suspended(
     readers: &SqlitePool,
-    whom: &Suspended,
+    whom: &SuspensionTarget,
 ) -> Result<bool, StoreError> {
     let (kind, name) = columns(whom);
     sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM suspended WHERE kind = ?1 AND name = ?2)")
@@ -83,7 +85,7 @@ pub(super) async fn is_suspended(
         .bind(name)
         .fetch_one(readers)
         .await
-        .map_err(failed)
+        .map_err(store_error)
 }
 
 /// A page of everybody.
@@ -92,9 +94,9 @@ pub(super) const SUSPENDED: &str = "SELECT kind, name FROM suspended
 
 pub(super) async fn suspended(
     readers: &SqlitePool,
-    after: Option<&Suspended>,
+    after: Option<&SuspensionTarget>,
     limit: usize,
-) -> Result<Vec<Suspended>, StoreError> {
+) -> Result<Vec<SuspensionTarget>, StoreError> {
     let (kind, name) = page_start(after);
     let found: Vec<(i16, String)> = sqlx::query_as(SUSPENDED)
         .bind(kind)
@@ -102,6 +104,6 @@ pub(super) async fn suspended(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.into_iter().map(read).collect()
 }

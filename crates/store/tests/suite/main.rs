@@ -7,6 +7,6 @@
 )]
 
 mod conformance;
-mod killing;
+mod crash;
 mod postgres;
 mod sqlite;

@@ -1,4 +1,4 @@
-//! SQLite does what every store does, and what only SQLite must do.
+//! Runs the conformance suite against SQLite, and tests SQLite-specific behaviour.
 
 mod processes;
 
@@ -11,60 +11,60 @@ use crate::conformance::Database;
 use store::{OpenError, SqliteStore, Store};
 use tempfile::TempDir;
 
-/// A store on a folder that goes with it.
-struct Fresh {
+/// A store in a temporary folder, which is removed on drop.
+struct Fixture {
     store: Arc<dyn Database>,
     folder: TempDir,
 }
 
-async fn fresh() -> Fresh {
+async fn setup() -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
-    Fresh { store, folder }
+    Fixture { store, folder }
 }
 
 async fn open(folder: &Path) -> Arc<dyn Database> {
     Arc::new(SqliteStore::open(folder).await.unwrap())
 }
 
-crate::conformance_tests!(fresh);
+crate::conformance_tests!(setup);
 
 #[tokio::test]
-async fn a_store_opened_again_holds_the_same() {
-    use crate::conformance::model::{Model, commit, keeping, version};
+async fn a_reopened_store_has_the_same_data() {
+    use crate::conformance::model::{Model, commit, insert_batch, version};
 
-    let Fresh { store, folder } = fresh().await;
-    let (held, lease) = conformance::carry(&*store, 1).await;
-    let batch = keeping((0..3_000).map(version).collect());
+    let Fixture { store, folder } = setup().await;
+    let (space_id, lease) = conformance::host_space(&*store, 1).await;
+    let batch = insert_batch((0..3_000).map(version).collect());
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, held, batch).await;
-    let carried = store.carried(None, 10).await.unwrap();
+    commit(&*store, &lease, space_id, batch).await;
+    let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let runs = store
-        .runs(&held, &["notes".to_owned()], Depth::Full)
+        .runs(&space_id, &["notes".to_owned()], Depth::Full)
         .await
         .unwrap();
     store.close().await;
     drop(store);
 
     let store = open(folder.path()).await;
-    assert_eq!(store.carried(None, 10).await.unwrap(), carried);
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), hosted);
     assert_eq!(
         store
-            .runs(&held, &["notes".to_owned()], Depth::Full)
+            .runs(&space_id, &["notes".to_owned()], Depth::Full)
             .await
             .unwrap(),
         runs
     );
-    model.check(&*store, held).await;
+    model.check(&*store, space_id).await;
 }
 
 #[tokio::test]
-async fn opening_a_folder_ends_the_lease_of_whoever_had_it_and_waits_for_nobody() {
-    use store::{Holder, StoreError, TakeLease};
+async fn opening_a_folder_revokes_the_previous_lease_immediately() {
+    use store::{AcquireOutcome, Holder, StoreError};
 
-    let Fresh { store, folder } = fresh().await;
-    let (_, before) = conformance::carry(&*store, 1).await;
+    let Fixture { store, folder } = setup().await;
+    let (_, before) = conformance::host_space(&*store, 1).await;
     store.close().await;
     drop(store);
 
@@ -72,31 +72,31 @@ async fn opening_a_folder_ends_the_lease_of_whoever_had_it_and_waits_for_nobody(
     let hour = std::time::Duration::from_secs(3_600);
     let renewed = store.renew_lease(&before, hour).await;
     assert!(matches!(renewed, Err(StoreError::Fenced)));
-    let taken = store
-        .take_lease(before.shard, Holder([99; 16]), hour)
+    let outcome = store
+        .acquire_lease(before.shard, Holder([99; 16]), hour)
         .await
         .unwrap();
-    let TakeLease::Taken(lease) = taken else {
-        panic!("expected to be given the lease at once, got {taken:?}");
+    let AcquireOutcome::Acquired(lease) = outcome else {
+        panic!("expected to acquire the lease immediately, got {outcome:?}");
     };
     assert!(lease.term > before.term);
 }
 
 #[tokio::test]
-async fn a_closed_store_answers_that_it_is_closed() {
-    let Fresh { store, folder } = fresh().await;
+async fn a_closed_store_returns_an_error() {
+    let Fixture { store, folder } = setup().await;
     store.close().await;
-    let answer = store.host_fact("did").await.unwrap_err();
+    let error = store.host_property("did").await.unwrap_err();
     assert_eq!(
-        answer.to_string(),
+        error.to_string(),
         "the database is unavailable: the store is closed"
     );
     drop(folder);
 }
 
 #[tokio::test]
-async fn a_folder_opens_once_at_a_time() {
-    let Fresh { store, folder } = fresh().await;
+async fn a_folder_cannot_be_opened_twice() {
+    let Fixture { store, folder } = setup().await;
     let second = SqliteStore::open(folder.path()).await.err().unwrap();
     assert!(matches!(second, OpenError::InUse));
     assert_eq!(
@@ -109,7 +109,7 @@ async fn a_folder_opens_once_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_folder_that_can_not_be_made_says_why() {
+async fn a_folder_creation_error_omits_the_path() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a file");
     std::fs::write(&file, b"").unwrap();
@@ -119,25 +119,31 @@ async fn a_folder_that_can_not_be_made_says_why() {
 }
 
 #[tokio::test]
-async fn a_reader_beside_a_running_host_reads_one_moment_and_is_in_nobodys_way() {
-    use crate::conformance::model::{commit, keeping, stored, version};
+async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
+    use crate::conformance::model::{commit, insert_batch, stored, version};
     use store::SqliteReader;
 
-    let Fresh { store, folder } = fresh().await;
-    let (held, lease) = conformance::carry(&*store, 1).await;
+    let Fixture { store, folder } = setup().await;
+    let (space_id, lease) = conformance::host_space(&*store, 1).await;
     let (first, second) = (version(1), version(2));
     let ids = [first.id, second.id];
-    commit(&*store, &lease, held, keeping(vec![first.clone()])).await;
+    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
 
     let reader = SqliteReader::open(folder.path())
         .await
         .unwrap()
         .into_store();
-    let opened = reader.open(&held).await.unwrap();
-    assert_eq!(opened, store.open(&held).await.unwrap());
+    let opened = reader.open_space(&space_id).await.unwrap();
+    assert_eq!(opened, store.open_space(&space_id).await.unwrap());
     assert!(opened.is_some());
-    commit(&*store, &lease, held, keeping(vec![second.clone()])).await;
-    let before = reader.versions(&held, &ids, usize::MAX).await.unwrap();
+    commit(
+        &*store,
+        &lease,
+        space_id,
+        insert_batch(vec![second.clone()]),
+    )
+    .await;
+    let before = reader.versions(&space_id, &ids, usize::MAX).await.unwrap();
     assert_eq!(before, [stored(&first)]);
     reader.close().await;
 
@@ -145,10 +151,10 @@ async fn a_reader_beside_a_running_host_reads_one_moment_and_is_in_nobodys_way()
         .await
         .unwrap()
         .into_store();
-    let after = reader.versions(&held, &ids, usize::MAX).await.unwrap();
+    let after = reader.versions(&space_id, &ids, usize::MAX).await.unwrap();
     assert_eq!(after, [stored(&first), stored(&second)]);
     let unknown = minca_record::content_id::ContentId::of(b"another space");
-    assert_eq!(reader.open(&unknown).await.unwrap(), None);
+    assert_eq!(reader.open_space(&unknown).await.unwrap(), None);
     reader.close().await;
     let an_hour = conformance::AN_HOUR;
     store.renew_lease(&lease, an_hour).await.unwrap();
@@ -156,14 +162,14 @@ async fn a_reader_beside_a_running_host_reads_one_moment_and_is_in_nobodys_way()
 }
 
 #[tokio::test]
-async fn a_reader_of_a_stopped_hosts_folder_leaves_it_as_it_is_and_lets_a_host_start() {
-    use crate::conformance::model::{commit, keeping, stored, version};
+async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
+    use crate::conformance::model::{commit, insert_batch, stored, version};
     use store::SqliteReader;
 
-    let Fresh { store, folder } = fresh().await;
-    let (held, lease) = conformance::carry(&*store, 1).await;
+    let Fixture { store, folder } = setup().await;
+    let (space_id, lease) = conformance::host_space(&*store, 1).await;
     let first = version(1);
-    commit(&*store, &lease, held, keeping(vec![first.clone()])).await;
+    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
     store.close().await;
     drop(store);
     let database = folder.path().join("holdfast.sqlite");
@@ -174,18 +180,18 @@ async fn a_reader_of_a_stopped_hosts_folder_leaves_it_as_it_is_and_lets_a_host_s
         .unwrap()
         .into_store();
     let read = reader
-        .versions(&held, &[first.id], usize::MAX)
+        .versions(&space_id, &[first.id], usize::MAX)
         .await
         .unwrap();
     assert_eq!(read, [stored(&first)]);
     let host = open(folder.path()).await;
-    let lease = conformance::lease_for(&*host, held).await;
-    commit(&*host, &lease, held, keeping(vec![version(2)])).await;
+    let lease = conformance::lease_for(&*host, space_id).await;
+    commit(&*host, &lease, space_id, insert_batch(vec![version(2)])).await;
     let read = reader
-        .versions(&held, &[version(2).id], usize::MAX)
+        .versions(&space_id, &[version(2).id], usize::MAX)
         .await
         .unwrap();
-    assert_eq!(read, [], "what is read is of one moment");
+    assert_eq!(read, [], "the reader sees a snapshot");
     reader.close().await;
     host.close().await;
     drop(host);
@@ -196,13 +202,13 @@ async fn a_reader_of_a_stopped_hosts_folder_leaves_it_as_it_is_and_lets_a_host_s
         .await
         .unwrap()
         .into_store();
-    assert!(reader.open(&held).await.unwrap().is_some());
+    assert!(reader.open_space(&space_id).await.unwrap().is_some());
     reader.close().await;
     assert_eq!(std::fs::read(&database).unwrap(), before);
 }
 
 #[tokio::test]
-async fn a_reader_makes_no_folder_and_no_database() {
+async fn a_reader_creates_no_folder_and_no_database() {
     let folder = tempfile::tempdir().unwrap();
     let error = store::SqliteReader::open(folder.path()).await.err();
     assert!(matches!(
@@ -213,25 +219,28 @@ async fn a_reader_makes_no_folder_and_no_database() {
 }
 
 #[tokio::test]
-async fn a_reader_finds_what_a_killed_host_left_in_its_log() {
-    use crate::conformance::model::{commit, keeping, stored, version};
+async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
+    use crate::conformance::model::{commit, insert_batch, stored, version};
     use store::SqliteReader;
 
-    let Fresh { store, folder } = fresh().await;
-    let (held, lease) = conformance::carry(&*store, 1).await;
+    let Fixture { store, folder } = setup().await;
+    let (space_id, lease) = conformance::host_space(&*store, 1).await;
     let first = version(1);
-    commit(&*store, &lease, held, keeping(vec![first.clone()])).await;
-    let left = tempfile::tempdir().unwrap();
+    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
+    let crashed = tempfile::tempdir().unwrap();
     for name in ["holdfast.sqlite", "holdfast.sqlite-wal"] {
-        std::fs::copy(folder.path().join(name), left.path().join(name)).unwrap();
+        std::fs::copy(folder.path().join(name), crashed.path().join(name)).unwrap();
     }
-    let log = left.path().join("holdfast.sqlite-wal");
+    let log = crashed.path().join("holdfast.sqlite-wal");
     assert!(log.metadata().unwrap().len() > 0);
     store.close().await;
 
-    let reader = SqliteReader::open(left.path()).await.unwrap().into_store();
+    let reader = SqliteReader::open(crashed.path())
+        .await
+        .unwrap()
+        .into_store();
     let read = reader
-        .versions(&held, &[first.id], usize::MAX)
+        .versions(&space_id, &[first.id], usize::MAX)
         .await
         .unwrap();
     assert_eq!(read, [stored(&first)]);
@@ -239,9 +248,9 @@ async fn a_reader_finds_what_a_killed_host_left_in_its_log() {
 }
 
 #[tokio::test]
-async fn a_reader_gives_all_of_a_space_as_it_was_at_one_moment() {
-    let Fresh { store, folder } = fresh().await;
-    conformance::readers::all_of_a_space_is_read_as_it_was(&*store, async || {
+async fn a_reader_streams_a_consistent_snapshot() {
+    let Fixture { store, folder } = setup().await;
+    conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(&*store, async || {
         store::SqliteReader::open(folder.path()).await.unwrap()
     })
     .await;
@@ -249,16 +258,16 @@ async fn a_reader_gives_all_of_a_space_as_it_was_at_one_moment() {
 }
 
 #[tokio::test]
-async fn whatever_is_deleted_leaves_nothing_that_names_it() {
-    use crate::conformance::{deleting, narrowing};
+async fn deletion_and_pruning_leave_no_dangling_foreign_keys() {
+    use crate::conformance::{deletion, prune};
     use sqlx::Connection;
 
-    // Deleting looks at no foreign keys.
-    for is_narrowed in [true, false] {
-        let Fresh { store, folder } = fresh().await;
-        match is_narrowed {
-            true => narrowing::what_is_asked_for_again_is_removed_no_further(&*store).await,
-            false => deleting::a_space_held_no_more_is_deleted_and_others_are_not(&*store).await,
+    // Deletion runs without foreign key checks.
+    for is_pruned in [true, false] {
+        let Fixture { store, folder } = setup().await;
+        match is_pruned {
+            true => prune::pruning_stops_when_the_space_is_referenced_again(&*store).await,
+            false => deletion::an_unhosted_space_is_deleted_and_others_are_not(&*store).await,
         }
         store.close().await;
         let database = folder.path().join("holdfast.sqlite");
@@ -266,7 +275,7 @@ async fn whatever_is_deleted_leaves_nothing_that_names_it() {
         let mut connection = sqlx::SqliteConnection::connect_with(&options)
             .await
             .unwrap();
-        let left = sqlx::query("PRAGMA foreign_key_check").fetch_all(&mut connection);
-        assert_eq!(left.await.unwrap().len(), 0);
+        let violations = sqlx::query("PRAGMA foreign_key_check").fetch_all(&mut connection);
+        assert_eq!(violations.await.unwrap().len(), 0);
     }
 }

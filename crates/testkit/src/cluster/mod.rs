@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Like [`Cluster::new`], but without proxies and with Postgres's default WAL: for benchmarks.
     pub fn direct(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
-        Cluster::create(binary.into(), flags, Server::as_installed(), false)
+        Cluster::create(binary.into(), flags, Server::with_default_wal(), false)
     }
 
     fn create(binary: PathBuf, flags: &[&str], postgres: Server, has_proxies: bool) -> Cluster {
@@ -80,7 +80,7 @@ impl Cluster {
             .mode(0o600)
             .open(&key);
         writeln!(file.unwrap(), "{}", base64url::encode(&HOST_SEED)).unwrap();
-        let mut all = vec![
+        let mut all_flags = vec![
             format!("--host-key={}", key.display()),
             format!("--data={}", folder.path().join("data").display()),
             format!("--store-url={}", postgres.url()),
@@ -90,7 +90,7 @@ impl Cluster {
             format!("--bucket-key-id={}", OWNER.0),
             format!("--bucket-secret={}", OWNER.1),
         ];
-        all.extend(
+        all_flags.extend(
             DEFAULT_FLAGS
                 .iter()
                 .chain(flags)
@@ -98,7 +98,7 @@ impl Cluster {
         );
         let cluster = Cluster {
             binary,
-            flags: all,
+            flags: all_flags,
             has_proxies,
             nodes: Vec::new(),
             postgres,
@@ -256,7 +256,9 @@ impl Cluster {
                 }
             }
             let share = SHARDS / counts.len() as u32;
-            let is_even = counts.iter().all(|it| (share..=share + 1).contains(it));
+            let is_even = counts
+                .iter()
+                .all(|count| (share..=share + 1).contains(count));
             if counts.iter().sum::<u32>() == SHARDS && is_even {
                 return;
             }
@@ -295,7 +297,8 @@ impl Cluster {
         command
             .args(arguments.split_whitespace())
             .stdin(Stdio::null());
-        // As variables, settings can be repeated, and commands that take none ignore them.
+        // Use environment variables, which allow overrides and which commands ignore if they do not
+        // apply.
         for flag in &self.flags {
             let (name, value) = flag
                 .trim_start_matches('-')

@@ -151,7 +151,11 @@ impl Node {
     }
 
     pub(super) fn assert_alive(&mut self) {
-        if let Some(status) = self.process.as_mut().and_then(|it| it.try_wait().unwrap()) {
+        if let Some(status) = self
+            .process
+            .as_mut()
+            .and_then(|process| process.try_wait().unwrap())
+        {
             panic!("{} exited on its own: {status}", self.name);
         }
     }

@@ -1,8 +1,8 @@
-//! Backups of a test server, and ways to return to them.
+//! Backup, restore and failover of a test server.
 
 use std::process::{Command, Stdio};
 
-use super::{LOGIN, Server, as_user, data_in, run};
+use super::{LOGIN, Server, data_dir, run, unprivileged_command};
 
 impl Server {
     /// Takes a base backup of the running server.
@@ -16,10 +16,10 @@ impl Server {
     /// Crashes the server, starts the base backup as a standby at its address, and promotes it.
     pub fn fail_over(&mut self) {
         self.replace_data();
-        let data = data_in(self.folder.path());
-        run(as_user("touch".as_ref()).arg(data.join("standby.signal")));
+        let data = data_dir(self.folder.path());
+        run(unprivileged_command("touch".as_ref()).arg(data.join("standby.signal")));
         self.start_again();
-        run(as_user(&self.programs.join("pg_ctl"))
+        run(unprivileged_command(&self.bin_dir.join("pg_ctl"))
             .args(["promote", "--wait", "-D"])
             .arg(data)
             .stdout(Stdio::null()));
@@ -51,14 +51,14 @@ impl Server {
 
     fn replace_data(&mut self) {
         self.crash();
-        let data = data_in(self.folder.path());
+        let data = data_dir(self.folder.path());
         std::fs::remove_dir_all(&data).unwrap();
         let backup = self.folder.path().join("backup");
         run(Command::new("cp").arg("-a").arg(backup).arg(data));
     }
 
     fn client(&self, program: &str) -> Command {
-        let mut command = as_user(&self.programs.join(program));
+        let mut command = unprivileged_command(&self.bin_dir.join(program));
         command.args(["-U", LOGIN, "-h"]).arg(self.folder.path());
         command
     }

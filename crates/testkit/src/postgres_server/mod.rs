@@ -1,5 +1,5 @@
-//! A Postgres server for one test: in a folder of its own, reached by a socket in it,
-//! gone when the test is, however it ends.
+//! Runs a Postgres server for one test, in a temporary directory and by default on a Unix socket.
+//! The server stops when the test ends, even if the test is killed.
 
 mod backup;
 mod pgbouncer;
@@ -20,43 +20,43 @@ use tempfile::TempDir;
 pub use pgbouncer::PgBouncer;
 pub use tls::free_port;
 
-/// Names the folder of other programs than those found.
-const PROGRAMS: &str = "HOLDFAST_TEST_POSTGRES";
-/// Where Debian puts them, a folder for each version.
-const DEBIANS: &str = "/usr/lib/postgresql";
-/// Postgres refuses to be root. This is who it is instead.
-const USER: &str = "postgres";
-/// The superuser within the server.
+/// The environment variable that overrides the directory of the Postgres binaries.
+const BIN_DIR_VAR: &str = "HOLDFAST_TEST_POSTGRES";
+/// Debian's installation directory, which has a subdirectory per version.
+const DEBIAN_ROOT: &str = "/usr/lib/postgresql";
+/// The system user to run as under root, because Postgres refuses to run as root.
+const OS_USER: &str = "postgres";
+/// The database superuser.
 const LOGIN: &str = "holdfast";
-/// What the names of the servers' folders begin with.
-const FOLDERS: &str = "holdfast-postgres-";
-const LOCK: &str = "lock";
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
+/// The name prefix of the servers' temporary directories.
+const DIR_PREFIX: &str = "holdfast-postgres-";
+const LOCK_FILE: &str = "lock";
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where a server with a small disk has it, in its folder.
+/// The mount point of the small disk, relative to the server's directory.
 const SMALL_DISK: &str = "small";
-/// A running server, durable as in use: `fsync` and `synchronous_commit` are on.
+/// A Postgres server with production durability: `fsync` and `synchronous_commit` are on.
 pub struct Server {
-    programs: PathBuf,
+    bin_dir: PathBuf,
     folder: TempDir,
-    /// Locked for as long as the folder is in use.
+    /// Locked while the directory is in use, so that other tests do not remove it.
     _lock: File,
     settings: Vec<String>,
-    /// By which it is reached over TCP, where it is.
+    /// The TCP port, if the server listens on TCP.
     port: Option<u16>,
     small_disk: Option<SmallDisk>,
-    running: Option<Child>,
+    process: Option<Child>,
 }
 
 impl Server {
-    /// Starts one with an empty database.
+    /// Starts a server with an empty database.
     pub fn start() -> Server {
-        Server::with(&[])
+        Server::with_settings(&[])
     }
 
-    /// As [`Server::start`], with a log written ahead as large, and in files as large, as
-    /// Postgres has it where nobody asks for less, and reached over TCP: for measuring.
-    pub fn as_installed() -> Server {
+    /// Like [`Server::start`], but on TCP and with Postgres's default WAL and segment sizes. For
+    /// benchmarks.
+    pub fn with_default_wal() -> Server {
         let port = free_port();
         let mut server = Server::prepare(&[
             "max_wal_size=1GB",
@@ -65,8 +65,8 @@ impl Server {
             &format!("port={port}"),
         ]);
         server.port = Some(port);
-        let data = data_in(server.folder.path());
-        run(as_user(&server.programs.join("pg_resetwal"))
+        let data = data_dir(server.folder.path());
+        run(unprivileged_command(&server.bin_dir.join("pg_resetwal"))
             .args(["--wal-segsize", "16", "-D"])
             .arg(data)
             .stdout(Stdio::null()));
@@ -74,90 +74,93 @@ impl Server {
         server
     }
 
-    /// As [`Server::start`], with settings such as `max_connections=10`.
-    pub fn with(settings: &[&str]) -> Server {
+    /// Like [`Server::start`], with settings such as `max_connections=10`.
+    pub fn with_settings(settings: &[&str]) -> Server {
         let mut server = Server::prepare(settings);
         server.start_again();
         server
     }
 
-    /// As [`Server::start`], with a disk of 4 MiB beside its own, and its folder there. `None`
-    /// where this process may not mount any.
+    /// Like [`Server::start`], with an additional 4 MiB disk. Also returns the disk's mount point
+    /// as the server sees it. Returns `None` if this process may not mount file systems.
     pub fn with_small_disk() -> Option<(Server, PathBuf)> {
         let mut server = Server::prepare(&[]);
         let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 4)?;
-        hand_over(&disk.outside_path());
+        chown_to_postgres(&disk.outside_path());
         let folder = disk.folder().to_owned();
         server.small_disk = Some(disk);
         server.start_again();
         Some((server, folder))
     }
 
-    /// As [`Server::start`], with its log of writes on a disk of 16 MiB. `None` where this
-    /// process may not mount any.
-    pub fn with_log_on_small_disk() -> Option<Server> {
+    /// Like [`Server::start`], with the WAL on a 16 MiB disk. Returns `None` if this process may
+    /// not mount file systems.
+    pub fn with_wal_on_small_disk() -> Option<Server> {
         let mut server = Server::prepare(&["max_wal_size=4MB", "min_wal_size=2MB"]);
         let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 16)?;
-        hand_over(&disk.outside_path());
-        let log = data_in(server.folder.path()).join("pg_wal");
+        chown_to_postgres(&disk.outside_path());
+        let wal = data_dir(server.folder.path()).join("pg_wal");
         run(Command::new("cp")
             .arg("-a")
-            .arg(&log)
+            .arg(&wal)
             .arg(disk.outside_path()));
-        std::fs::remove_dir_all(&log).unwrap();
-        std::os::unix::fs::symlink(disk.folder().join("pg_wal"), &log).unwrap();
+        std::fs::remove_dir_all(&wal).unwrap();
+        std::os::unix::fs::symlink(disk.folder().join("pg_wal"), &wal).unwrap();
         server.small_disk = Some(disk);
         server.start_again();
         Some(server)
     }
 
-    /// Leaves no room on its small disk.
+    /// Fills the small disk completely.
     pub fn fill_small_disk(&self) {
         self.small_disk.as_ref().unwrap().fill();
     }
 
-    /// Ends what [`Server::fill_small_disk`] did.
-    pub fn make_room(&self) {
-        self.small_disk.as_ref().unwrap().make_room();
+    /// Undoes [`Server::fill_small_disk`].
+    pub fn free_small_disk(&self) {
+        self.small_disk.as_ref().unwrap().free();
     }
 
-    /// One that isn't running yet.
+    /// Creates the data directory without starting the server.
     fn prepare(settings: &[&str]) -> Server {
-        let programs = programs();
-        let template = template(&programs);
-        sweep();
-        let folder = TempDir::with_prefix(FOLDERS).unwrap();
-        let lock = File::create(folder.path().join(LOCK)).unwrap();
+        let bin_dir = find_bin_dir();
+        let template = template(&bin_dir);
+        remove_stale_dirs();
+        let folder = TempDir::with_prefix(DIR_PREFIX).unwrap();
+        let lock = File::create(folder.path().join(LOCK_FILE)).unwrap();
         lock.lock().unwrap();
-        hand_over(folder.path());
+        chown_to_postgres(folder.path());
         run(Command::new("cp")
             .arg("-a")
             .arg(template)
-            .arg(data_in(folder.path())));
+            .arg(data_dir(folder.path())));
         Server {
-            programs,
+            bin_dir,
             folder,
             _lock: lock,
-            settings: settings.iter().map(|one| (*one).to_owned()).collect(),
+            settings: settings
+                .iter()
+                .map(|setting| (*setting).to_owned())
+                .collect(),
             port: None,
             small_disk: None,
-            running: None,
+            process: None,
         }
     }
 
-    /// Starts it after it was stopped.
+    /// Starts a stopped server and waits until it is ready.
     pub fn start_again(&mut self) {
-        assert!(self.running.is_none(), "it runs already");
+        assert!(self.process.is_none(), "the server is already running");
         let log = File::options()
             .create(true)
             .append(true)
             .open(self.folder.path().join("log"))
             .unwrap();
-        let mut command = as_user(&self.programs.join("postgres"));
+        let mut command = unprivileged_command(&self.bin_dir.join("postgres"));
         if let Some(disk) = &self.small_disk {
-            command = disk.seen_by(&command);
+            command = disk.in_namespace(&command);
         }
-        command.arg("-D").arg(data_in(self.folder.path()));
+        command.arg("-D").arg(data_dir(self.folder.path()));
         command.arg("-k").arg(self.folder.path());
         for setting in ["listen_addresses=", "fsync=on", "synchronous_commit=on"] {
             command.args(["-c", setting]);
@@ -169,51 +172,52 @@ impl Server {
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
-        self.running = Some(command.spawn().unwrap());
-        let begun = Instant::now();
+        self.process = Some(command.spawn().unwrap());
+        let started = Instant::now();
         while !self.is_ready() {
-            let ended = self.running.as_mut().unwrap().try_wait().unwrap();
+            let exit_status = self.process.as_mut().unwrap().try_wait().unwrap();
             assert!(
-                ended.is_none() && begun.elapsed() < STARTS_WITHIN,
+                exit_status.is_none() && started.elapsed() < START_TIMEOUT,
                 "Postgres did not start: {}",
                 self.log()
             );
-            pause();
+            sleep_briefly();
         }
     }
 
-    /// Whether it takes connections: the 8th line of its own note says so.
+    /// Whether the server accepts connections, according to line 8 of `postmaster.pid`.
     fn is_ready(&self) -> bool {
-        let note = data_in(self.folder.path()).join("postmaster.pid");
-        let note = std::fs::read_to_string(note).unwrap_or_default();
-        note.lines()
+        let pid_file = data_dir(self.folder.path()).join("postmaster.pid");
+        let pid_file = std::fs::read_to_string(pid_file).unwrap_or_default();
+        pid_file
+            .lines()
             .nth(7)
             .is_some_and(|line| line.trim() == "ready")
     }
 
-    /// Whether it ended by itself.
-    pub fn has_ended(&mut self) -> bool {
-        let running = self.running.as_mut().unwrap();
-        running.try_wait().unwrap().is_some()
+    /// Whether the server has exited on its own.
+    pub fn has_exited(&mut self) -> bool {
+        let process = self.process.as_mut().unwrap();
+        process.try_wait().unwrap().is_some()
     }
 
-    /// The id of its first process.
-    pub fn id(&self) -> u32 {
-        self.running.as_ref().unwrap().id()
+    /// The process id of the postmaster.
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
     }
 
-    /// Ends it as a crash would: nothing is written that wasn't.
+    /// Simulates a crash with an immediate shutdown, which skips the checkpoint.
     pub fn crash(&mut self) {
-        self.end("-QUIT");
+        self.shut_down("-QUIT");
     }
 
-    /// Ends it in order, though not waiting for anyone to leave.
+    /// Stops the server cleanly with a fast shutdown, which disconnects all clients.
     pub fn stop(&mut self) {
-        self.end("-INT");
+        self.shut_down("-INT");
     }
 
-    fn end(&mut self, signal: &str) {
-        if let Some(mut child) = self.running.take()
+    fn shut_down(&mut self, signal: &str) {
+        if let Some(mut child) = self.process.take()
             && child.try_wait().unwrap().is_none()
         {
             let id = child.id().to_string();
@@ -222,7 +226,7 @@ impl Server {
         }
     }
 
-    /// The address of its one database.
+    /// The connection URL of the server's database.
     pub fn url(&self) -> String {
         if let Some(port) = self.port {
             return format!("postgres://{LOGIN}@127.0.0.1:{port}/postgres");
@@ -231,7 +235,7 @@ impl Server {
         format!("postgres://{LOGIN}@localhost/postgres?host={socket}")
     }
 
-    /// What it wrote to its log.
+    /// The server's log output.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap()
     }
@@ -243,48 +247,53 @@ impl Drop for Server {
     }
 }
 
-/// Removes the folders of tests that were killed: nobody has them locked.
-fn sweep() {
+/// Removes the directories of killed tests, which are no longer locked.
+fn remove_stale_dirs() {
     for entry in std::fs::read_dir(std::env::temp_dir()).unwrap().flatten() {
-        let is_ours = entry.file_name().to_string_lossy().starts_with(FOLDERS);
-        let Ok(lock) = File::open(entry.path().join(LOCK)) else {
+        let is_ours = entry.file_name().to_string_lossy().starts_with(DIR_PREFIX);
+        let Ok(lock) = File::open(entry.path().join(LOCK_FILE)) else {
             continue;
         };
         if is_ours && lock.try_lock().is_ok() {
-            // Whoever made it just now may be about to lock it.
-            let made = lock.metadata().and_then(|it| it.modified()).ok();
-            let age = made.and_then(|made| made.elapsed().ok());
-            if age.is_none_or(|age| age < STARTS_WITHIN) {
+            // A new directory may not have been locked by its creator yet.
+            let modified = lock
+                .metadata()
+                .and_then(|metadata| metadata.modified())
+                .ok();
+            let age = modified.and_then(|modified| modified.elapsed().ok());
+            if age.is_none_or(|age| age < START_TIMEOUT) {
                 continue;
             }
-            // Another sweeper may be at it.
+            // Another test may be removing it concurrently.
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }
 }
 
-fn data_in(folder: &Path) -> PathBuf {
+fn data_dir(folder: &Path) -> PathBuf {
     folder.join("data")
 }
 
-/// The folder of Postgres' programs.
-fn programs() -> PathBuf {
+/// Locates the directory of the Postgres binaries.
+fn find_bin_dir() -> PathBuf {
     crate::services::assert_declared("postgres");
-    let named = std::env::var_os(PROGRAMS).map(PathBuf::from);
-    let folder = named.or_else(newest_of_debian).unwrap_or_default();
+    let configured = std::env::var_os(BIN_DIR_VAR).map(PathBuf::from);
+    let folder = configured
+        .or_else(newest_debian_bin_dir)
+        .unwrap_or_default();
     for program in ["initdb", "postgres"] {
         assert!(
             folder.join(program).is_file(),
-            "these tests need Postgres' programs, and there is no {program} in `{}`: install \
-             Debian's package postgresql, or name the folder they are in with {PROGRAMS}",
+            "these tests need Postgres, but there is no {program} in `{}`: install \
+             Debian's postgresql package, or set {BIN_DIR_VAR} to the directory of its binaries",
             folder.display()
         );
     }
     folder
 }
 
-fn newest_of_debian() -> Option<PathBuf> {
-    let versions = std::fs::read_dir(DEBIANS).ok()?.flatten();
+fn newest_debian_bin_dir() -> Option<PathBuf> {
+    let versions = std::fs::read_dir(DEBIAN_ROOT).ok()?.flatten();
     let numbered = versions.filter_map(|entry| {
         let version: u32 = entry.file_name().to_str()?.parse().ok()?;
         Some((version, entry.path().join("bin")))
@@ -292,10 +301,10 @@ fn newest_of_debian() -> Option<PathBuf> {
     numbered.max().map(|(_, folder)| folder)
 }
 
-/// A folder of data as `initdb` makes it, which takes longer than all else here: made once
-/// and copied.
-fn template(programs: &Path) -> PathBuf {
-    let version = Command::new(programs.join("postgres"))
+/// Returns a freshly initialized data directory for servers to copy. It is cached because `initdb`
+/// is the slowest part of startup.
+fn template(bin_dir: &Path) -> PathBuf {
+    let version = Command::new(bin_dir.join("postgres"))
         .arg("--version")
         .output()
         .unwrap();
@@ -304,7 +313,7 @@ fn template(programs: &Path) -> PathBuf {
         .chars()
         .filter(|c| c.is_ascii_alphanumeric() || *c == '.')
         .collect();
-    // Cached beside the test binaries, so `cargo clean` removes it.
+    // Cached next to the test binaries, so that `cargo clean` removes it.
     let binary = std::env::current_exe().unwrap();
     let root = binary.parent().unwrap();
     let template = root.join(version);
@@ -313,12 +322,12 @@ fn template(programs: &Path) -> PathBuf {
     if template.exists() {
         return template;
     }
-    // Postgres' user may not see the folder for it to be in.
-    let folder = TempDir::with_prefix(FOLDERS).unwrap();
-    hand_over(folder.path());
-    run(as_user(&programs.join("initdb"))
+    // The Postgres user may not have access to the target directory, so initialize elsewhere.
+    let folder = TempDir::with_prefix(DIR_PREFIX).unwrap();
+    chown_to_postgres(folder.path());
+    run(unprivileged_command(&bin_dir.join("initdb"))
         .arg("-D")
-        .arg(data_in(folder.path()))
+        .arg(data_dir(folder.path()))
         .args(["-U", LOGIN, "-A", "trust", "-E", "UTF8", "--locale", "C"])
         .args(["--wal-segsize", "1", "--no-sync"])
         .stdout(Stdio::null()));
@@ -326,7 +335,7 @@ fn template(programs: &Path) -> PathBuf {
     let _ = std::fs::remove_dir_all(&unfinished);
     run(Command::new("cp")
         .arg("-a")
-        .arg(data_in(folder.path()))
+        .arg(data_dir(folder.path()))
         .arg(&unfinished));
     std::fs::rename(&unfinished, &template).unwrap();
     template
@@ -336,18 +345,18 @@ fn is_root() -> bool {
     std::fs::metadata("/proc/self").unwrap().uid() == 0
 }
 
-fn hand_over(folder: &Path) {
+fn chown_to_postgres(path: &Path) {
     if is_root() {
-        run(Command::new("chown").arg(USER).arg(folder));
+        run(Command::new("chown").arg(OS_USER).arg(path));
     }
 }
 
-/// A program to be run as somebody who isn't root, and told to end when this thread does:
-/// a killed test leaves no server.
-fn as_user(program: &Path) -> Command {
+/// Builds a command that runs as a non-root user and is interrupted when this thread exits, so that
+/// a killed test leaves no server behind.
+fn unprivileged_command(program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     if is_root() {
-        command.args(["--reuid", USER, "--regid", USER, "--clear-groups"]);
+        command.args(["--reuid", OS_USER, "--regid", OS_USER, "--clear-groups"]);
     }
     command.args(["--pdeathsig", "INT", "--"]).arg(program);
     command.current_dir("/");
@@ -362,8 +371,8 @@ fn run(command: &mut Command) {
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "the test waits, and nothing else runs"
+    reason = "blocking is harmless during test setup"
 )]
-fn pause() {
+fn sleep_briefly() {
     std::thread::sleep(Duration::from_millis(10));
 }

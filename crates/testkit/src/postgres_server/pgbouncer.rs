@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Child;
 
-use super::{LOGIN, Server, as_user, free_port, pause};
+use super::{LOGIN, Server, free_port, sleep_briefly, unprivileged_command};
 
 /// A running PgBouncer, killed when dropped.
 pub struct PgBouncer {
@@ -13,7 +13,8 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts one with stock settings plus `settings`, lines such as `pool_mode = transaction`.
+    /// Starts PgBouncer with stock settings plus `settings`, lines such as `pool_mode =
+    /// transaction`.
     pub fn start(server: &Server, settings: &str) -> PgBouncer {
         crate::services::assert_declared("pgbouncer");
         let port = free_port();
@@ -28,7 +29,7 @@ impl PgBouncer {
         let config = server.write_secret("pgbouncer.ini", &config);
         // Debian installs it outside an ordinary user's PATH.
         let debian = Some(Path::new("/usr/sbin/pgbouncer")).filter(|path| path.exists());
-        let process = as_user(debian.unwrap_or(Path::new("pgbouncer")))
+        let process = unprivileged_command(debian.unwrap_or(Path::new("pgbouncer")))
             .arg(config)
             .spawn()
             .unwrap();
@@ -36,7 +37,7 @@ impl PgBouncer {
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let exited = pooler.process.try_wait().unwrap();
             assert_eq!(exited, None, "pgbouncer did not start; is it installed?");
-            pause();
+            sleep_briefly();
         }
         pooler
     }

@@ -1,7 +1,7 @@
-//! What stands between a store and its Postgres, and fails as it is told to.
+//! A fault-injecting proxy between a client and Postgres.
 //!
-//! It passes on what both say, and understands enough of it to know the client's **steps**:
-//! what it sends and waits for an answer to.
+//! It parses enough of the wire protocol to count the client's round trips, so that a test can cut
+//! the connection at a chosen one.
 
 use std::future::pending;
 use std::io;
@@ -18,285 +18,301 @@ use tokio::task::JoinHandle;
 
 use super::{LOGIN, Server};
 
-/// The name Postgres' clients look for in a folder.
+/// The socket file name that Postgres clients expect.
 const SOCKET: &str = ".s.PGSQL.5432";
 
-/// Where a connection is cut.
+/// When a connection is cut, relative to a round trip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// The server never hears the step.
+    /// The server never receives the request.
     Before,
-    /// The server has done it, and the client isn't told.
+    /// The server executes the request, but the client gets no response.
     After,
 }
 
-/// See the module's documentation. Gone when it is dropped, with its connections.
+/// A running proxy. Dropping it closes its connections.
 pub struct Proxy {
     folder: TempDir,
     shared: Arc<Shared>,
-    accepting: JoinHandle<()>,
+    acceptor: JoinHandle<()>,
 }
 
 struct Shared {
     server: PathBuf,
-    way: watch::Sender<Way>,
-    counted: Mutex<Counted>,
+    control: watch::Sender<Control>,
+    cut_plan: Mutex<CutPlan>,
 }
 
-/// What becomes of connections, by their numbers.
+/// The current network conditions. Connections are numbered in the order they are accepted.
 #[derive(Clone, Copy, Debug, Default)]
-struct Way {
+struct Control {
     is_frozen: bool,
-    refuses: bool,
-    /// Since it does.
+    is_refusing: bool,
+    /// Number of connections refused since refusing began.
     refused: u32,
     delay: Duration,
-    /// Those below it are closed.
-    ended: u64,
-    /// Those below it pass nothing on any more.
-    stranded: u64,
-    /// The next one's.
-    next: u64,
+    /// Connections with lower ids are closed.
+    closed_below: u64,
+    /// Connections with lower ids stay open but forward nothing.
+    blackholed_below: u64,
+    next_id: u64,
 }
 
 #[derive(Default)]
-struct Counted {
-    steps: u32,
+struct CutPlan {
+    round_trips: u32,
     cut: Option<(u32, Cut)>,
-    /// The next commit's answer is lost.
-    loses_a_commit: bool,
+    /// Whether to drop the response to the next `COMMIT`.
+    drops_commit_response: bool,
     has_cut: bool,
 }
 
 impl Proxy {
-    /// One that passes everything on.
+    /// Starts a proxy with no faults.
     pub fn start(server: &Server) -> Proxy {
         let folder = tempfile::tempdir().unwrap();
         let shared = Arc::new(Shared {
             server: server.folder.path().join(SOCKET),
-            way: watch::Sender::default(),
-            counted: Mutex::default(),
+            control: watch::Sender::default(),
+            cut_plan: Mutex::default(),
         });
         let listener = UnixListener::bind(folder.path().join(SOCKET)).unwrap();
-        let accepting = tokio::spawn(accept(listener, Arc::clone(&shared)));
+        let acceptor = tokio::spawn(accept(listener, Arc::clone(&shared)));
         Proxy {
             folder,
             shared,
-            accepting,
+            acceptor,
         }
     }
 
-    /// The address of the server's one database, through here.
+    /// The connection URL of the server's database through the proxy.
     pub fn url(&self) -> String {
         let folder: &Path = self.folder.path();
         let folder = folder.to_str().unwrap();
         format!("postgres://{LOGIN}@localhost/postgres?host={folder}&sslmode=disable")
     }
 
-    /// Cuts the connection that takes the `step`th step from now on, counted from 1; once.
-    pub fn cut_at(&self, step: u32, cut: Cut) {
-        *self.shared.counted() = Counted {
-            cut: Some((step, cut)),
-            ..Counted::default()
+    /// Cuts one connection at the `round_trip`th round trip from now, counting from 1.
+    pub fn cut_at(&self, round_trip: u32, cut: Cut) {
+        *self.shared.cut_plan() = CutPlan {
+            cut: Some((round_trip, cut)),
+            ..CutPlan::default()
         };
     }
 
-    /// Cuts nothing any more. Whether what was to be cut was.
-    pub fn has_cut(&self) -> bool {
-        std::mem::take(&mut *self.shared.counted()).has_cut
+    /// Returns whether the planned cut happened, and clears the plan.
+    pub fn take_has_cut(&self) -> bool {
+        std::mem::take(&mut *self.shared.cut_plan()).has_cut
     }
 
-    /// Cuts the connection of the next transaction that is committed, after it is: the client
-    /// isn't told.
-    pub fn lose_a_commit(&self) {
-        *self.shared.counted() = Counted {
-            loses_a_commit: true,
-            ..Counted::default()
+    /// Cuts the connection after the server executes the next `COMMIT`, before the client gets the
+    /// response.
+    pub fn drop_next_commit_response(&self) {
+        *self.shared.cut_plan() = CutPlan {
+            drops_commit_response: true,
+            ..CutPlan::default()
         };
     }
 
-    /// Takes every connection and everything said, and passes nothing on.
+    /// Keeps accepting connections, but forwards nothing until [`Proxy::thaw`].
     pub fn freeze(&self) {
-        self.shared.way.send_modify(|way| way.is_frozen = true);
+        self.shared
+            .control
+            .send_modify(|control| control.is_frozen = true);
     }
 
-    /// Passes on what was said meanwhile, and all that comes.
+    /// Resumes forwarding, starting with the delayed data.
     pub fn thaw(&self) {
-        self.shared.way.send_modify(|way| way.is_frozen = false);
+        self.shared
+            .control
+            .send_modify(|control| control.is_frozen = false);
     }
 
-    /// Passes nothing on any more of the connections there are, nor closes them: as when a
-    /// server's machine is gone and another has its address.
-    pub fn strand(&self) {
-        self.shared.way.send_modify(|way| way.stranded = way.next);
+    /// Stops forwarding on current connections without closing them, as if the server's machine had
+    /// vanished and another had taken over its address.
+    pub fn blackhole_existing(&self) {
+        self.shared
+            .control
+            .send_modify(|control| control.blackholed_below = control.next_id);
     }
 
-    /// Closes all connections, and each that comes.
+    /// Closes current and new connections until [`Proxy::stop_refusing`].
     pub fn refuse(&self) {
-        self.shared.way.send_modify(|way| {
-            way.refuses = true;
-            way.ended = way.next;
+        self.shared.control.send_modify(|control| {
+            control.is_refusing = true;
+            control.closed_below = control.next_id;
         });
     }
 
-    /// Waits until a connection was closed because all are.
+    /// Waits until a new connection has been refused.
     pub async fn until_refused(&self) {
-        let mut way = self.shared.way.subscribe();
-        let _ = way.wait_for(|way| way.refused > 0).await;
+        let mut control = self.shared.control.subscribe();
+        let _ = control.wait_for(|control| control.refused > 0).await;
     }
 
-    /// Takes connections again.
-    pub fn admit(&self) {
-        self.shared.way.send_modify(|way| {
-            way.refuses = false;
-            way.refused = 0;
+    /// Accepts connections again.
+    pub fn stop_refusing(&self) {
+        self.shared.control.send_modify(|control| {
+            control.is_refusing = false;
+            control.refused = 0;
         });
     }
 
-    /// Has the server hear each step so much later.
-    pub fn delay(&self, delay: Duration) {
-        self.shared.way.send_modify(|way| way.delay = delay);
+    /// Delays each round trip by `delay`.
+    pub fn set_delay(&self, set_delay: Duration) {
+        self.shared
+            .control
+            .send_modify(|control| control.delay = set_delay);
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.accepting.abort();
-        self.shared.way.send_modify(|way| way.ended = way.next);
+        self.acceptor.abort();
+        self.shared
+            .control
+            .send_modify(|control| control.closed_below = control.next_id);
     }
 }
 
 impl Shared {
-    fn counted(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap()
+    fn cut_plan(&self) -> MutexGuard<'_, CutPlan> {
+        self.cut_plan.lock().unwrap()
     }
 
-    /// Counts a step, and says whether the connection is to be cut at it.
-    fn count(&self, message: &[u8]) -> Option<Cut> {
-        let mut counted = self.counted();
-        counted.steps += 1;
-        if counted.loses_a_commit && message.ends_with(b"COMMIT\0") {
-            counted.loses_a_commit = false;
-            counted.has_cut = true;
+    /// Counts a round trip, and returns the cut planned for it, if any.
+    fn count_round_trip(&self, message: &[u8]) -> Option<Cut> {
+        let mut plan = self.cut_plan();
+        plan.round_trips += 1;
+        if plan.drops_commit_response && message.ends_with(b"COMMIT\0") {
+            plan.drops_commit_response = false;
+            plan.has_cut = true;
             return Some(Cut::After);
         }
-        let steps = counted.steps;
-        let (_, cut) = counted.cut.take_if(|(step, _)| *step == steps)?;
-        counted.has_cut = true;
+        let round_trips = plan.round_trips;
+        let (_, cut) = plan
+            .cut
+            .take_if(|(round_trip, _)| *round_trip == round_trips)?;
+        plan.has_cut = true;
         Some(cut)
     }
 
-    /// Waits until a connection passes things on.
-    async fn open(&self, number: u64) {
-        let mut way = self.way.subscribe();
-        let is_open = |way: &Way| !way.is_frozen && number >= way.stranded;
-        if way.wait_for(is_open).await.is_err() {
+    /// Waits until the connection may forward data.
+    async fn until_forwarding(&self, id: u64) {
+        let mut control = self.control.subscribe();
+        let is_open = |control: &Control| !control.is_frozen && id >= control.blackholed_below;
+        if control.wait_for(is_open).await.is_err() {
             pending().await
         }
     }
 
-    async fn ended(&self, number: u64) {
-        let mut way = self.way.subscribe();
-        let _ = way.wait_for(|way| number < way.ended).await;
+    async fn until_closed(&self, id: u64) {
+        let mut control = self.control.subscribe();
+        let _ = control.wait_for(|control| id < control.closed_below).await;
     }
 }
 
 async fn accept(listener: UnixListener, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
-        let mut number = 0;
-        shared.way.send_modify(|way| {
-            number = way.next;
-            way.next += 1;
-            way.refused += u32::from(way.refuses);
+        let mut id = 0;
+        shared.control.send_modify(|control| {
+            id = control.next_id;
+            control.next_id += 1;
+            control.refused += u32::from(control.is_refusing);
         });
-        if !shared.way.borrow().refuses {
-            tokio::spawn(connect(client, Arc::clone(&shared), number));
+        if !shared.control.borrow().is_refusing {
+            tokio::spawn(connect(client, Arc::clone(&shared), id));
         }
     }
 }
 
-async fn connect(client: UnixStream, shared: Arc<Shared>, number: u64) {
-    // Where nobody takes it, the client finds its connection closed.
+async fn connect(client: UnixStream, shared: Arc<Shared>, id: u64) {
+    // If the server is down, dropping `client` closes its connection.
     let Ok(server) = UnixStream::connect(&shared.server).await else {
         return;
     };
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
-    // The last step's answer is not for the client.
+    // Set when the response to the current round trip must be dropped.
     let is_cut = AtomicBool::new(false);
     tokio::select! {
-        _ = up(from_client, to_server, &shared, number, &is_cut) => {}
-        _ = down(from_server, to_client, &shared, number, &is_cut) => {}
-        () = shared.ended(number) => {}
+        _ = forward_requests(from_client, to_server, &shared, id, &is_cut) => {}
+        _ = forward_responses(from_server, to_client, &shared, id, &is_cut) => {}
+        () = shared.until_closed(id) => {}
     }
 }
 
-/// Passes on what the client says.
-async fn up(
+/// Forwards the client's messages to the server.
+async fn forward_requests(
     client: impl AsyncRead + Unpin,
     mut server: impl AsyncWrite + Unpin,
     shared: &Shared,
-    number: u64,
+    id: u64,
     is_cut: &AtomicBool,
 ) -> io::Result<()> {
     let mut client = BufReader::new(client);
-    // The first message has no tag.
-    let first = rest(&mut client, Vec::new()).await?;
-    shared.open(number).await;
-    server.write_all(&first).await?;
-    let mut asks = false;
+    // The startup message has no tag.
+    let startup = read_body(&mut client, Vec::new()).await?;
+    shared.until_forwarding(id).await;
+    server.write_all(&startup).await?;
+    let mut has_pending_request = false;
     loop {
-        let (tag, message) = message(&mut client).await?;
-        // Query, CopyDone, and a Sync after anything else. One alone only tries the connection.
-        let is_step = matches!(tag, b'Q' | b'c') || (tag == b'S' && asks);
-        asks = !matches!(tag, b'Q' | b'c' | b'S');
-        let cut = if is_step {
-            shared.count(&message)
+        let (tag, message) = read_message(&mut client).await?;
+        // A round trip ends with Query, CopyDone, or a Sync that follows other messages. A lone
+        // Sync is only a ping.
+        let is_round_trip = matches!(tag, b'Q' | b'c') || (tag == b'S' && has_pending_request);
+        has_pending_request = !matches!(tag, b'Q' | b'c' | b'S');
+        let cut = if is_round_trip {
+            shared.count_round_trip(&message)
         } else {
             None
         };
         if cut == Some(Cut::Before) {
             return Ok(());
         }
-        if is_step {
-            let delay = shared.way.borrow().delay;
+        if is_round_trip {
+            let delay = shared.control.borrow().delay;
             tokio::time::sleep(delay).await;
         }
-        shared.open(number).await;
+        shared.until_forwarding(id).await;
         is_cut.store(cut == Some(Cut::After), Ordering::SeqCst);
         server.write_all(&message).await?;
     }
 }
 
-/// Passes on what the server says, until the answer that nobody is to hear is complete.
-async fn down(
+/// Forwards the server's messages to the client. After a cut, discards the response and returns
+/// once it is complete.
+async fn forward_responses(
     server: impl AsyncRead + Unpin,
     mut client: impl AsyncWrite + Unpin,
     shared: &Shared,
-    number: u64,
+    id: u64,
     is_cut: &AtomicBool,
 ) -> io::Result<()> {
     let mut server = BufReader::new(server);
     loop {
-        let (tag, message) = message(&mut server).await?;
+        let (tag, message) = read_message(&mut server).await?;
         if !is_cut.load(Ordering::SeqCst) {
-            shared.open(number).await;
+            shared.until_forwarding(id).await;
             client.write_all(&message).await?;
         } else if matches!(tag, b'Z' | b'G') {
-            // Ready for what comes next: a query, or what is to be copied in.
+            // ReadyForQuery and CopyInResponse both end a response.
             return Ok(());
         }
     }
 }
 
-/// A message with its tag.
-async fn message(from: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, Vec<u8>)> {
+/// Reads a tagged message. Returns the tag and the complete message.
+async fn read_message(from: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, Vec<u8>)> {
     let tag = from.read_u8().await?;
-    Ok((tag, rest(from, vec![tag]).await?))
+    Ok((tag, read_body(from, vec![tag]).await?))
 }
 
-/// Reads a length, which counts itself, and what it is the length of.
-async fn rest(from: &mut (impl AsyncRead + Unpin), mut message: Vec<u8>) -> io::Result<Vec<u8>> {
+/// Appends a length prefix, which includes its own size, and the body to `message`.
+async fn read_body(
+    from: &mut (impl AsyncRead + Unpin),
+    mut message: Vec<u8>,
+) -> io::Result<Vec<u8>> {
     let length = from.read_u32().await?;
     message.extend(length.to_be_bytes());
     let start = message.len();

@@ -1,27 +1,27 @@
-//! A disk of a few MiB that only one server sees, for a test to fill.
+//! A small tmpfs in a private mount namespace, for disk-full tests.
 
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Mounts it where nobody else sees it, says so, and keeps it for as long as somebody holds
-/// the other end of its input: a killed test leaves none.
-const MOUNT: &str = r#"mount -t tmpfs -o size="$1" small "$0" && echo && exec cat"#;
+/// Mounts the disk, prints a newline, and keeps the namespace alive until stdin closes. A killed
+/// test therefore leaves no mount behind.
+const MOUNT_SCRIPT: &str = r#"mount -t tmpfs -o size="$1" small "$0" && echo && exec cat"#;
 const FILLER: &str = "filler";
 
 pub(super) struct SmallDisk {
-    /// Has it mounted.
-    keeper: Child,
+    /// The process that keeps the mount namespace alive.
+    holder: Child,
     folder: PathBuf,
 }
 
 impl SmallDisk {
-    /// Mounts one at `folder`, of so many MiB. `None` where this process may not mount any.
+    /// Mounts a disk at `folder`. Returns `None` if this process may not mount file systems.
     pub(super) fn mount(folder: PathBuf, mebibytes: u32) -> Option<SmallDisk> {
         std::fs::create_dir_all(&folder).unwrap();
-        let mut keeper = Command::new("unshare")
-            .args(["--mount", "sh", "-c", MOUNT])
+        let mut holder = Command::new("unshare")
+            .args(["--mount", "sh", "-c", MOUNT_SCRIPT])
             .arg(&folder)
             .arg(format!("{mebibytes}m"))
             .stdin(Stdio::piped())
@@ -29,47 +29,47 @@ impl SmallDisk {
             .stderr(Stdio::null())
             .spawn()
             .ok()?;
-        let said = keeper.stdout.as_mut()?.read(&mut [0]);
-        let disk = SmallDisk { keeper, folder };
-        // It ends without a word where it may not.
-        said.is_ok_and(|bytes| bytes == 1).then_some(disk)
+        let bytes_read = holder.stdout.as_mut()?.read(&mut [0]);
+        let disk = SmallDisk { holder, folder };
+        // The script exits without output if mounting is not permitted.
+        bytes_read.is_ok_and(|bytes| bytes == 1).then_some(disk)
     }
 
-    /// Where those who see the disk have it.
+    /// The mount point inside the namespace.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Where this process, which doesn't see it, finds it.
+    /// The path through which processes outside the namespace can reach the disk.
     pub(super) fn outside_path(&self) -> PathBuf {
-        let root = format!("/proc/{}/root", self.keeper.id());
+        let root = format!("/proc/{}/root", self.holder.id());
         Path::new(&root).join(self.folder.strip_prefix("/").unwrap())
     }
 
-    /// A command whose program sees the disk.
-    pub(super) fn seen_by(&self, program: &Command) -> Command {
+    /// Wraps `program` so that it runs inside the mount namespace.
+    pub(super) fn in_namespace(&self, program: &Command) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()));
+        command.arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()));
         command.arg(program.get_program()).args(program.get_args());
         command.current_dir("/");
         command
     }
 
-    /// Leaves no room on it.
+    /// Fills the disk completely.
     pub(super) fn fill(&self) {
         let mut filler = File::create(self.outside_path().join(FILLER)).unwrap();
         while filler.write_all(&[0; 4_096]).is_ok() {}
     }
 
-    /// Ends what [`SmallDisk::fill`] did.
-    pub(super) fn make_room(&self) {
+    /// Undoes [`SmallDisk::fill`].
+    pub(super) fn free(&self) {
         std::fs::remove_file(self.outside_path().join(FILLER)).unwrap();
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
+        let _ = self.holder.kill();
+        let _ = self.holder.wait();
     }
 }

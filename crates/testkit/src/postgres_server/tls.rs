@@ -8,7 +8,7 @@ use std::process::Command;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use super::{Server, data_in, hand_over, run};
+use super::{Server, chown_to_postgres, data_dir, run};
 
 const HBA: &str = "local all all trust
     host all holdfast all trust
@@ -45,7 +45,7 @@ impl Server {
         for name in ["server", "expired", "cert_user"] {
             server.issue(name, Some(&ca));
         }
-        std::fs::write(data_in(server.directory()).join("pg_hba.conf"), HBA).unwrap();
+        std::fs::write(data_dir(server.directory()).join("pg_hba.conf"), HBA).unwrap();
         server.restart_with_certificate("server");
         server.run_sql(
             "CREATE USER app SUPERUSER PASSWORD 's3cret'; CREATE USER cert_user SUPERUSER;
@@ -78,13 +78,13 @@ impl Server {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, contents).unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        hand_over(&path);
+        chown_to_postgres(&path);
         path
     }
 
     /// A `psql` command that runs `sql` at `url` and never prompts.
     pub fn psql(&self, url: &str, sql: &str) -> Command {
-        let mut command = Command::new(self.programs.join("psql"));
+        let mut command = Command::new(self.bin_dir.join("psql"));
         command.args(["-XwqAt", "-d", url, "-c", sql]);
         command
     }

@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Effect, Engine, EngineConfig, Event, Judge, PeerId, PeerMessage, Vetter};
+use engine::{Effect, Engine, EngineConfig, Event, Judge, PeerId, PeerMessage, Validator};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::Message;
-use store::{Holder, Lease, NewSpace, Shard, SpaceBatch, Store, TakeLease};
+use store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SpaceBatch, Store};
 
-use testkit::pen::key;
+use testkit::signer::key;
 
-pub const AN_HOUR: Duration = Duration::from_secs(3_600);
+pub const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Acquires the store's only shard and hosts the space.
-pub async fn carry(store: &dyn Store, constitution: &Constitution) -> Lease {
-    let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
-    let TakeLease::Taken(lease) = taken.unwrap() else {
+pub async fn host_space(store: &dyn Store, constitution: &Constitution) -> Lease {
+    let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
+    let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
         panic!("the lease is already held");
     };
     let new = NewSpace {
@@ -27,7 +27,7 @@ pub async fn carry(store: &dyn Store, constitution: &Constitution) -> Lease {
         constitution: constitution.canonical(),
         read_key: None,
     };
-    store.carry(&lease, &new).await.unwrap();
+    store.host_space(&lease, &new).await.unwrap();
     lease
 }
 
@@ -36,20 +36,20 @@ pub struct Host<'a> {
     lease: &'a Lease,
     space: ContentId,
     engine: Engine,
-    vetter: Vetter,
-    /// Versions it committed.
+    validator: Validator,
+    /// The number of versions committed.
     pub stored: usize,
-    /// Messages it sent.
+    /// The messages sent to the peer.
     pub outbox: Vec<Bytes>,
 }
 
 impl<'a> Host<'a> {
     /// Opens the space and joins its first peer.
     pub async fn open(store: &'a dyn Store, lease: &'a Lease, id: ContentId) -> Host<'a> {
-        let door = store.door(&id).await.unwrap().unwrap();
-        let opened = store.open(&id).await.unwrap().unwrap();
-        let read = json::read(&opened.constitution, json::MESSAGE_DEPTH).unwrap();
-        let mut constitution = read.as_object().unwrap().clone();
+        let read_policy = store.read_policy(&id).await.unwrap().unwrap();
+        let opened = store.open_space(&id).await.unwrap().unwrap();
+        let parsed = json::from_slice(&opened.constitution, json::MAX_MESSAGE_DEPTH).unwrap();
+        let mut constitution = parsed.as_object().unwrap().clone();
         constitution.insert("id", id.to_string());
         let constitution = Constitution::check(constitution.into()).unwrap();
         let judge = Judge::open(constitution, &opened.access).unwrap();
@@ -65,11 +65,11 @@ impl<'a> Host<'a> {
                 node,
                 opened.sums,
                 judge,
-                door.read_key,
-                opened.terms,
+                read_policy.read_key,
+                opened.policy,
                 config,
             ),
-            vetter: Vetter::default(),
+            validator: Validator::default(),
             stored: 0,
             outbox: Vec::new(),
         };
@@ -84,12 +84,12 @@ impl<'a> Host<'a> {
 
     /// Handles a message from the peer and all resulting effects.
     pub async fn receive(&mut self, message: &[u8]) {
-        let envelope = Envelope::read(Frame::Binary(message)).unwrap().unwrap();
+        let envelope = Envelope::parse(Frame::Binary(message)).unwrap().unwrap();
         assert!(matches!(envelope.kind, Kind::Sync));
-        let read = Message::read(envelope.payload).unwrap();
+        let parsed = Message::from_json(envelope.payload).unwrap();
         self.event(Event::Message {
             peer: PeerId(1),
-            message: PeerMessage::Sync(read),
+            message: PeerMessage::Sync(parsed),
             bytes: message.len(),
         })
         .await;
@@ -114,22 +114,22 @@ impl<'a> Host<'a> {
             Effect::Verify { job, versions, .. } => {
                 let space = self.space;
                 let outcomes = versions.into_iter();
-                let outcomes = outcomes.map(|version| self.vetter.vet(version, space));
+                let outcomes = outcomes.map(|version| self.validator.validate(version, space));
                 Event::Verified {
                     job,
                     outcomes: outcomes.collect(),
-                    notes: self.vetter.notes_checked(),
+                    notes_checked: self.validator.take_notes_checked(),
                 }
             }
-            Effect::Read { job, wanted } => Event::Found {
+            Effect::ReadRows { job, query } => Event::RowsRead {
                 job,
-                found: Ok(self.store.read(&id, &wanted).await.unwrap()),
+                rows: Ok(self.store.read(&id, &query).await.unwrap()),
             },
             Effect::Commit { job, batch } => {
-                self.stored += batch.keep.len();
+                self.stored += batch.inserts.len();
                 let batch = SpaceBatch { space: id, batch };
-                let answers = self.store.commit(self.lease, &[batch]).await.unwrap();
-                assert!(answers[0].is_ok());
+                let results = self.store.commit(self.lease, &[batch]).await.unwrap();
+                assert!(results[0].is_ok());
                 Event::Committed {
                     job,
                     outcome: Ok(()),
@@ -138,19 +138,19 @@ impl<'a> Host<'a> {
             Effect::Send { peer, message } => {
                 let bytes = message.len();
                 self.outbox.push(message);
-                Event::Room { peer, bytes }
+                Event::Credit { peer, bytes }
             }
             Effect::ReadVersions {
                 job,
                 ids,
                 max_bytes,
                 ..
-            } => Event::Versions {
+            } => Event::VersionsRead {
                 job,
                 versions: Ok(self.store.versions(&id, &ids, max_bytes).await.unwrap()),
             },
             Effect::ReadRuns { .. } | Effect::ReadItems { .. } => {
-                panic!("nothing is compared")
+                panic!("unexpected reconciliation")
             }
             _ => return None,
         })

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use engine::{Lane, Party, PeerId, PeerMessage};
+use engine::{Lane, PeerId, PeerMessage, Principal};
 use futures::FutureExt;
 use instrumentation::span;
 use link::LinkSender;
@@ -88,7 +88,7 @@ impl Connection {
             from: Submitter {
                 lane: Lane::Bulk,
                 space: space_id,
-                party: Party::Address(authenticated.address),
+                principal: Principal::Address(authenticated.address),
                 peer: PeerId(connection.0),
             },
             space,
@@ -181,7 +181,7 @@ impl Task {
                 span,
             })
         };
-        // Since the last barrier.
+        // Excess bytes forwarded since the last barrier.
         let mut excess = 0;
         while let Some(next) = inbound.recv().await {
             let Inbound::Message(bytes) = next else {

@@ -12,14 +12,14 @@ use link::consume_budget_for;
 use minca_record::json::{Value, count_values};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Message, limit_passed};
+use minca_sync::message::{Message, exceeded_limit};
 use prometheus::IntCounterVec;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{CpuPool, FairSemaphore, Submitter, cost_of_bytes};
+use crate::scheduling::{CpuPool, FairSemaphore, Submitter, estimate_micros};
 
 /// Longer messages are parsed on the pool instead of the connection's task.
 const MAX_INLINE_BYTES: usize = 32 << 10;
@@ -88,7 +88,7 @@ impl Parser {
         disconnected: &CancellationToken,
     ) -> Result<Parsed, ParseError> {
         let length = bytes.len();
-        let cost = cost_of_bytes(length);
+        let cost = estimate_micros(length);
         let is_large = length > MAX_POOLED_BYTES;
         let excess = if is_large {
             let bytes = bytes.clone();
@@ -111,7 +111,7 @@ impl Parser {
             admitted = admission => admitted?,
             () = disconnected.cancelled() => return Err(ParseError::Disconnected),
         };
-        let work = move || read(&bytes);
+        let work = move || parse_message(&bytes);
         let result = if is_large {
             tokio::task::spawn_blocking(work).await.ok()
         } else if length > MAX_INLINE_BYTES {
@@ -121,7 +121,7 @@ impl Parser {
         };
         let (message, limit) = result.ok_or(ParseError::Panicked)?;
         if let Some(limit) = limit {
-            self.count(limit);
+            self.count_limit_hit(limit);
         }
         Ok(Parsed {
             message,
@@ -139,19 +139,19 @@ impl Parser {
             return Ok(None);
         }
         if bytes > self.memory.available_permits() {
-            self.count("parse_memory");
+            self.count_limit_hit("parse_memory");
         }
         let permits = u32::try_from(bytes).ok();
         let permits = permits.filter(|_| bytes <= self.memory_limit);
         let permits = permits.ok_or(ParseError::TooLarge)?;
-        let _front = self.memory_queue.acquire(from, bytes).await;
+        let _queue_head = self.memory_queue.acquire(from, bytes).await;
         Ok(Arc::clone(&self.memory)
             .acquire_many_owned(permits)
             .await
             .ok())
     }
 
-    fn count(&self, limit: &str) {
+    fn count_limit_hit(&self, limit: &str) {
         self.limit_hits.with_label_values(&[limit]).inc();
     }
 }
@@ -163,16 +163,16 @@ fn excess_memory(text: &[u8]) -> usize {
 }
 
 /// Unwraps (04 §9) and checks (05 §4) a data message. Also names the limit it exceeds, if any.
-fn read(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
-    let envelope = match Envelope::read(Frame::Binary(bytes)) {
+fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
+    let envelope = match Envelope::parse(Frame::Binary(bytes)) {
         Ok(Some(envelope)) => envelope,
         Ok(None) => return (PeerMessage::Ignored, None),
         Err(_) => return (PeerMessage::Malformed, None),
     };
     let message = match envelope.kind {
         Kind::Sync => {
-            let limit = limit_passed(&envelope.payload);
-            return (read_sync(envelope.payload), limit);
+            let limit = exceeded_limit(&envelope.payload);
+            return (parse_sync(envelope.payload), limit);
         }
         Kind::Who => PeerMessage::Who(envelope.payload),
         Kind::Live => PeerMessage::Live,
@@ -181,8 +181,8 @@ fn read(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
     (message, None)
 }
 
-fn read_sync(payload: Value) -> PeerMessage {
-    match Message::read(payload) {
+fn parse_sync(payload: Value) -> PeerMessage {
+    match Message::from_json(payload) {
         Ok(Message::Versions(mut message)) => {
             // Freeing junk can be slow, so do it here instead of on the space's task.
             message.versions.retain(|entry| entry.as_object().is_some());

@@ -68,7 +68,7 @@ impl Router {
     pub(crate) async fn run(
         mut self,
         mut from_front: LinkReceiver<ToWorker>,
-        mut router: mpsc::Receiver<RouterCommand>,
+        mut commands: mpsc::Receiver<RouterCommand>,
     ) {
         loop {
             tokio::select! {
@@ -76,13 +76,13 @@ impl Router {
                     Some(message) => self.handle_message(message),
                     None => break,
                 },
-                Some(command) = router.recv() => self.handle_command(command),
+                Some(command) = commands.recv() => self.handle_command(command),
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.reap(ended),
             }
             let count = gauge_value(self.connections.len());
             self.shared.metrics.connections.set(count);
         }
-        drop(router);
+        drop(commands);
         self.connections.clear();
         self.spaces.clear();
         while self.tasks.join_next().await.is_some() {}
@@ -115,22 +115,22 @@ impl Router {
                     read_key,
                     address,
                 };
-                let task = self.task_of(space);
+                let space_task = self.ensure_task(space);
                 let to_front = self.to_front.clone();
-                let connected = Connection::start(
+                let handle = Connection::start(
                     authenticated,
                     space,
-                    task,
+                    space_task,
                     to_front,
                     Arc::clone(&self.parser),
                 );
-                self.connections.insert(connection, connected);
+                self.connections.insert(connection, handle);
             }
             ToWorker::Message { connection, bytes } => {
                 let fits = self
                     .connections
                     .get(&connection)
-                    .is_none_or(|it| it.try_enqueue(bytes));
+                    .is_none_or(|handle| handle.try_enqueue(bytes));
                 if !fits {
                     self.connections.remove(&connection);
                     tracing::warn!("a front-end exceeded a connection's flow-control window");
@@ -164,7 +164,7 @@ impl Router {
         let (space, cause, done) = match command {
             RouterCommand::Disconnect { space, cause, done } => (space, cause, done),
             RouterCommand::Restore { space, done } => {
-                let task = self.task_of(space);
+                let task = self.ensure_task(space);
                 tokio::spawn(async move {
                     let _ = task.send(Input::Restore { done }).await;
                 });
@@ -184,7 +184,7 @@ impl Router {
     }
 
     /// The channel to a space's task, which is started if there is none.
-    fn task_of(&mut self, space: ContentId) -> mpsc::Sender<Input> {
+    fn ensure_task(&mut self, space: ContentId) -> mpsc::Sender<Input> {
         if let Some(task) = self.spaces.get(&space) {
             return task.clone();
         }
@@ -222,7 +222,7 @@ impl Router {
 
 /// Needs no lease, and costs the same whether or not the space exists.
 async fn read_policy(shared: &Shared, space: &ContentId) -> ReadPolicy {
-    match shared.store.door(space).await {
+    match shared.store.read_policy(space).await {
         Ok(Some(row)) => row
             .read_key
             .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {

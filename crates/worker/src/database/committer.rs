@@ -59,7 +59,7 @@ impl Committer {
         let permits = Arc::new(Semaphore::new(concurrency.max(1)));
         let versions = Arc::default();
         let start = |shard| {
-            let (commands, waiting) = mpsc::channel(QUEUE_CAPACITY);
+            let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let task = Task {
                 store: Arc::clone(store),
                 shard: Shard(shard),
@@ -69,7 +69,7 @@ impl Committer {
                 versions: Arc::clone(&versions),
                 group_size: metrics.commit_group_size.clone(),
             };
-            tokio::spawn(task.run(waiting));
+            tokio::spawn(task.run(receiver));
             commands
         };
         let shards = (0..store.shards()).map(start).collect();
@@ -91,7 +91,7 @@ impl Committer {
     pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
         let (done, settled) = oneshot::channel();
         self.submit(shard, Command::Settle { done }).await?;
-        settled.await.map_err(|_| StoreFailure::Lost)
+        settled.await.map_err(|_| StoreFailure::NotOwner)
     }
 
     /// Versions committed since the start.
@@ -101,9 +101,9 @@ impl Committer {
 
     async fn submit(&self, shard: Shard, command: Command) -> Result<(), StoreFailure> {
         let index = usize::try_from(shard.0).unwrap_or(usize::MAX);
-        let commands = self.shards.get(index).ok_or(StoreFailure::Lost)?;
+        let commands = self.shards.get(index).ok_or(StoreFailure::NotOwner)?;
         let sent = commands.send(command).await;
-        sent.map_err(|_| StoreFailure::Lost)
+        sent.map_err(|_| StoreFailure::NotOwner)
     }
 
     /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::Lost`] if
@@ -124,13 +124,13 @@ impl Committer {
             done,
         };
         let result = match self.submit(lease.shard, command).await {
-            Ok(()) => outcome.await.unwrap_or(Err(StoreFailure::Lost)),
+            Ok(()) => outcome.await.unwrap_or(Err(StoreFailure::NotOwner)),
             Err(failure) => Err(failure),
         };
         let label = match result {
             Ok(()) => "ok",
-            Err(StoreFailure::Lost) => "fenced",
-            Err(StoreFailure::Unavailable | StoreFailure::DoesNotFit) => "error",
+            Err(StoreFailure::NotOwner) => "fenced",
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => "error",
         };
         self.results.with_label_values(&[label]).inc();
         record_result(&span, label, label == "error");
@@ -151,14 +151,14 @@ struct Task {
 }
 
 impl Task {
-    async fn run(self, mut waiting: mpsc::Receiver<Command>) {
+    async fn run(self, mut commands: mpsc::Receiver<Command>) {
         let mut group = Vec::new();
-        while waiting.recv_many(&mut group, BATCHES_PER_COMMIT).await > 0 {
+        while commands.recv_many(&mut group, BATCHES_PER_COMMIT).await > 0 {
             // Never closed.
             let permit = self.permits.acquire().await;
             // Include the batches that arrived while waiting for the permit.
             while group.len() < BATCHES_PER_COMMIT
-                && let Ok(command) = waiting.try_recv()
+                && let Ok(command) = commands.try_recv()
             {
                 group.push(command);
             }
@@ -180,10 +180,10 @@ impl Task {
                         spans.push(span);
                     }
                     Command::Commit { lease, done, .. } => {
-                        let is_paused = self.leases.borrow().has(&lease);
+                        let is_paused = self.leases.borrow().contains(&lease);
                         let _ = done.send(Err(match is_paused {
                             true => StoreFailure::Unavailable,
-                            false => StoreFailure::Lost,
+                            false => StoreFailure::NotOwner,
                         }));
                     }
                     Command::Settle { done } => settled.push(done),
@@ -236,24 +236,24 @@ impl Task {
             Ok(outcomes) => {
                 for (batch, outcome) in batches.iter().zip(&outcomes) {
                     if outcome.is_ok() {
-                        let count = batch.batch.keep.len() as u64;
+                        let count = batch.batch.inserts.len() as u64;
                         self.versions.fetch_add(count, Ordering::Relaxed);
                         self.flush_queue
-                            .committed(batch.space, bytes_of(&batch.batch));
+                            .record_commit(batch.space, backlog_bytes(&batch.batch));
                     }
                 }
                 outcomes
                     .into_iter()
-                    .map(|one| one.map_err(failure_of_batch))
+                    .map(|outcome| outcome.map_err(batch_failure))
                     .collect()
             }
             Err(error) => {
-                let failure = failure_of(&error);
+                let failure = to_store_failure(&error);
                 if failure == StoreFailure::Unavailable {
                     // The commit may have succeeded, and an empty flush is cheap.
                     for batch in batches {
                         self.flush_queue
-                            .committed(batch.space, bytes_of(&batch.batch));
+                            .record_commit(batch.space, backlog_bytes(&batch.batch));
                     }
                 }
                 vec![Err(failure); batches.len()]
@@ -263,28 +263,28 @@ impl Task {
 }
 
 /// The bytes that a batch adds to the flush backlog.
-fn bytes_of(batch: &Batch) -> u64 {
-    let kept = batch.keep.iter();
-    let kept = kept.filter(|row| !batch.in_bucket.contains(&row.id));
-    let kept: u64 = kept.map(VersionRow::stored_bytes).sum();
-    let filled: usize = batch.fill.iter().map(|(_, body)| body.len()).sum();
-    kept + filled as u64
+fn backlog_bytes(batch: &Batch) -> u64 {
+    let inserted = batch.inserts.iter();
+    let inserted = inserted.filter(|row| !batch.in_bucket.contains(&row.id));
+    let inserted: u64 = inserted.map(VersionRow::stored_bytes).sum();
+    let filled: usize = batch.add_bodies.iter().map(|(_, body)| body.len()).sum();
+    inserted + filled as u64
 }
 
-fn failure_of_batch(error: BatchError) -> StoreFailure {
+fn batch_failure(error: BatchError) -> StoreFailure {
     match error {
-        BatchError::NotHeld => StoreFailure::Lost,
-        BatchError::DoesNotFit(what) => {
-            tracing::error!(cause = what, "a batch conflicts with the stored state");
-            StoreFailure::DoesNotFit
+        BatchError::NotHosted => StoreFailure::NotOwner,
+        BatchError::Conflict(reason) => {
+            tracing::error!(cause = reason, "a batch conflicts with the stored state");
+            StoreFailure::Conflict
         }
     }
 }
 
 /// Translates a store error for the engine.
-pub(crate) fn failure_of(error: &StoreError) -> StoreFailure {
+pub(crate) fn to_store_failure(error: &StoreError) -> StoreFailure {
     match error {
-        StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting => StoreFailure::Lost,
+        StoreError::Fenced | StoreError::NotHosted | StoreError::Deleting => StoreFailure::NotOwner,
         StoreError::Unavailable(_)
         | StoreError::Aborted(_)
         | StoreError::Corrupt(_)

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use store::{Answer, Around, Step};
+use store::{Middleware, Operation, StoreResult};
 
 use crate::database::StoreMonitor;
 
 pub(crate) struct MonitorMiddleware(pub(crate) Arc<StoreMonitor>);
 
-impl Around for MonitorMiddleware {
-    async fn around<T: Send>(
+impl Middleware for MonitorMiddleware {
+    async fn call<T: Send>(
         &self,
-        step: Step,
-        result: impl Future<Output = Answer<T>> + Send,
-    ) -> Answer<T> {
+        operation: Operation,
+        result: impl Future<Output = StoreResult<T>> + Send,
+    ) -> StoreResult<T> {
         let result = result.await;
-        self.0.record(step.kind, &result);
+        self.0.record(operation.kind, &result);
         result
     }
 }

@@ -4,6 +4,6 @@ mod committer;
 mod middleware;
 mod monitor;
 
-pub(crate) use committer::{Committer, failure_of};
+pub(crate) use committer::{Committer, to_store_failure};
 pub(crate) use middleware::MonitorMiddleware;
 pub(crate) use monitor::StoreMonitor;

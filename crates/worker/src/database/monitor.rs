@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use store::{StepKind, Store, StoreError};
+use store::{OperationKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
 /// An outage ends after this long without a failure: dead connections are found one by one.
-const SETTLE: Duration = Duration::from_secs(1);
+const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
 /// Failures further apart than this are unrelated. Commits are retried at least every 5 s.
 const MAX_GAP: Duration = Duration::from_secs(15);
 /// A failed operation that is not retried within this time no longer keeps an outage open.
-const ABANDONED: Duration = Duration::from_secs(60);
-/// With the probe interval, less than [`MAX_GAP`].
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// This plus the probe interval must be less than [`MAX_GAP`].
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
@@ -30,7 +30,7 @@ pub(crate) fn timed_out() -> StoreError {
 /// Ordered so that a success vouches for the kinds before it, but not for the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
-    Store(StepKind),
+    Store(OperationKind),
     Probe,
 }
 
@@ -55,24 +55,24 @@ impl StoreMonitor {
     }
 
     /// Records the result of an operation.
-    pub(crate) fn record<T>(&self, kind: StepKind, result: &Result<T, StoreError>) {
+    pub(crate) fn record<T>(&self, kind: OperationKind, result: &Result<T, StoreError>) {
         match result {
-            Ok(_) | Err(StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting) => {
-                self.succeeded(Operation::Store(kind));
+            Ok(_) | Err(StoreError::Fenced | StoreError::NotHosted | StoreError::Deleting) => {
+                self.record_success(Operation::Store(kind));
             }
-            Err(error) => self.failed(Operation::Store(kind), error),
+            Err(error) => self.record_failure(Operation::Store(kind), error),
         }
     }
 
     /// Runs `operation` for at most `limit`, and records a timeout as a failure.
-    pub(crate) async fn within<T>(
+    pub(crate) async fn with_timeout<T>(
         &self,
-        kind: StepKind,
+        kind: OperationKind,
         limit: Duration,
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         timeout(limit, operation).await.unwrap_or_else(|_| {
-            self.failed(Operation::Store(kind), &timed_out());
+            self.record_failure(Operation::Store(kind), &timed_out());
             Err(timed_out())
         })
     }
@@ -86,16 +86,16 @@ impl StoreMonitor {
     pub(crate) async fn probe(&self, store: &dyn Store) {
         if self.probe_due.swap(false, Ordering::Relaxed) {
             match timeout(PROBE_TIMEOUT, store.probe()).await {
-                Ok(Ok(())) => self.succeeded(Operation::Probe),
-                Ok(Err(error)) => self.failed(Operation::Probe, &error),
-                Err(_) => self.failed(Operation::Probe, &timed_out()),
+                Ok(Ok(())) => self.record_success(Operation::Probe),
+                Ok(Err(error)) => self.record_failure(Operation::Probe, &error),
+                Err(_) => self.record_failure(Operation::Probe, &timed_out()),
             }
         }
     }
 
     /// The latest cause of the current outage, if there is one.
     pub(crate) fn cause(&self) -> Option<String> {
-        Some(self.outage.lock().as_ref()?.logged.clone())
+        Some(self.outage.lock().as_ref()?.logged_cause.clone())
     }
 
     /// The cause of a failure that has outlasted the grace period and is still occurring.
@@ -107,7 +107,7 @@ impl StoreMonitor {
         Some(streak.cause.clone())
     }
 
-    fn failed(&self, operation: Operation, error: &StoreError) {
+    fn record_failure(&self, operation: Operation, error: &StoreError) {
         self.probe_due.store(true, Ordering::Relaxed);
         // These may concern a single space. The probe finds out whether they affect all.
         let is_isolated = operation != Operation::Probe
@@ -121,17 +121,18 @@ impl StoreMonitor {
         let outage = outage.get_or_insert_with(|| {
             tracing::error!(%error, "database operations are failing; retrying");
             Outage {
-                began: now,
-                logged: cause.clone(),
+                started_at: now,
+                logged_cause: cause.clone(),
                 recent_causes: BTreeMap::new(),
                 streaks: BTreeMap::new(),
                 healthy_since: None,
             }
         });
         outage.recent_causes.retain(|_, seen| now - *seen < MAX_GAP);
-        if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged != cause {
+        if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged_cause != cause
+        {
             tracing::error!(%error, "the database outage has a new cause");
-            outage.logged.clone_from(&cause);
+            outage.logged_cause.clone_from(&cause);
         }
         let since = match outage.streaks.get(&operation) {
             Some(streak) if !is_isolated && now - streak.last < MAX_GAP => streak.since,
@@ -148,20 +149,20 @@ impl StoreMonitor {
         outage.healthy_since = None;
     }
 
-    fn succeeded(&self, operation: Operation) {
+    fn record_success(&self, operation: Operation) {
         let mut guard = self.outage.lock();
         let Some(outage) = &mut *guard else { return };
         // A probe that never reproduced the failure does not show that it has ended.
         if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
             return;
         }
-        outage
-            .streaks
-            .retain(|failing, streak| *failing > operation && streak.last.elapsed() < ABANDONED);
+        outage.streaks.retain(|failing, streak| {
+            *failing > operation && streak.last.elapsed() < ABANDONED_AFTER
+        });
         if outage.streaks.is_empty() {
             let since = *outage.healthy_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= SETTLE {
-                let seconds = (since - outage.began).as_secs_f64();
+            if since.elapsed() >= RECOVERY_PERIOD {
+                let seconds = (since - outage.started_at).as_secs_f64();
                 tracing::info!(outage_seconds = seconds, "the database has recovered");
                 *guard = None;
             }
@@ -171,9 +172,9 @@ impl StoreMonitor {
 
 #[derive(Debug)]
 struct Outage {
-    began: Instant,
+    started_at: Instant,
     /// The cause that was logged last.
-    logged: String,
+    logged_cause: String,
     /// When each cause was last seen, so that alternating causes are logged once each.
     recent_causes: BTreeMap<String, Instant>,
     streaks: BTreeMap<Operation, Streak>,
@@ -194,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    const COMMIT: Operation = Operation::Store(StepKind::Commit);
+    const COMMIT: Operation = Operation::Store(OperationKind::Commit);
 
     fn monitor() -> StoreMonitor {
         StoreMonitor::new(Duration::from_secs(15))
@@ -209,8 +210,8 @@ mod tests {
     ) {
         for _ in 0..seconds {
             advance(Duration::from_secs(1)).await;
-            monitor.failed(operation, &error);
-            monitor.record(StepKind::Lease, &Ok(()));
+            monitor.record_failure(operation, &error);
+            monitor.record(OperationKind::Lease, &Ok(()));
         }
     }
 
@@ -219,14 +220,14 @@ mod tests {
         let monitor = monitor();
         fail_for(&monitor, 9, COMMIT, timed_out()).await;
         assert_eq!(monitor.persistent_failure(), None);
-        monitor.succeeded(Operation::Probe);
+        monitor.record_success(Operation::Probe);
         fail_for(&monitor, 2, COMMIT, timed_out()).await;
         assert_eq!(monitor.persistent_failure(), Some(timed_out().to_string()));
-        monitor.succeeded(COMMIT);
+        monitor.record_success(COMMIT);
         assert_eq!(monitor.persistent_failure(), None);
         assert!(monitor.cause().is_some());
-        advance(SETTLE).await;
-        monitor.record(StepKind::Read, &Ok(()));
+        advance(RECOVERY_PERIOD).await;
+        monitor.record(OperationKind::Read, &Ok(()));
         assert_eq!(monitor.cause(), None);
     }
 
@@ -236,9 +237,9 @@ mod tests {
         fail_for(&monitor, 11, COMMIT, timed_out()).await;
         advance(MAX_GAP).await;
         assert_eq!(monitor.persistent_failure(), None);
-        for wait in [ABANDONED, SETTLE] {
+        for wait in [ABANDONED_AFTER, RECOVERY_PERIOD] {
             advance(wait).await;
-            monitor.record(StepKind::Lease, &Ok(()));
+            monitor.record(OperationKind::Lease, &Ok(()));
         }
         assert_eq!(monitor.cause(), None);
     }
@@ -250,9 +251,9 @@ mod tests {
             fail_for(&monitor, 60, COMMIT, kind(String::new())).await;
             assert_eq!(monitor.persistent_failure(), None);
             fail_for(&monitor, 11, Operation::Probe, kind(String::new())).await;
-            monitor.succeeded(COMMIT);
+            monitor.record_success(COMMIT);
             assert!(monitor.persistent_failure().is_some());
-            monitor.succeeded(Operation::Probe);
+            monitor.record_success(Operation::Probe);
             assert_eq!(monitor.persistent_failure(), None);
         }
     }

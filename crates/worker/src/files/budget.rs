@@ -75,7 +75,7 @@ impl UploadBudget {
             let share = tokio::select! {
                 biased;
                 first = first.0.acquire_owned() => first,
-                more = extra_units.acquire_many_owned(units.min(self.total_units.div_ceil(2))) => more,
+                extra = extra_units.acquire_many_owned(units.min(self.total_units.div_ceil(2))) => extra,
             };
             let units = Arc::clone(&self.units).acquire_many_owned(units).await;
             Some(Reservation {
@@ -129,10 +129,10 @@ mod tests {
         let budget = UploadBudget::new(10 * UNIT);
         let _all = reserve(&budget, 10).await;
         assert!(budget.contended().now_or_never().is_none());
-        let mut waits = Box::pin(reserve(&budget, 1));
-        assert!(waits.as_mut().now_or_never().is_none());
+        let mut waiter = Box::pin(reserve(&budget, 1));
+        assert!(waiter.as_mut().now_or_never().is_none());
         assert!(budget.contended().now_or_never().is_some());
-        drop(waits);
+        drop(waiter);
         assert!(budget.contended().now_or_never().is_none());
     }
 

@@ -2,13 +2,13 @@
 
 use std::sync::Mutex;
 
-use bucket::{BucketError, FilePlace};
+use bucket::{BucketError, FileLocation};
 use bytes::{Bytes, BytesMut};
-use engine::Remembered;
+use engine::Cache;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileId};
-use store::KeptFile;
+use store::StoredFile;
 
 use crate::shared::Shared;
 
@@ -21,11 +21,11 @@ const ENTRY_OVERHEAD: usize = 256;
 /// Shared by all spaces and never invalidated: callers must first check in the store that the space
 /// still has the file.
 #[derive(Debug)]
-pub(crate) struct FileCache(Mutex<Remembered<(ContentId, FileId), Bytes>>);
+pub(crate) struct FileCache(Mutex<Cache<(ContentId, FileId), Bytes>>);
 
 impl FileCache {
     pub(crate) fn new(bytes: usize) -> FileCache {
-        FileCache(Mutex::new(Remembered::new(bytes)))
+        FileCache(Mutex::new(Cache::new(bytes)))
     }
 
     pub(crate) fn is_cacheable(size: u64) -> bool {
@@ -36,7 +36,7 @@ impl FileCache {
     pub(crate) fn put(&self, space: ContentId, file: FileId, bytes: Bytes) {
         if let Ok(mut files) = self.0.lock() {
             let weight = bytes.len() + ENTRY_OVERHEAD;
-            files.put((space, file), bytes, weight);
+            files.insert((space, file), bytes, weight);
         }
     }
 
@@ -52,13 +52,13 @@ impl FileCache {
 pub(super) async fn read_cached(
     shared: &Shared,
     space: ContentId,
-    file: &KeptFile,
+    file: &StoredFile,
 ) -> Result<Option<Bytes>, BucketError> {
     let id = file.named.id;
     if let Some(bytes) = shared.file_cache.get(space, id) {
         return Ok(Some(bytes));
     }
-    let location = FilePlace {
+    let location = FileLocation {
         space,
         writer: file.writer,
         file: id,
@@ -75,7 +75,7 @@ pub(super) async fn read_cached(
         buffer.extend_from_slice(&bytes);
     }
     let bytes = buffer.freeze();
-    let is_intact = ChunkList::of_file(&bytes).is_some_and(|list| list.id() == id);
+    let is_intact = ChunkList::from_file(&bytes).is_some_and(|list| list.id() == id);
     if is_intact {
         shared.file_cache.put(space, id, bytes.clone());
     }

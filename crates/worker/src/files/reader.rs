@@ -6,16 +6,16 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use bucket::{BucketError, FilePlace};
+use bucket::{BucketError, FileLocation};
 use bytes::{Bytes, BytesMut};
 use engine::{FileFrame, FileRead, file_frames};
 use futures::stream::{BoxStream, StreamExt};
-use minca_record::files::{CHUNK, ChunkList, chunk_count, chunk_len};
-use minca_sync::message::{Asked, MAX_FILE_BYTES, Part, WantFile};
-use store::KeptFile;
+use minca_record::files::{CHUNK_SIZE, ChunkList, chunk_count, chunk_len};
+use minca_sync::message::{MAX_FILE_BYTES, Part, PartSelection, WantFile};
+use store::StoredFile;
 
 use super::cache::{FileCache, read_cached};
-use crate::scheduling::{Submitter, cost_of_bytes};
+use crate::scheduling::{Submitter, estimate_micros};
 use crate::shared::Shared;
 
 /// Bytes encoded per batch of frames.
@@ -38,7 +38,7 @@ enum State {
     New,
     /// Sending the bytes `offset..end`.
     Chunks {
-        file: KeptFile,
+        file: StoredFile,
         offset: u64,
         end: u64,
         body: Option<BoxStream<'static, Result<Bytes, BucketError>>>,
@@ -66,7 +66,7 @@ impl FileReader {
             let file = self
                 .shared
                 .store
-                .kept_file(&self.from.space, &self.want.file)
+                .stored_file(&self.from.space, &self.want.file)
                 .await;
             // A store error is reported as a missing file, which the peer can request again.
             let file = file.ok().flatten();
@@ -81,9 +81,11 @@ impl FileReader {
                     return self.missing_from(0);
                 }
             }
-            match &self.want.asked {
-                Asked::List => return self.list(&file, cached).await,
-                Asked::Chunks(chunks) => self.state = State::of(file, chunks, cached),
+            match &self.want.selection {
+                PartSelection::List => return self.list(&file, cached).await,
+                PartSelection::Chunks(chunks) => {
+                    self.state = State::for_chunks(file, chunks, cached)
+                }
             }
         }
         match self.next_frames().await {
@@ -95,8 +97,8 @@ impl FileReader {
                 State::Chunks { offset, end, .. } => {
                     // A partly sent chunk is missing. The file's last chunk may be short.
                     let from = match offset == end {
-                        true => offset.div_ceil(CHUNK),
-                        false => offset / CHUNK,
+                        true => offset.div_ceil(CHUNK_SIZE),
+                        false => offset / CHUNK_SIZE,
                     };
                     self.missing_from(u32::try_from(from).unwrap_or(u32::MAX))
                 }
@@ -114,13 +116,13 @@ impl FileReader {
         };
         FileRead {
             messages: Vec::new(),
-            missing: Some(self.want.asked.parts().filter(is_missing).collect()),
+            missing: Some(self.want.selection.parts().filter(is_missing).collect()),
         }
     }
 
-    async fn list(&mut self, file: &KeptFile, cached: Option<Bytes>) -> FileRead {
+    async fn list(&mut self, file: &StoredFile, cached: Option<Bytes>) -> FileRead {
         let list = match cached {
-            Some(bytes) => ChunkList::of_file(&bytes),
+            Some(bytes) => ChunkList::from_file(&bytes),
             None => {
                 let (location, size) = (self.location(file), file.named.size);
                 let list = self.shared.bucket.chunk_list(&location, size).await;
@@ -158,7 +160,7 @@ impl FileReader {
             if offset == end {
                 return None;
             }
-            let (index, from) = (*offset / CHUNK, *offset % CHUNK);
+            let (index, from) = (*offset / CHUNK_SIZE, *offset % CHUNK_SIZE);
             let length = chunk_len(file.named.size, index)?;
             let wanted = BATCH_BYTES.min(usize::try_from(length - from).ok()?);
             let ready = match cached {
@@ -222,20 +224,20 @@ impl FileReader {
         let (node, want) = (self.shared.node, self.want.clone());
         let served = self.shared.metrics.file_bytes.with_label_values(&["out"]);
         served.inc_by(bytes.len() as u64);
-        let cost = cost_of_bytes(bytes.len());
+        let cost = estimate_micros(bytes.len());
         let encode = move || file_frames(&node, &want, part, offset, &bytes);
         self.shared.pool.run(self.from, cost, encode).await
     }
 
-    fn location(&self, file: &KeptFile) -> FilePlace {
-        FilePlace {
+    fn location(&self, file: &StoredFile) -> FileLocation {
+        FileLocation {
             space: self.from.space,
             writer: file.writer,
             file: file.named.id,
         }
     }
 
-    fn current_location(&self) -> Option<FilePlace> {
+    fn current_location(&self) -> Option<FileLocation> {
         match &self.state {
             State::Chunks { file, .. } => Some(self.location(file)),
             State::New | State::Done => None,
@@ -245,11 +247,11 @@ impl FileReader {
 
 impl State {
     /// Clamps `chunks` to the file's size. `bytes` is the whole file, if cached.
-    fn of(file: KeptFile, chunks: &RangeInclusive<u32>, bytes: Option<Bytes>) -> State {
+    fn for_chunks(file: StoredFile, chunks: &RangeInclusive<u32>, bytes: Option<Bytes>) -> State {
         let size = file.named.size;
         let count = chunk_count(size).unwrap_or(0);
-        let offset = u64::from(*chunks.start()).min(count) * CHUNK;
-        let end = (u64::from(*chunks.end()) + 1).min(count) * CHUNK;
+        let offset = u64::from(*chunks.start()).min(count) * CHUNK_SIZE;
+        let end = (u64::from(*chunks.end()) + 1).min(count) * CHUNK_SIZE;
         let (offset, end) = (offset.min(size), end.min(size));
         let cached = bytes.map(|bytes| bytes.slice(offset as usize..end as usize));
         State::Chunks {

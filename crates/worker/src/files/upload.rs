@@ -8,23 +8,24 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use backon::Retryable;
-use bucket::{Bucket, BucketError, FILE_PART, FilePlace, FlushError, store_writer};
+use bucket::{Bucket, BucketError, FILE_PART_BYTES, FileLocation, FlushError, store_writer};
 use bytes::Bytes;
-use engine::{FileKept, StoreFailure};
+use clock::unix_seconds;
+use engine::{StoreFailure, UploadOutcome};
 use minca_record::content_id::ContentId;
-use minca_record::files::{ChunkList, NamedFile};
+use minca_record::files::{ChunkList, FileRef};
 use store::{FileUpload, Lease, Store, StoreError};
 use tokio::sync::Mutex;
 use tokio::time::Duration;
 
-use crate::database::failure_of;
+use crate::database::to_store_failure;
 use crate::files::FileCache;
 use crate::shared::Shared;
-use crate::system::{random_id, unix_seconds};
+use crate::system::random_id;
 
 /// A space's multipart uploads in progress, shared by the concurrent parts of each file.
 #[derive(Debug, Default)]
-pub(crate) struct Uploads(HashMap<NamedFile, Arc<Mutex<Option<Upload>>>>);
+pub(crate) struct Uploads(HashMap<FileRef, Arc<Mutex<Option<Upload>>>>);
 
 /// Identifies a multipart upload.
 #[derive(Clone, Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct Upload {
 
 impl Uploads {
     /// The slot for a file's upload. The first part to lock it starts the upload.
-    pub(crate) fn of(&mut self, file: NamedFile) -> Arc<Mutex<Option<Upload>>> {
+    pub(crate) fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Upload>>> {
         // Evict other unused entries, which the store can reload. This file's entry stays, because
         // reloading it for each part would read every part's row.
         self.0
@@ -64,7 +65,7 @@ impl From<FlushError> for UploadError {
 }
 
 /// One step of an upload.
-enum Put {
+enum UploadStep {
     /// A single-part file.
     Whole(Vec<Bytes>),
     /// One part of a multipart upload.
@@ -78,7 +79,7 @@ pub(crate) struct Uploader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) lease: Lease,
     pub(crate) space: ContentId,
-    pub(crate) file: NamedFile,
+    pub(crate) file: FileRef,
     pub(crate) list: Arc<ChunkList>,
     pub(crate) upload: Arc<Mutex<Option<Upload>>>,
 }
@@ -89,32 +90,32 @@ impl Uploader {
         &self,
         index: u32,
         pieces: Vec<Vec<u8>>,
-    ) -> Result<FileKept, StoreFailure> {
+    ) -> Result<UploadOutcome, StoreFailure> {
         let pieces: Vec<Bytes> = pieces.into_iter().map(Bytes::from).collect();
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
         let put = match bytes == self.file.size {
-            true => Put::Whole(pieces),
-            false => Put::Part(index, pieces),
+            true => UploadStep::Whole(pieces),
+            false => UploadStep::Part(index, pieces),
         };
-        let kept = self.put_with_retry(&put).await;
-        if kept == Ok(FileKept::Yes) {
-            let kept = self.shared.metrics.file_bytes.with_label_values(&["in"]);
-            kept.inc_by(bytes);
+        let outcome = self.put_with_retry(&put).await;
+        if outcome == Ok(UploadOutcome::Stored) {
+            let counter = self.shared.metrics.file_bytes.with_label_values(&["in"]);
+            counter.inc_by(bytes);
         }
-        kept
+        outcome
     }
 
-    pub(crate) async fn complete(&self) -> Result<FileKept, StoreFailure> {
-        self.put_with_retry(&Put::Complete).await
+    pub(crate) async fn complete(&self) -> Result<UploadOutcome, StoreFailure> {
+        self.put_with_retry(&UploadStep::Complete).await
     }
 
     /// Uploads with a few retries, since giving up means fetching the bytes from the peer again.
-    async fn put_with_retry(&self, request: &Put) -> Result<FileKept, StoreFailure> {
+    async fn put_with_retry(&self, request: &UploadStep) -> Result<UploadOutcome, StoreFailure> {
         let put = || async move {
             match request {
-                Put::Whole(pieces) => self.put_whole(pieces).await,
-                Put::Part(index, pieces) => self.put_part(*index, pieces).await,
-                Put::Complete => self.complete_multipart().await,
+                UploadStep::Whole(pieces) => self.put_whole(pieces).await,
+                UploadStep::Part(index, pieces) => self.put_part(*index, pieces).await,
+                UploadStep::Complete => self.complete_multipart().await,
             }
         };
         let backoff = jobs::backoff(Duration::from_secs(1), Duration::from_secs(8));
@@ -123,8 +124,8 @@ impl Uploader {
             .when(|error| !matches!(error, UploadError::Store(_)))
             .await
         {
-            Ok(kept) => Ok(kept),
-            Err(UploadError::Store(error)) => Err(failure_of(&error)),
+            Ok(outcome) => Ok(outcome),
+            Err(UploadError::Store(error)) => Err(to_store_failure(&error)),
             Err(error) => {
                 tracing::warn!(%error, "file upload to the bucket failed; it will be fetched again");
                 Err(StoreFailure::Unavailable)
@@ -132,45 +133,45 @@ impl Uploader {
         }
     }
 
-    async fn put_whole(&self, pieces: &[Bytes]) -> Result<FileKept, UploadError> {
+    async fn put_whole(&self, pieces: &[Bytes]) -> Result<UploadOutcome, UploadError> {
         let Some(FileUpload { writer, .. }) = self.ensure_recorded().await? else {
-            return Ok(FileKept::NotWanted);
+            return Ok(UploadOutcome::NotWanted);
         };
         let location = self.location(writer);
         self.bucket().put_file(&location, pieces.to_vec()).await?;
         self.bucket().put_chunk_list(&location, &self.list).await?;
-        let kept = self.mark_stored(writer).await?;
+        let outcome = self.mark_stored(writer).await?;
         // Peers that receive the referencing version will request the file next.
-        if kept == FileKept::Yes && FileCache::is_cacheable(self.file.size) {
+        if outcome == UploadOutcome::Stored && FileCache::is_cacheable(self.file.size) {
             let bytes = pieces.concat().into();
             self.shared.file_cache.put(self.space, self.file.id, bytes);
         }
-        Ok(kept)
+        Ok(outcome)
     }
 
-    async fn put_part(&self, index: u32, pieces: &[Bytes]) -> Result<FileKept, UploadError> {
+    async fn put_part(&self, index: u32, pieces: &[Bytes]) -> Result<UploadOutcome, UploadError> {
         let Some(upload) = self.ensure_multipart().await? else {
-            return Ok(FileKept::NotWanted);
+            return Ok(UploadOutcome::NotWanted);
         };
         let Upload { writer, name } = &upload;
         let (bucket, location) = (self.bucket(), self.location(*writer));
-        let put = bucket.put_file_part(&location, name, index, pieces.to_vec());
+        let put = bucket.upload_part(&location, name, index, pieces.to_vec());
         let tag = match put.await {
-            Err(BucketError::NoUpload) => return self.reset_multipart(&upload).await,
+            Err(BucketError::UploadNotFound) => return self.reset_multipart(&upload).await,
             tag => tag?,
         };
         let store = self.store();
         let recorded =
-            store.note_file_part(&self.lease, &self.space, &self.file, name, index, &tag);
+            store.record_file_part(&self.lease, &self.space, &self.file, name, index, &tag);
         if recorded.await? {
-            return Ok(FileKept::Yes);
+            return Ok(UploadOutcome::Stored);
         }
         // The file is unreferenced or its upload was restarted. Reload the state from the store.
         *self.upload.lock().await = None;
-        Ok(FileKept::Gone)
+        Ok(UploadOutcome::Expired)
     }
 
-    async fn complete_multipart(&self) -> Result<FileKept, UploadError> {
+    async fn complete_multipart(&self) -> Result<UploadOutcome, UploadError> {
         let recorded = self.store().file_upload(&self.space, &self.file).await?;
         let Some(FileUpload {
             writer,
@@ -178,17 +179,19 @@ impl Uploader {
             parts,
         }) = recorded
         else {
-            return Ok(FileKept::NotWanted);
+            return Ok(UploadOutcome::NotWanted);
         };
         // Providers assemble whichever parts they are given, even if some are missing.
-        let count = self.file.size.div_ceil(FILE_PART);
+        let count = self.file.size.div_ceil(FILE_PART_BYTES);
         let Some(name) = upload.filter(|_| parts.len() as u64 == count) else {
-            return Ok(FileKept::Gone);
+            return Ok(UploadOutcome::Expired);
         };
         let (bucket, location) = (self.bucket(), self.location(writer));
         let tags = parts.into_values().collect();
-        match bucket.complete_file(&location, &name, tags).await {
-            Err(BucketError::NoUpload) => self.reset_multipart(&Upload { writer, name }).await,
+        match bucket.complete_upload(&location, &name, tags).await {
+            Err(BucketError::UploadNotFound) => {
+                self.reset_multipart(&Upload { writer, name }).await
+            }
             completed => {
                 completed?;
                 *self.upload.lock().await = None;
@@ -198,25 +201,25 @@ impl Uploader {
     }
 
     /// Discards the recorded parts of an upload that no longer exists in the bucket.
-    async fn reset_multipart(&self, expired: &Upload) -> Result<FileKept, UploadError> {
+    async fn reset_multipart(&self, expired: &Upload) -> Result<UploadOutcome, UploadError> {
         let mut upload = self.upload.lock().await;
         *upload = None;
         let store = self.store();
         let recorded = store.file_upload(&self.space, &self.file).await?;
         // A concurrent part may already have started a new upload.
         if recorded.is_some_and(|recorded| recorded.upload.as_ref() == Some(&expired.name)) {
-            let begun =
-                store.begin_file(&self.lease, &self.space, &self.file, expired.writer, None);
-            begun.await?;
+            let reset =
+                store.begin_file_upload(&self.lease, &self.space, &self.file, expired.writer, None);
+            reset.await?;
         }
-        Ok(FileKept::Gone)
+        Ok(UploadOutcome::Expired)
     }
 
-    async fn mark_stored(&self, writer: [u8; 16]) -> Result<FileKept, UploadError> {
-        let kept = self
-            .store()
-            .keep_file(&self.lease, &self.space, &self.file, writer);
-        Ok(outcome(kept.await?))
+    async fn mark_stored(&self, writer: [u8; 16]) -> Result<UploadOutcome, UploadError> {
+        let is_wanted =
+            self.store()
+                .finish_file_upload(&self.lease, &self.space, &self.file, writer);
+        Ok(upload_outcome(is_wanted.await?))
     }
 
     /// Resumes or starts the multipart upload. `None` if the file is no longer referenced.
@@ -236,11 +239,12 @@ impl Uploader {
         let location = self.location(writer);
         // Written first, because resuming after a restart needs it to verify the remaining parts.
         self.bucket().put_chunk_list(&location, &self.list).await?;
-        let name = self.bucket().begin_file(&location).await?;
+        let name = self.bucket().begin_upload(&location).await?;
         let store = self.store();
-        let begun = store.begin_file(&self.lease, &self.space, &self.file, writer, Some(&name));
-        if !begun.await? {
-            self.bucket().give_up_file(&location, &name).await?;
+        let is_recorded =
+            store.begin_file_upload(&self.lease, &self.space, &self.file, writer, Some(&name));
+        if !is_recorded.await? {
+            self.bucket().abort_upload(&location, &name).await?;
             return Ok(None);
         }
         *upload = Some(Upload { writer, name });
@@ -257,7 +261,7 @@ impl Uploader {
         let writer = self.writer().await?;
         // Without the version that names it, the file would look orphaned after a database rollback.
         self.shared.queues.flush.expedite(self.space);
-        let recorded = store.begin_file(&self.lease, &self.space, &self.file, writer, None);
+        let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {
             writer,
             upload: None,
@@ -266,14 +270,14 @@ impl Uploader {
     }
 
     async fn writer(&self) -> Result<[u8; 16], UploadError> {
-        let fresh = random_id().map_err(|_| UploadError::NoRandomness)?;
+        let new_id = random_id().map_err(|_| UploadError::NoRandomness)?;
         let (store, bucket) = (self.store(), self.bucket());
         let now = unix_seconds();
-        Ok(store_writer(store, bucket, &self.lease, &self.space, fresh, now).await?)
+        Ok(store_writer(store, bucket, &self.lease, &self.space, new_id, now).await?)
     }
 
-    fn location(&self, writer: [u8; 16]) -> FilePlace {
-        FilePlace {
+    fn location(&self, writer: [u8; 16]) -> FileLocation {
+        FileLocation {
             space: self.space,
             writer,
             file: self.file.id,
@@ -289,10 +293,10 @@ impl Uploader {
     }
 }
 
-fn outcome(is_wanted: bool) -> FileKept {
+fn upload_outcome(is_wanted: bool) -> UploadOutcome {
     match is_wanted {
-        true => FileKept::Yes,
-        false => FileKept::NotWanted,
+        true => UploadOutcome::Stored,
+        false => UploadOutcome::NotWanted,
     }
 }
 
@@ -303,21 +307,21 @@ mod tests {
 
     #[tokio::test]
     async fn an_unused_upload_stays_cached_until_another_file_starts() {
-        let [file, other] = [1, 2].map(|number| NamedFile {
+        let [file, other] = [1, 2].map(|number| FileRef {
             id: FileId::from_bytes([number; 32]),
             size: 20 << 20,
         });
         let mut uploads = Uploads::default();
-        *uploads.of(file).lock().await = Some(Upload {
+        *uploads.slot(file).lock().await = Some(Upload {
             writer: [1; 16],
             name: "begun".to_owned(),
         });
-        assert!(uploads.of(file).lock().await.is_some());
-        let in_flight = uploads.of(file);
-        assert!(uploads.of(other).lock().await.is_none());
-        assert!(uploads.of(file).lock().await.is_some());
+        assert!(uploads.slot(file).lock().await.is_some());
+        let in_flight = uploads.slot(file);
+        assert!(uploads.slot(other).lock().await.is_none());
+        assert!(uploads.slot(file).lock().await.is_some());
         drop(in_flight);
-        uploads.of(other);
-        assert!(uploads.of(file).lock().await.is_none());
+        uploads.slot(other);
+        assert!(uploads.slot(file).lock().await.is_none());
     }
 }

@@ -1,10 +1,10 @@
 //! Detaches a carry space that its account has closed (08 §10.4).
 
-use hosting::reasons::End;
+use hosting::references::EndReason;
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{StoreError, SubscriptionChange, Written};
+use store::{StoreError, SubscriptionChange, WriteOutcome};
 
 use super::HostingContext;
 
@@ -19,12 +19,15 @@ pub(super) async fn detach_closed(
     subscriptions: Vec<Subscription>,
 ) -> Result<(), StoreError> {
     let store = &hosting.store;
-    let delete_at = hosting.retention.deadline(End::Closed.keeps_for());
+    let delete_at = hosting
+        .retention
+        .deadline(EndReason::Closed.retention_seconds());
     for subscription in subscriptions {
         let mut current = Some(subscription);
         while let Some(mut subscription) = current {
             let carry = subscription.carry.as_ref();
-            if !carry.is_some_and(|it| it.space == *carry_space && it.account == *account) {
+            if !carry.is_some_and(|carry| carry.space == *carry_space && carry.account == *account)
+            {
                 break;
             }
             let replaces = Some(subscription.revision);
@@ -35,8 +38,10 @@ pub(super) async fn detach_closed(
             };
             let written = store.write_subscription(&change);
             current = match hosting.write(written).await? {
-                Written::Now | Written::Before => None,
-                Written::Changed => hosting.read(store.subscription(&subscription.id)).await?,
+                WriteOutcome::Written | WriteOutcome::Replayed => None,
+                WriteOutcome::Conflict => {
+                    hosting.read(store.subscription(&subscription.id)).await?
+                }
             };
         }
     }

@@ -16,11 +16,13 @@ use std::sync::Arc;
 
 use backon::Retryable;
 use engine::rows::{Batch, VersionRow};
-use hosting::names::PASSES;
+use hosting::constants::PASSES;
 use hosting::policy::Policy;
 use minca_record::content_id::ContentId;
-use minca_record::required::is_access_collection;
-use store::{HostingStore, Lease, RetentionClock, Shard, StepKind, StoreError, room_left};
+use minca_record::requirement::is_access_collection;
+use store::{
+    HostingStore, Lease, OperationKind, RetentionClock, Shard, StoreError, remaining_quota,
+};
 use tokio::time::Duration;
 
 use crate::database::StoreMonitor;
@@ -68,7 +70,7 @@ impl HostingContext {
         &self,
         space: &ContentId,
     ) -> Result<Option<u64>, StoreError> {
-        room_left(&*self.store, &self.policy, space).await
+        remaining_quota(&*self.store, &self.policy, space).await
     }
 
     fn policy(&self) -> &Policy {
@@ -86,7 +88,10 @@ impl HostingContext {
             let passes = self.read(self.store.changed_passes(shard, rows)).await?;
             let mut seen = BTreeSet::new();
             let spaces = passes.iter().map(|pass| pass.carry_space);
-            let spaces: Vec<_> = spaces.filter(|it| seen.insert(*it)).take(limit).collect();
+            let spaces: Vec<_> = spaces
+                .filter(|space| seen.insert(*space))
+                .take(limit)
+                .collect();
             if passes.len() < rows || spaces.len() == limit {
                 return Ok(spaces);
             }
@@ -98,7 +103,7 @@ impl HostingContext {
     /// Reports the result to the monitor, because the hosting store has no middleware.
     async fn monitored<T>(
         &self,
-        kind: StepKind,
+        kind: OperationKind,
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let result = operation.await;
@@ -110,14 +115,14 @@ impl HostingContext {
         &self,
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        self.monitored(StepKind::Read, operation).await
+        self.monitored(OperationKind::Read, operation).await
     }
 
     async fn write<T>(
         &self,
         operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        self.monitored(StepKind::Space, operation).await
+        self.monitored(OperationKind::Space, operation).await
     }
 }
 
@@ -127,7 +132,7 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
         row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
     };
     // A filled-in body does not name its collection, so it may belong to a pass.
-    !batch.fill.is_empty() || batch.keep.iter().any(is_relevant)
+    !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
 }
 
 /// Applies the pending passes of a carry space, so that the spaces they name are served.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
-use store::{ChangeKind, HeldAs, SpaceChange};
+use store::{ChangeKind, HostingState, SpaceChange};
 
 /// The state of each open space; `None` while it is loading.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OpenSpaces(Arc<Mutex<HashMap<ContentId, Option<HeldAs>>>>);
+pub(crate) struct OpenSpaces(Arc<Mutex<HashMap<ContentId, Option<HostingState>>>>);
 
 /// Keeps a space registered until dropped.
 pub(crate) struct Registration {
@@ -34,7 +34,7 @@ impl OpenSpaces {
     }
 
     /// Records the state that the space's task uses.
-    pub(crate) fn set_state(&self, space: ContentId, state: HeldAs) {
+    pub(crate) fn set_state(&self, space: ContentId, state: HostingState) {
         if let Some(entry) = self.0.lock().get_mut(&space) {
             *entry = Some(state);
         }
@@ -45,7 +45,7 @@ impl OpenSpaces {
         self.0.lock().get(&change.space).is_some_and(|cached| {
             let is_current = cached
                 .zip(change.state)
-                .is_some_and(|(cached, state)| cached.is_like(&state));
+                .is_some_and(|(cached, state)| cached.is_equivalent(&state));
             change.kind == ChangeKind::Reset || !is_current
         })
     }

@@ -27,14 +27,14 @@ pub(crate) async fn expire_orphans(
     let Some(now) = expiry_cutoff(hosting).await? else {
         return Ok(None);
     };
-    let orphans = store.spaces_given_up(lease.shard, now, limit);
+    let orphans = store.orphaned_spaces(lease.shard, now, limit);
     let orphans = hosting.read(orphans).await?;
     let mut count = 0;
     for space in &orphans {
-        let begun = store.begin_deleting_given_up(lease, space, now);
+        let marking = store.begin_deleting_orphan(lease, space, now);
         // A failure must not block the other spaces. The next scan retries it.
-        let begun = hosting.write(begun).await;
-        count += usize::from(begun.unwrap_or(false));
+        let is_marked = hosting.write(marking).await;
+        count += usize::from(is_marked.unwrap_or(false));
     }
     Ok(Some(count))
 }
@@ -53,8 +53,8 @@ pub(crate) async fn spaces_to_prune(
         return Ok(Vec::new());
     };
     let store = &hosting.store;
-    let found = store.spaces_to_narrow(lease.shard, now, limit);
-    hosting.read(found).await
+    let spaces = store.spaces_to_prune(lease.shard, now, limit);
+    hosting.read(spaces).await
 }
 
 /// Removes one batch of application records. Returns true when there is nothing more to do.
@@ -70,5 +70,5 @@ pub(crate) async fn prune(
         return Ok(true);
     };
     let store = &hosting.store;
-    hosting.write(store.narrow(lease, space, now)).await
+    hosting.write(store.prune(lease, space, now)).await
 }

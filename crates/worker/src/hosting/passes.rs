@@ -11,18 +11,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use engine::rows::OpenedSpace;
-use hosting::reasons::End;
+use hosting::references::EndReason;
 use hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{AskedSpace, ChangedPass, Control, Lease, NewSpace, StoreError, Topic};
+use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, StoreError, Topic};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::HostingContext;
 use super::detach::detach_closed;
 use super::quota::QuotaTracker;
-use super::reader::{OpenedCarrySpace, PassRecord, Readers, readers};
+use super::reader::{OpenedCarrySpace, PassRecord, Readers, build_readers};
 use crate::shared::Shared;
 
 /// Limits on the passes, and on the bytes of their versions, read per query.
@@ -102,33 +102,33 @@ impl PassReader {
         // Read under the lock, or a stale page could overwrite a newer pass.
         let mut cache = self.hosting.locks.stripe(&carry_space).lock().await;
         let store = &self.hosting.store;
-        let changed = store.changed_passes_of(&carry_space, PAGE_SIZE);
+        let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
         let changed = self.hosting.read(changed).await?;
         if changed.is_empty() {
             return Ok(false);
         }
         // Read after the pending passes, so that it includes the changes that marked them.
-        let Some(opened) = self.shared.store.open(&carry_space).await? else {
+        let Some(opened) = self.shared.store.open_space(&carry_space).await? else {
             return Ok(false);
         };
-        let subscriptions = store.subscriptions_of(&carry_space);
+        let subscriptions = store.subscriptions_for(&carry_space);
         let subscriptions = self.hosting.read(subscriptions).await?;
         let Some(readers) = self.readers(&mut cache, carry_space, &subscriptions).await else {
             return Ok(false);
         };
-        let usage = self.hosting.read(store.room_taken(&carry_space)).await?;
+        let usage = self.hosting.read(store.usage(&carry_space)).await?;
         let mut context = PageContext {
             lease,
             carry_space,
             tracker: QuotaTracker::new(usage, &subscriptions, self.hosting.policy()),
             subscriptions,
         };
-        let read = self
+        let result = self
             .apply_all(&mut context, opened, readers, &changed)
             .await;
         // Even after an error, some passes may have been written.
         self.control.notify().await;
-        read
+        result
     }
 
     async fn apply_all(
@@ -147,25 +147,27 @@ impl PassReader {
         let mut is_done = true;
         let mut remaining = changed;
         while !remaining.is_empty() {
-            let ids: Vec<ContentId> = remaining.iter().map(|it| it.version).collect();
+            let ids: Vec<ContentId> = remaining.iter().map(|pass| pass.version).collect();
             let versions = self.shared.store.versions(&carry_space, &ids, PAGE_BYTES);
             let versions = versions.await?;
-            let read = move || {
-                let read = versions.iter().map(|it| (it.id, opened.read(it)));
-                let read: Vec<(ContentId, PassRecord)> = read.collect();
-                (read, opened)
+            let decode = move || {
+                let records = versions
+                    .iter()
+                    .map(|version| (version.id, opened.read(version)));
+                let records: Vec<(ContentId, PassRecord)> = records.collect();
+                (records, opened)
             };
-            let Ok((read, back)) = spawn_blocking(read).await else {
+            let Ok((records, returned)) = spawn_blocking(decode).await else {
                 return Ok(false);
             };
-            opened = back;
-            let mut read = read.into_iter().peekable();
+            opened = returned;
+            let mut records = records.into_iter().peekable();
             // Some versions may be missing, and the byte limit may have cut off the last ones.
             while let Some((pass, rest)) = remaining.split_first()
-                && read.peek().is_some()
+                && records.peek().is_some()
             {
                 remaining = rest;
-                match read.next_if(|(version, _)| *version == pass.version) {
+                match records.next_if(|(version, _)| *version == pass.version) {
                     Some((_, PassRecord::Closed(account))) => {
                         self.close(context, pass, &account).await?;
                         return Ok(true);
@@ -188,22 +190,22 @@ impl PassReader {
         record: PassRecord,
     ) -> Result<(), StoreError> {
         let (result, space) = match record {
-            PassRecord::Pass(read) => ("valid", Some(NewSpace::from(read.space()))),
+            PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
             // The record key still identifies the space.
             PassRecord::Unreadable => {
                 let store = &self.hosting.store;
-                let known = store.space_by_pass_key(&context.carry_space, &pass.key);
-                ("unreadable", self.hosting.read(known).await?)
+                let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
+                ("unreadable", self.hosting.read(stored).await?)
             }
             PassRecord::Closed(_) | PassRecord::Removed => {
                 context.tracker.remove(&pass.key);
                 ("removed", None)
             }
         };
-        let space = space.filter(|it| it.space != context.carry_space);
+        let space = space.filter(|space| space.space != context.carry_space);
         let requested = space.and_then(|space| {
-            let waits = context.tracker.add(&pass.key, space.space)?;
-            Some(AskedSpace { space, waits })
+            let is_waiting = context.tracker.add(&pass.key, space.space)?;
+            Some(PassTarget { space, is_waiting })
         });
         self.write(context, pass, requested.as_ref()).await?;
         let passes = &self.shared.metrics.passes;
@@ -214,12 +216,15 @@ impl PassReader {
     async fn write(
         &self,
         context: &PageContext<'_>,
-        read: &ChangedPass,
-        requested: Option<&AskedSpace>,
+        pass: &ChangedPass,
+        requested: Option<&PassTarget>,
     ) -> Result<(), StoreError> {
         let store = &self.hosting.store;
-        let delete_at = self.hosting.retention.deadline(End::PassGone.keeps_for());
-        let written = store.write_pass(context.lease, read, requested, delete_at);
+        let delete_at = self
+            .hosting
+            .retention
+            .deadline(EndReason::PassRemoved.retention_seconds());
+        let written = store.apply_pass(context.lease, pass, requested, delete_at);
         self.hosting.write(written).await
     }
 
@@ -245,15 +250,15 @@ impl PassReader {
     ) -> Option<Readers> {
         let attached: Vec<Carry> = subscriptions
             .iter()
-            .filter_map(|it| it.carry.clone())
+            .filter_map(|subscription| subscription.carry.clone())
             .collect();
         if let Some((cached, readers)) = cache.get(&carry_space)
             && *cached == attached
         {
             return Some(Arc::clone(readers));
         }
-        let make = move || (readers(&attached), attached);
-        let (readers, attached) = spawn_blocking(make).await.ok()?;
+        let build = move || (build_readers(&attached), attached);
+        let (readers, attached) = spawn_blocking(build).await.ok()?;
         if cache.len() >= READERS_PER_STRIPE {
             cache.clear();
         }

@@ -4,28 +4,28 @@ use std::collections::HashMap;
 
 use hosting::pass::{MAX_PASSES, pass_key};
 use hosting::policy::Policy;
-use hosting::room::{PassedSpace, Room};
-use hosting::subscription::{Subscription, greatest_quota};
+use hosting::quota::{QuotaReport, RequestedSpace};
+use hosting::subscription::{Subscription, max_quota};
 use minca_record::content_id::ContentId;
-use store::RoomTaken;
+use store::Usage;
 
 /// A carry space's usage, updated as its passes are applied.
 pub(super) struct QuotaTracker {
     quota: Option<u64>,
-    usage: RoomTaken,
+    usage: Usage,
     /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
 }
 
 impl QuotaTracker {
     pub(super) fn new(
-        usage: RoomTaken,
+        usage: Usage,
         subscriptions: &[Subscription],
         policy: &Policy,
     ) -> QuotaTracker {
         let by_key = usage.passed.iter();
         QuotaTracker {
-            quota: greatest_quota(subscriptions, policy),
+            quota: max_quota(subscriptions, policy),
             by_key: by_key
                 .map(|passed| (pass_key(&passed.space), passed.space))
                 .collect(),
@@ -42,20 +42,20 @@ impl QuotaTracker {
             }
             self.by_key.insert(key.to_owned(), space);
             // Bytes already stored for other subscribers count from the next measurement.
-            self.usage.passed.push(PassedSpace {
+            self.usage.passed.push(RequestedSpace {
                 space,
                 bytes: 0,
-                is_carried: false,
-                have_others_room: false,
+                is_hosted: false,
+                is_freeze_exempt: false,
             });
         }
         let passed = &mut self.usage.passed;
-        let allocation = Room::of(self.quota, self.usage.carry_space_bytes, passed);
-        let is_carried = allocation.carried.contains(&space);
+        let allocation = QuotaReport::evaluate(self.quota, self.usage.carry_space_bytes, passed);
+        let is_hosted = allocation.hosted.contains(&space);
         for passed in passed.iter_mut().filter(|passed| passed.space == space) {
-            passed.is_carried = is_carried;
+            passed.is_hosted = is_hosted;
         }
-        Some(!is_carried)
+        Some(!is_hosted)
     }
 
     pub(super) fn remove(&mut self, key: &str) {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     fn tracker(bytes: u64, quotas: &[Option<u64>], policy: &Policy) -> QuotaTracker {
-        let usage = RoomTaken {
+        let usage = Usage {
             carry_space_bytes: bytes,
             passed: Vec::new(),
         };

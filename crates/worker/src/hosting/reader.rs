@@ -5,20 +5,20 @@ use std::sync::Arc;
 use engine::Judge;
 use engine::rows::{OpenedSpace, StoredVersion};
 use hosting::attach::open_carry;
-use hosting::carry_space::{CarrySpace, Entry};
-use hosting::names::PASSES;
+use hosting::carry_space::{CarryEntry, CarrySpaceReader};
+use hosting::constants::PASSES;
 use hosting::pass::Pass;
 use hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use crate::space::read_constitution;
+use crate::space::parse_constitution;
 
 /// Keys to a carry space's records: one for each subscription that has it attached.
-pub(super) type Readers = Arc<[CarrySpace]>;
+pub(super) type Readers = Arc<[CarrySpaceReader]>;
 
 /// Builds one reader per attachment, skipping invites that are no longer valid.
-pub(super) fn readers(attached: &[Carry]) -> Readers {
+pub(super) fn build_readers(attached: &[Carry]) -> Readers {
     let readers = attached.iter().filter_map(|carry| open_carry(carry).ok());
     readers.map(|invited| invited.reader).collect()
 }
@@ -48,7 +48,7 @@ impl OpenedCarrySpace {
         opened: &OpenedSpace,
         readers: Readers,
     ) -> Option<OpenedCarrySpace> {
-        let constitution = read_constitution(space, &opened.constitution)?;
+        let constitution = parse_constitution(space, &opened.constitution)?;
         let judge = Judge::open(constitution, &opened.access).ok()?;
         Some(OpenedCarrySpace { judge, readers })
     }
@@ -63,8 +63,8 @@ impl OpenedCarrySpace {
         }
         for reader in self.readers.iter() {
             match reader.read(&current) {
-                Ok(Entry::Pass(pass)) => return PassRecord::Pass(pass),
-                Ok(Entry::Closed) => return PassRecord::Closed(reader.account()),
+                Ok(CarryEntry::Pass(pass)) => return PassRecord::Pass(pass),
+                Ok(CarryEntry::Closed) => return PassRecord::Closed(reader.account()),
                 Err(_) => {}
             }
         }

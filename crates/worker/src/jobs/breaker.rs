@@ -48,8 +48,8 @@ impl CircuitBreaker {
 
     /// The cause of the outage, while open.
     pub(super) fn outage(&self) -> Option<String> {
-        let (at, cause) = self.opened.lock().clone()?;
-        (at.elapsed() < self.cooldown).then_some(cause)
+        let (opened_at, cause) = self.opened.lock().clone()?;
+        (opened_at.elapsed() < self.cooldown).then_some(cause)
     }
 
     pub(super) fn close(&self) {

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Compaction;
+use clock::unix_seconds;
 use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::Lease;
 
-use super::scan::{Found, SpaceJob};
+use super::scan::{ScanResult, SpaceJob};
 use super::scan_interval;
 use crate::shared::Shared;
-use crate::system::{random_id, unix_seconds};
+use crate::system::random_id;
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, interval) = (
@@ -29,7 +30,7 @@ struct Compactor;
 impl SpaceJob for Compactor {
     const IS_PAUSABLE: bool = true;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         let age = shared.config.compact_after;
         shared
             .store
@@ -58,9 +59,9 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
         );
         Compaction::plan(store, bucket, lease, &space, now, size).await?
     };
-    if compaction.unknown > 0 {
+    if compaction.skipped_segments > 0 {
         tracing::warn!(
-            segments = compaction.unknown,
+            segments = compaction.skipped_segments,
             "the bucket has versions that the database lacks; run `holdfast restore --all`"
         );
     }
@@ -70,7 +71,7 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
         let step = compaction.step(store, bucket, random_id()?, unix_seconds());
         let step = step.await?;
         metrics.segments_written.inc_by(step.written);
-        if !step.more {
+        if !step.has_more {
             metrics.compactions.with_label_values(&["ok"]).inc();
             return Ok(());
         }

@@ -87,7 +87,7 @@ pub(crate) async fn read_outbox(shared: &Shared) -> Result<Next, StoreError> {
     let has_more = changes.len() == limit;
     let (stale, current): (Vec<_>, Vec<_>) = changes
         .into_iter()
-        .partition(|it| shared.open_spaces.is_affected(it));
+        .partition(|change| shared.open_spaces.is_affected(change));
     for change in stale {
         disconnects.trigger(change.space);
     }
@@ -108,8 +108,8 @@ async fn disconnect(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error
         .await?;
     // All rows carry the same state. The operator's changes determine the close code.
     let mut ordered: Vec<_> = changes.iter().collect();
-    ordered.sort_by_key(|it| std::cmp::Reverse(it.kind as u8));
-    ordered.dedup_by_key(|it| it.kind);
+    ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
+    ordered.dedup_by_key(|change| change.kind);
     for change in ordered {
         let cause = match (change.kind, change.state) {
             (ChangeKind::Reset, Some(_)) => DisconnectCause::RestoreNeeded,
@@ -144,11 +144,14 @@ async fn complete(shared: &Shared, changes: &[SpaceChange]) -> Result<(), StoreE
             Some(_) => queues.restore.scan(shard),
             None => queues.delete_space.scan(shard),
         }
-        if change.state.is_some_and(|it| it.terms.is_carry_space) {
+        if change
+            .state
+            .is_some_and(|state| state.policy.is_carry_space)
+        {
             queues.passes.scan(shard);
         }
     }
-    let ids: Vec<_> = changes.iter().map(|it| it.id).collect();
+    let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
     shared.store.control().complete_changes(&ids).await
 }
 
@@ -157,7 +160,9 @@ async fn flush(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
     let store = shared.store.control();
     let mut requests = store.flush_status().await?;
     let leases = shared.leases.borrow().clone();
-    requests.retain(|it| it.attempted < it.requested && leases.lease_of(it.shard).is_some());
+    requests.retain(|request| {
+        request.attempted < request.requested && leases.lease_of(request.shard).is_some()
+    });
     if requests.is_empty() {
         return Ok(Next::Done);
     }

@@ -7,7 +7,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use bucket::{FlushPolicy, Flushed, Unflushed, flush_space};
+use bucket::{FlushBacklog, FlushPolicy, FlushStats, flush_space};
+use clock::unix_seconds;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use instrumentation::{record_result, span};
@@ -24,7 +25,7 @@ use super::breaker::CircuitBreaker;
 use crate::config::WorkerConfig;
 use crate::shards::while_valid;
 use crate::shared::Shared;
-use crate::system::{random_id, unix_seconds};
+use crate::system::random_id;
 
 /// Each run holds one segment in memory. Compaction and deletion together lock fewer spaces than
 /// this, so runs waiting for their locks cannot take every slot.
@@ -57,7 +58,7 @@ struct State {
 #[derive(Default)]
 struct Pending {
     /// Commits since the last drain began.
-    commits: Unflushed,
+    commits: FlushBacklog,
     is_drain_requested: bool,
     /// Changes only after a successful run, so a failure or panic loses nothing.
     drain: Option<Slice>,
@@ -92,17 +93,19 @@ impl FlushQueue {
             policy,
             state: Mutex::default(),
             spaces: Queue::default(),
-            breaker: CircuitBreaker::new(policy.after.min(Duration::from_secs(10))),
+            breaker: CircuitBreaker::new(policy.max_age.min(Duration::from_secs(10))),
             oversized: Semaphore::new(OVERSIZED_CONCURRENCY),
             shards: Queue::default(),
         }
     }
 
     /// Records that a commit added `bytes` to a space.
-    pub(crate) fn committed(&self, space: ContentId, bytes: u64) {
+    pub(crate) fn record_commit(&self, space: ContentId, bytes: u64) {
         let mut state = self.state.lock();
         let pending = state.pending.entry(space).or_default();
-        pending.commits.committed(bytes, Instant::now().into_std());
+        pending
+            .commits
+            .record_commit(bytes, Instant::now().into_std());
         self.reschedule(&mut state, space);
     }
 
@@ -113,7 +116,7 @@ impl FlushQueue {
     }
 
     /// Marks a space as ingesting other writers' segments.
-    pub(crate) fn pulling(&self, space: ContentId) -> PullGuard<'_> {
+    pub(crate) fn begin_pull(&self, space: ContentId) -> PullGuard<'_> {
         self.state.lock().pulling.insert(space);
         PullGuard { queue: self, space }
     }
@@ -140,10 +143,10 @@ impl FlushQueue {
         let bytes = if ignores_size {
             u64::MAX
         } else {
-            self.policy.bytes
+            self.policy.max_bytes
         };
         FlushPolicy {
-            bytes,
+            max_bytes: bytes,
             ..self.policy
         }
     }
@@ -187,7 +190,7 @@ impl FlushQueue {
     fn finish(&self, space: ContentId, bytes: u64, mark: Option<u64>) -> Next {
         let mut state = self.state.lock();
         if let Some(pending) = state.pending.get_mut(&space) {
-            pending.commits.flushed(bytes);
+            pending.commits.record_flush(bytes);
             pending.drain = mark.map(|_| Slice::Drain(mark));
         }
         self.reschedule(&mut state, space);
@@ -203,7 +206,7 @@ pub(super) fn backup_job(name: &'static str, config: &WorkerConfig) -> Job {
     Job::new(name)
         .concurrency(CONCURRENCY)
         .backoff(Duration::from_secs(5), max_backoff)
-        // Longer than the bucket client's own timeouts, whose errors say more.
+        // Longer than the bucket client's own timeouts, which give more specific errors.
         .timeout(Duration::from_secs(300))
 }
 
@@ -224,13 +227,13 @@ async fn scan(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
     let Some(lease) = shared.lease_of(shard) else {
         return Ok(Next::Done);
     };
-    let spaces = shared.store.spaces_to_segment(shard, usize::MAX).await?;
+    let spaces = shared.store.spaces_to_flush(shard, usize::MAX).await?;
     let queue = &shared.queues.flush;
     let is_inherited = queue.state.lock().unscanned.remove(&shard) && lease.term > 1;
     for space in spaces {
         match is_inherited {
             true => queue.expedite(space),
-            false => queue.committed(space, 0),
+            false => queue.record_commit(space, 0),
         }
     }
     Ok(Next::After(
@@ -250,8 +253,9 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
     let Some(slice) = queue.next_slice(space) else {
         return Ok(queue.finish(space, 0, None));
     };
-    let backlog = shared.store.backlog(&space).await?;
-    let _permit = match backlog.is_some_and(|it| it.first_bytes > queue.policy.bytes) {
+    let backlog = shared.store.flush_backlog(&space).await?;
+    let _permit = match backlog.is_some_and(|backlog| backlog.first_bytes > queue.policy.max_bytes)
+    {
         true => Some(queue.oversized.acquire().await?),
         false => None,
     };
@@ -264,25 +268,29 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
         return Ok(Next::Continue);
     };
     Ok(match slice {
-        Slice::Full(_) if flushed.more => queue.finish(space, flushed.bytes, None),
+        Slice::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
         Slice::Full(bytes) => queue.finish(space, bytes, None),
         Slice::Drain(mark) => {
-            let mark = mark.or(backlog.map(|it| it.last));
-            let remaining = shared.store.backlog(&space).await?;
-            let is_unreached = |mark: &u64| remaining.is_some_and(|it| it.first <= *mark);
+            let mark = mark.or(backlog.map(|backlog| backlog.last));
+            let remaining = shared.store.flush_backlog(&space).await?;
+            let is_unreached = |mark: &u64| remaining.is_some_and(|backlog| backlog.first <= *mark);
             queue.finish(space, 0, mark.filter(is_unreached))
         }
     })
 }
 
-async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Result<Flushed, Error> {
+async fn write_segment(
+    shared: &Shared,
+    lease: &Lease,
+    space: ContentId,
+) -> Result<FlushStats, Error> {
     let (store, bucket) = (&*shared.store, &shared.bucket);
     let (now, size) = (unix_seconds(), shared.config.segment_bytes);
     let writer = random_id()?;
     let write = async {
         match flush_space(store, bucket, lease, &space, writer, now, size).await {
             // The space was deleted while it was queued.
-            Err(bucket::FlushError::Store(StoreError::NotHeld)) => Ok(Flushed::default()),
+            Err(bucket::FlushError::Store(StoreError::NotHosted)) => Ok(FlushStats::default()),
             result => result,
         }
     };
@@ -302,16 +310,16 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
     queues.flush.breaker.close();
     let mut runs = FuturesUnordered::new();
     for shard in shared.shards() {
-        // The store's wrapper logs its errors.
-        let Ok(unlisted) = store.spaces_to_list(shard, usize::MAX).await else {
+        // The store middleware logs errors.
+        let Ok(pending_metadata) = store.pending_metadata_backups(shard, usize::MAX).await else {
             return false;
         };
         runs.extend(
-            unlisted
+            pending_metadata
                 .iter()
-                .map(|it| queues.metadata.spaces().run_now(it.row.space)),
+                .map(|pending| queues.metadata.spaces().run_now(pending.row.space)),
         );
-        let Ok(unflushed) = store.spaces_to_segment(shard, usize::MAX).await else {
+        let Ok(unflushed) = store.spaces_to_flush(shard, usize::MAX).await else {
             return false;
         };
         for space in unflushed {
@@ -349,8 +357,8 @@ mod tests {
 
     fn queue() -> (FlushQueue, ContentId) {
         let policy = FlushPolicy {
-            after: AFTER,
-            bytes: 100,
+            max_age: AFTER,
+            max_bytes: 100,
         };
         (FlushQueue::new(policy), ContentId::of(b"space"))
     }
@@ -358,12 +366,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pulling_suspends_the_size_trigger_but_not_the_timer() {
         let (queue, space) = queue();
-        let guard = queue.pulling(space);
-        queue.committed(space, 100);
+        let guard = queue.begin_pull(space);
+        queue.record_commit(space, 100);
         assert_eq!(queue.next_slice(space), None);
         drop(guard);
         assert_eq!(queue.next_slice(space), Some(Slice::Full(100)));
-        let _guard = queue.pulling(space);
+        let _guard = queue.begin_pull(space);
         tokio::time::advance(AFTER).await;
         assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
     }
@@ -371,7 +379,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_remainder_of_a_full_segment_keeps_its_deadline() {
         let (queue, space) = queue();
-        queue.committed(space, 150);
+        queue.record_commit(space, 150);
         tokio::time::advance(AFTER / 2).await;
         queue.finish(space, 100, None);
         assert_eq!(queue.next_slice(space), None);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{DeletionKind, delete_dropped_files, delete_space};
+use clock::unix_seconds;
 use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, RetentionClock, Shard, StoreError};
 
 use super::metadata::RepairGuard;
-use super::scan::{Found, SpaceJob};
+use super::scan::{ScanResult, SpaceJob};
 use super::scan_interval;
 use crate::hosting::{expire_orphans, prune, spaces_to_prune};
 use crate::shared::Shared;
-use crate::system::unix_seconds;
 
 /// Orphaned spaces marked for deletion per run.
 const EXPIRE_BATCH: usize = 64;
@@ -33,7 +33,7 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     queue.spawn::<FileDeletion>(runner, shared, files, "delete_files_scan", interval);
     queues
         .prune
-        .spawn::<Pruning>(runner, shared, job("prune"), "prune_scan", interval);
+        .spawn::<Pruner>(runner, shared, job("prune"), "prune_scan", interval);
     runner.spawn(job("expire"), &queues.expire, Arc::clone(shared), expire);
     runner.spawn_periodic(
         Job::new("clock"),
@@ -114,7 +114,7 @@ struct SpaceDeletion;
 impl SpaceJob for SpaceDeletion {
     const IS_PAUSABLE: bool = true;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         match defer_for_restore(shared, lease.shard).await? {
             true => Ok(Vec::new()),
             false => shared.store.spaces_to_delete(lease.shard, limit).await,
@@ -144,7 +144,7 @@ struct FileDeletion;
 impl SpaceJob for FileDeletion {
     const IS_PAUSABLE: bool = true;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         match defer_for_restore(shared, lease.shard).await? {
             true => Ok(Vec::new()),
             false => {
@@ -169,12 +169,12 @@ impl SpaceJob for FileDeletion {
 }
 
 /// Removes one batch of application records from a space that is hosted only for `sys.*`.
-struct Pruning;
+struct Pruner;
 
-impl SpaceJob for Pruning {
+impl SpaceJob for Pruner {
     const IS_PAUSABLE: bool = true;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         match &shared.hosting {
             Some(hosting) => spaces_to_prune(hosting, lease, limit).await,
             None => Ok(Vec::new()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jobs::{Error, Job, Runner};
 use parking_lot::Mutex;
 use prometheus::IntGauge;
-use store::Behind;
+use store::BackupLag;
 use tokio::time::{Duration, Instant};
 
 use super::scan_interval;
@@ -17,26 +17,26 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// Caps the cost of counting missing files.
 const MAX_FILES: usize = 10_000;
 
-/// Allowance for a due flush to complete.
+/// Time allowed for a due flush to complete.
 const FLUSH_MARGIN: Duration = Duration::from_secs(60);
 
 /// The maximum healthy lag. Inherited work can wait twice: once in the previous owner and once
 /// here. A dropped body must be gone within a day (08 §14.4), twice the default compaction delay.
-fn bounds(config: &WorkerConfig) -> Behind {
-    Behind {
-        to_write: config
+fn bounds(config: &WorkerConfig) -> BackupLag {
+    BackupLag {
+        flush: config
             .flush_after
             .saturating_mul(2)
             .saturating_add(FLUSH_MARGIN),
-        to_rewrite: config.compact_after.saturating_mul(2),
-        ..Behind::default()
+        compaction: config.compact_after.saturating_mul(2),
+        ..BackupLag::default()
     }
 }
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let bounds = bounds(&shared.config);
     // After long downtime the lag starts above its bounds, so allow time to catch up.
-    let grace = bounds.to_write;
+    let grace = bounds.flush;
     let metrics = &shared.metrics;
     let lag = |label, bound| {
         let seconds = metrics.backup_lag_threshold.with_label_values(&[label]);
@@ -44,8 +44,8 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
         Lag::new(bound, grace, metrics.backup_lag.with_label_values(&[label]))
     };
     let lags = [
-        lag("flush", bounds.to_write),
-        lag("compaction", bounds.to_rewrite),
+        lag("flush", bounds.flush),
+        lag("compaction", bounds.compaction),
     ];
     let context = (Arc::clone(shared), Arc::new(Mutex::new(lags)));
     let interval = scan_interval(shared.config.flush_after).min(MAX_INTERVAL);
@@ -54,27 +54,27 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
 }
 
 async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(), Error> {
-    let result = shared.store.behind(&shared.shards(), MAX_FILES).await;
-    let (found, metrics) = (result.as_ref().ok(), &shared.metrics);
-    let [to_write, to_rewrite] = &mut *lags.lock();
-    if let Some(behind) = found {
-        let files = i64::try_from(behind.files_to_fetch).unwrap_or(i64::MAX);
+    let result = shared.store.backup_lag(&shared.shards(), MAX_FILES).await;
+    let (reading, metrics) = (result.as_ref().ok(), &shared.metrics);
+    let [flush, compaction] = &mut *lags.lock();
+    if let Some(lag) = reading {
+        let files = i64::try_from(lag.files_to_fetch).unwrap_or(i64::MAX);
         metrics.pending_files.set(files);
         let oldest = &metrics.oldest_pending_file;
-        oldest.set(whole_seconds(behind.to_fetch));
+        oldest.set(whole_seconds(lag.file_fetch));
     }
     let now = Instant::now();
-    match to_write.observe(now, found.map(|behind| behind.to_write)) {
-        Some(Alert::Late(behind)) => tracing::error!(
-            lag_seconds = behind.as_secs(),
+    match flush.observe(now, reading.map(|lag| lag.flush)) {
+        Some(Alert::Overdue(lag)) => tracing::error!(
+            lag_seconds = lag.as_secs(),
             "backups are overdue: some commits exist only in the database; check the bucket"
         ),
         Some(Alert::CaughtUp) => tracing::info!("backups have caught up"),
         None => {}
     }
-    match to_rewrite.observe(now, found.map(|behind| behind.to_rewrite)) {
-        Some(Alert::Late(behind)) => tracing::error!(
-            lag_seconds = behind.as_secs(),
+    match compaction.observe(now, reading.map(|lag| lag.compaction)) {
+        Some(Alert::Overdue(lag)) => tracing::error!(
+            lag_seconds = lag.as_secs(),
             "compaction is overdue: the bucket may still contain deleted bodies"
         ),
         Some(Alert::CaughtUp) => tracing::info!("compaction has caught up"),
@@ -92,7 +92,7 @@ fn whole_seconds(duration: Duration) -> i64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alert {
     /// The lag has exceeded its bound for the whole grace period.
-    Late(Duration),
+    Overdue(Duration),
     CaughtUp,
 }
 
@@ -121,14 +121,14 @@ impl Lag {
     }
 
     /// Records a reading. `None` means that the query failed, and no progress is assumed.
-    fn observe(&mut self, now: Instant, found: Option<Duration>) -> Option<Alert> {
-        let behind = found.unwrap_or_else(|| match self.last {
-            Some((at, behind)) if !behind.is_zero() => behind + (now - at),
+    fn observe(&mut self, now: Instant, reading: Option<Duration>) -> Option<Alert> {
+        let lag = reading.unwrap_or_else(|| match self.last {
+            Some((at, lag)) if !lag.is_zero() => lag + (now - at),
             _ => Duration::ZERO,
         });
-        self.last = Some((now, behind));
-        self.seconds.set(whole_seconds(behind));
-        if behind <= self.bound {
+        self.last = Some((now, lag));
+        self.seconds.set(whole_seconds(lag));
+        if lag <= self.bound {
             self.over_since = None;
             return std::mem::take(&mut self.is_alerting).then_some(Alert::CaughtUp);
         }
@@ -137,7 +137,7 @@ impl Lag {
             return None;
         }
         self.is_alerting = true;
-        Some(Alert::Late(behind))
+        Some(Alert::Overdue(lag))
     }
 }
 
@@ -159,26 +159,26 @@ mod tests {
     fn sustained_lag_and_recovery_each_alert_once() {
         let start = Instant::now();
         let mut lag = lag();
-        let mut observe = |at, behind| lag.observe(start + seconds(at), Some(seconds(behind)));
+        let mut observe = |at, value| lag.observe(start + seconds(at), Some(seconds(value)));
         assert_eq!(observe(0, 100), None);
         assert_eq!(observe(1, 101), None);
         assert_eq!(observe(20, 120), None);
-        assert_eq!(observe(21, 121), Some(Alert::Late(seconds(121))));
+        assert_eq!(observe(21, 121), Some(Alert::Overdue(seconds(121))));
         assert_eq!(observe(500, 600), None);
         assert_eq!(observe(501, 100), Some(Alert::CaughtUp));
         assert_eq!(observe(502, 0), None);
         // Each episode gets a new grace period.
         assert_eq!(observe(600, 101), None);
         assert_eq!(observe(619, 120), None);
-        assert_eq!(observe(620, 121), Some(Alert::Late(seconds(121))));
+        assert_eq!(observe(620, 121), Some(Alert::Overdue(seconds(121))));
     }
 
     #[test]
     fn a_brief_spike_does_not_alert() {
         let start = Instant::now();
         let mut lag = lag();
-        for moment in 0..10 {
-            let at = start + seconds(moment * 40);
+        for round in 0..10 {
+            let at = start + seconds(round * 40);
             assert_eq!(lag.observe(at, Some(seconds(1_000))), None);
             assert_eq!(lag.observe(at + seconds(19), Some(seconds(1))), None);
         }
@@ -193,8 +193,8 @@ mod tests {
         lag.observe(start, Some(seconds(90)));
         lag.observe(start + seconds(30), None);
         assert_eq!(lag.seconds.get(), 120);
-        let late = lag.observe(start + seconds(50), None);
-        assert_eq!(late, Some(Alert::Late(seconds(140))));
+        let alert = lag.observe(start + seconds(50), None);
+        assert_eq!(alert, Some(Alert::Overdue(seconds(140))));
         // A lag of zero does not grow.
         lag.observe(start + seconds(60), Some(Duration::ZERO));
         lag.observe(start + seconds(600), None);
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn the_bounds_follow_the_settings() {
         let bounds = bounds(&WorkerConfig::default());
-        assert_eq!(bounds.to_write, seconds(660));
-        assert_eq!(bounds.to_rewrite, seconds(86_400));
+        assert_eq!(bounds.flush, seconds(660));
+        assert_eq!(bounds.compaction, seconds(86_400));
     }
 }

@@ -99,7 +99,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// `raw_store` is the store without the wrapper that reports to `monitor`.
+    /// `raw_store` is the store without the middleware that reports to `monitor`.
     pub(crate) fn start(
         shared: &Arc<Shared>,
         monitor: &Arc<StoreMonitor>,

@@ -1,4 +1,4 @@
-//! Applies the pending passes that a crash or an attach left.
+//! Applies passes left pending by a crash or an attach.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 
-use super::scan::{Found, SpaceJob};
+use super::scan::{ScanResult, SpaceJob};
 use crate::hosting::PassReader;
 use crate::shared::Shared;
 
@@ -29,7 +29,7 @@ struct Passes;
 impl SpaceJob for Passes {
     const IS_PAUSABLE: bool = false;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         match &shared.hosting {
             Some(hosting) => hosting.spaces_with_pending_passes(lease.shard, limit).await,
             None => Ok(Vec::new()),

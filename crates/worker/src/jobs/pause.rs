@@ -47,8 +47,9 @@ impl Pause {
         }
         let paused_at = if state.is_paused { state.version } else { 0 };
         self.paused_at.store(paused_at, Ordering::SeqCst);
-        self.is_paused
-            .send_modify(|it| *it = state.is_paused || self.is_shut_down.load(Ordering::SeqCst));
+        self.is_paused.send_modify(|is_paused| {
+            *is_paused = state.is_paused || self.is_shut_down.load(Ordering::SeqCst)
+        });
         self.gauge.set(state.is_paused.into());
         Ok(state)
     }
@@ -88,7 +89,11 @@ impl Pause {
     /// Waits until maintenance is not paused.
     pub(crate) async fn resumed(&self) {
         // Cannot fail, because `self` holds the sender.
-        let _ = self.is_paused.subscribe().wait_for(|is| !is).await;
+        let _ = self
+            .is_paused
+            .subscribe()
+            .wait_for(|is_paused| !is_paused)
+            .await;
     }
 
     /// Runs cancel-safe work. Returns `None` if a pause cancelled it.
@@ -96,8 +101,8 @@ impl Pause {
         let mut is_paused = self.is_paused.subscribe();
         tokio::select! {
             biased;
-            _ = is_paused.wait_for(|is| *is) => None,
-            done = work => Some(done),
+            _ = is_paused.wait_for(|is_paused| *is_paused) => None,
+            output = work => Some(output),
         }
     }
 }

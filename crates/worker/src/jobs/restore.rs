@@ -8,15 +8,15 @@ use minca_record::content_id::ContentId;
 use store::Lease;
 use tokio::sync::oneshot;
 
-use super::scan::{Found, SpaceJob};
+use super::scan::{ScanResult, SpaceJob};
 use crate::connection::RouterCommand;
 use crate::shared::Shared;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let (first, max) = (Duration::from_secs(15), Duration::from_secs(60));
-    let job = Job::new("restore").concurrency(8).backoff(first, max);
+    let (initial, max) = (Duration::from_secs(15), Duration::from_secs(60));
+    let job = Job::new("restore").concurrency(8).backoff(initial, max);
     let queue = &shared.queues.restore;
     queue.spawn::<Restore>(runner, shared, job, "restore_scan", SCAN_INTERVAL);
 }
@@ -26,7 +26,7 @@ struct Restore;
 impl SpaceJob for Restore {
     const IS_PAUSABLE: bool = false;
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
         shared.store.spaces_to_restore(lease.shard, limit).await
     }
 

@@ -11,7 +11,7 @@ use crate::shards::while_valid;
 use crate::shared::Shared;
 
 /// The spaces of a shard that need a job, most urgent first.
-pub(super) type Found = Result<Vec<ContentId>, StoreError>;
+pub(super) type ScanResult = Result<Vec<ContentId>, StoreError>;
 
 /// A job that runs for the spaces a database query returns.
 pub(super) trait SpaceJob: 'static {
@@ -19,7 +19,11 @@ pub(super) trait SpaceJob: 'static {
     const IS_PAUSABLE: bool;
 
     /// Returns at most `limit` spaces of the lease's shard that need the job.
-    fn find(shared: &Shared, lease: &Lease, limit: usize) -> impl Future<Output = Found> + Send;
+    fn find(
+        shared: &Shared,
+        lease: &Lease,
+        limit: usize,
+    ) -> impl Future<Output = ScanResult> + Send;
 
     /// Checked before each run, since a queued space may have waited through a pause or a backoff.
     fn is_needed(

@@ -192,7 +192,7 @@ impl Drop for MemoryShare {
 fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;
-    let differs = |one: usize, other: usize| one.abs_diff(other) > MIN_BYTES + one / 16;
+    let differs = |old: usize, new: usize| old.abs_diff(new) > MIN_BYTES + old / 16;
     reported.is_idle != usage.is_idle
         || differs(reported.bytes, usage.bytes)
         || differs(reported.reclaimable, usage.reclaimable)

@@ -85,7 +85,7 @@ impl CpuPool {
 }
 
 /// A rough cost, in microseconds, of parsing or encoding `bytes`.
-pub(crate) fn cost_of_bytes(bytes: usize) -> u64 {
+pub(crate) fn estimate_micros(bytes: usize) -> u64 {
     bytes as u64 / 100
 }
 
@@ -111,7 +111,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::{Lane, Party};
+    use engine::{Lane, Principal};
     use minca_record::content_id::ContentId;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -131,7 +131,7 @@ mod tests {
         let mut others = [flooder; 3];
         others[0].lane = Lane::Live;
         others[1].space = ContentId::of(b"b");
-        others[2].party = Party::Address(7);
+        others[2].principal = Principal::Address(7);
         let others = others.map(submit);
         assert!(metrics.cpu_queue.get() >= 1_003);
         drop(release);

@@ -1,9 +1,9 @@
-//! Hierarchical fair queueing by cost: across lanes, then spaces, then accounts or addresses, then
-//! peers. A light user is served promptly, and a sole user gets all the capacity.
+//! Hierarchical fair queueing by cost: across lanes, then spaces, then principals (accounts or
+//! addresses), then peers. A light user is served promptly, and a sole user gets all the capacity.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use engine::{Lane, Party, PeerId, PeerTurns, Turns};
+use engine::{FairScheduler, Lane, PeerId, PeerScheduler, Principal};
 use minca_record::content_id::ContentId;
 
 /// The origin and priority of a queued item.
@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 pub(crate) struct Submitter {
     pub(crate) lane: Lane,
     pub(crate) space: ContentId,
-    pub(crate) party: Party,
+    pub(crate) principal: Principal,
     pub(crate) peer: PeerId,
 }
 
@@ -21,7 +21,7 @@ impl Submitter {
         Submitter {
             lane: Lane::Bulk,
             space,
-            party: Party::HOST,
+            principal: Principal::HOST,
             peer: PeerId::BUCKET,
         }
     }
@@ -30,17 +30,17 @@ impl Submitter {
 /// Costs may be in any one unit. An item costs at least 1.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    lanes: Turns<Lane>,
-    spaces: BTreeMap<Lane, Turns<ContentId>>,
+    lanes: FairScheduler<Lane>,
+    spaces: BTreeMap<Lane, FairScheduler<ContentId>>,
     /// Neither this map nor `waiting` keeps empty entries.
-    peers: HashMap<(Lane, ContentId), PeerTurns>,
+    peers: HashMap<(Lane, ContentId), PeerScheduler>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> FairQueue<T> {
         FairQueue {
-            lanes: Turns::default(),
+            lanes: FairScheduler::default(),
             spaces: BTreeMap::new(),
             peers: HashMap::new(),
             waiting: HashMap::new(),
@@ -54,7 +54,7 @@ impl<T> FairQueue<T> {
         let Submitter {
             lane,
             space,
-            party,
+            principal,
             peer,
         } = from;
         let waiting = self.waiting.entry(from).or_default();
@@ -64,28 +64,28 @@ impl<T> FairQueue<T> {
         }
         let peers = self.peers.entry((lane, space)).or_default();
         let is_first_peer = peers.is_empty();
-        peers.join(party, peer);
+        peers.enqueue(principal, peer);
         if !is_first_peer {
             return;
         }
         let spaces = self.spaces.entry(lane).or_default();
         let is_first_space = spaces.is_empty();
-        spaces.join(space);
+        spaces.enqueue(space);
         if is_first_space {
-            self.lanes.join(lane);
+            self.lanes.enqueue(lane);
         }
     }
 
     pub(crate) fn pop(&mut self) -> Option<T> {
-        let lane = self.lanes.take_next()?;
+        let lane = self.lanes.dequeue()?;
         let spaces = self.spaces.get_mut(&lane)?;
-        let space = spaces.take_next()?;
+        let space = spaces.dequeue()?;
         let peers = self.peers.get_mut(&(lane, space))?;
-        let (party, peer) = peers.take_next()?;
+        let (principal, peer) = peers.dequeue()?;
         let from = Submitter {
             lane,
             space,
-            party,
+            principal,
             peer,
         };
         let waiting = self.waiting.get_mut(&from)?;
@@ -95,14 +95,14 @@ impl<T> FairQueue<T> {
         if !has_more {
             self.waiting.remove(&from);
         }
-        peers.gave(party, peer, cost, has_more);
+        peers.charge(principal, peer, cost, has_more);
         let has_more = !peers.is_empty();
         if !has_more {
             self.peers.remove(&(lane, space));
         }
-        spaces.gave(space, cost, has_more);
+        spaces.charge(space, cost, has_more);
         let has_more = !spaces.is_empty();
-        self.lanes.gave(lane, cost, has_more);
+        self.lanes.charge(lane, cost, has_more);
         Some(item)
     }
 }

@@ -70,7 +70,7 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::{Lane, Party, PeerId};
+    use engine::{Lane, PeerId, Principal};
     use futures::FutureExt;
     use futures::future::join_all;
     use minca_record::content_id::ContentId;
@@ -80,7 +80,7 @@ mod tests {
         Submitter {
             lane: Lane::Bulk,
             space: ContentId::of(&[space]),
-            party: Party::Address(peer),
+            principal: Principal::Address(peer),
             peer: PeerId(peer),
         }
     }
@@ -96,15 +96,15 @@ mod tests {
             drop(permit);
             served.fetch_add(1, Ordering::Relaxed)
         };
-        let crowd = join_all((0..1_000).map(|peer| read(from(1, peer), 200)));
-        let before = async {
+        let heavy = join_all((0..1_000).map(|peer| read(from(1, peer), 200)));
+        let light = async {
             tokio::task::yield_now().await;
             let reading = read(from(2, 0), 1);
             drop(first);
             reading.await
         };
-        let (_, before) = tokio::join!(crowd, before);
-        assert!(before <= 2, "{before} came before it");
+        let (_, position) = tokio::join!(heavy, light);
+        assert!(position <= 2, "{position} were served first");
         assert_eq!(semaphore.0.lock().free, 1);
     }
 
@@ -112,14 +112,14 @@ mod tests {
     async fn a_cancelled_waiter_does_not_leak_a_permit() {
         let semaphore = FairSemaphore::new(1);
         let first = semaphore.acquire(from(1, 0), 1).await;
-        let mut gone = Box::pin(semaphore.acquire(from(1, 1), 1));
-        let mut given = Box::pin(semaphore.acquire(from(1, 2), 1));
-        assert!((&mut gone).now_or_never().is_none());
-        assert!((&mut given).now_or_never().is_none());
-        drop(gone);
+        let mut cancelled = Box::pin(semaphore.acquire(from(1, 1), 1));
+        let mut granted = Box::pin(semaphore.acquire(from(1, 2), 1));
+        assert!((&mut cancelled).now_or_never().is_none());
+        assert!((&mut granted).now_or_never().is_none());
+        drop(cancelled);
         drop(first);
         // Cancelled after the permit was sent to it.
-        drop(given);
+        drop(granted);
         assert_eq!(semaphore.0.lock().free, 1);
         semaphore.acquire(from(1, 3), 1).await;
     }

@@ -51,7 +51,7 @@ mod tests {
             prop_assert!(owners.iter().all(Option::is_some));
             let share = owners.len() / workers.len();
             for worker in &workers {
-                let count = owners.iter().filter(|it| **it == Some(*worker)).count();
+                let count = owners.iter().filter(|owner| **owner == Some(*worker)).count();
                 prop_assert!((share..=share + 1).contains(&count));
             }
             workers.reverse();

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use store::{ClusterSnapshot, Holder, Lease, Listener, Shard, StepKind, StoreError, Topic};
+use store::{ClusterSnapshot, Holder, Lease, Listener, OperationKind, Shard, StoreError, Topic};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::assignment::assign;
@@ -115,17 +115,19 @@ impl Balancer {
         loop {
             self.listener.changed().await;
             let snapshot = self.shared.store.cluster_snapshot().await;
-            if snapshot.is_ok_and(|it| it.workers.iter().any(|worker| !worker.is_draining)) {
+            if snapshot
+                .is_ok_and(|snapshot| snapshot.workers.iter().any(|worker| !worker.is_draining))
+            {
                 return;
             }
         }
     }
 
-    /// `None` after a failure, which the store's wrapper logs.
+    /// Returns `None` after a failure, which the store middleware logs.
     async fn timed_round(&mut self) -> Option<Round> {
         let (monitor, limit) = (Arc::clone(&self.monitor), self.shared.config.lease / 3);
         monitor
-            .within(StepKind::Lease, limit, self.round())
+            .with_timeout(OperationKind::Lease, limit, self.round())
             .await
             .ok()
     }
@@ -134,7 +136,7 @@ impl Balancer {
         tokio::select! {
             Some(()) = self.handovers.next() => {}
             () = self.listener.changed() => {}
-            () = sleep(round.map_or(RETRY_INTERVAL, |it| it.next_in)) => {}
+            () = sleep(round.map_or(RETRY_INTERVAL, |round| round.next_in)) => {}
         }
         while self.handovers.next().now_or_never().flatten().is_some() {}
     }
@@ -142,7 +144,11 @@ impl Balancer {
     pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
         let store = Arc::clone(&self.shared.store);
         let snapshot = store.cluster_snapshot().await?;
-        let unowned = snapshot.shards.iter().filter(|it| it.is_none()).count();
+        let unowned = snapshot
+            .shards
+            .iter()
+            .filter(|lease| lease.is_none())
+            .count();
         let gauge = &self.shared.metrics.unowned_shards;
         gauge.set(unowned.try_into().unwrap_or(i64::MAX));
         let unsettled = Round {
@@ -178,8 +184,8 @@ impl Balancer {
         self.log_change();
         // Expiry sends no notification.
         let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);
-        let workers = snapshot.workers.iter().map(|it| it.expires_in);
-        let expiries = leases.map(|it| it.expires_in).chain(workers);
+        let workers = snapshot.workers.iter().map(|worker| worker.expires_in);
+        let expiries = leases.map(|lease| lease.expires_in).chain(workers);
         Ok(Round {
             is_settled: true,
             next_in: expiries.min().unwrap_or(POLL_INTERVAL) + EXPIRY_MARGIN,
@@ -190,7 +196,7 @@ impl Balancer {
         let shards = self.shared.shards().len();
         let is_leader = self.table.get(Shard::LEADER).is_some();
         let previous = self.logged.replace((shards, is_leader));
-        if previous.is_some_and(|it| it != (shards, is_leader)) {
+        if previous.is_some_and(|previous| previous != (shards, is_leader)) {
             tracing::info!(shards, is_leader, "this worker's assignment changed");
         }
     }
@@ -201,14 +207,14 @@ impl Balancer {
         let keeps_expired = self.heartbeat.suspects_outage();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        let active = snapshot.workers.iter().filter(|it| !it.is_draining);
-        self.members.extend(active.map(|it| it.info.id));
+        let active = snapshot.workers.iter().filter(|worker| !worker.is_draining);
+        self.members.extend(active.map(|worker| worker.info.id));
     }
 
     fn plan(&self, snapshot: &ClusterSnapshot) -> Plan {
-        let holder_of = |shard| snapshot.lease(shard).map(|it| it.lease.holder);
+        let holder_for = |shard| snapshot.lease(shard).map(|status| status.lease.holder);
         // The leader stays until it drains or expires.
-        let leader = holder_of(Shard::LEADER).filter(|id| self.members.contains(id));
+        let leader = holder_for(Shard::LEADER).filter(|id| self.members.contains(id));
         let leader = leader.or(self.members.first().copied());
         let shards = (0..)
             .map(Shard)
@@ -221,7 +227,7 @@ impl Balancer {
         // A worker that has not picked up its free shards gets no more: it may have crashed.
         let free = targets
             .iter()
-            .filter(|(shard, _)| holder_of(*shard).is_none());
+            .filter(|(shard, _)| holder_for(*shard).is_none());
         let lagging: Vec<Holder> = free.map(|(_, target)| *target).collect();
 
         let mut plan = Plan::default();
@@ -229,7 +235,7 @@ impl Balancer {
             let is_wanted = target == self.id;
             match (
                 self.table.get(shard),
-                snapshot.lease(shard).map(|it| it.lease),
+                snapshot.lease(shard).map(|status| status.lease),
             ) {
                 (Some(entry), _) if !is_wanted => {
                     plan.is_moving = true;
@@ -254,13 +260,13 @@ impl Balancer {
     }
 
     fn begin_handover(&mut self, lease: Lease) {
-        let (table, began) = (Arc::clone(&self.table), Instant::now());
+        let (table, started_at) = (Arc::clone(&self.table), Instant::now());
         let seconds = self.shared.metrics.handover_duration.clone();
         let drained = table.drain(lease.shard, DRAIN_TIMEOUT);
         self.handovers.push(Box::pin(async move {
             drained.await;
             if table.remove(&lease, "released") && lease.shard != Shard::LEADER {
-                seconds.observe(began.elapsed().as_secs_f64());
+                seconds.observe(started_at.elapsed().as_secs_f64());
             }
         }));
     }
@@ -271,6 +277,6 @@ struct Plan {
     release: Vec<Lease>,
     acquire: Vec<Shard>,
     hand_over: Vec<Lease>,
-    /// Whether any lease is on its way to or from this worker.
+    /// Whether any lease is being transferred to or from this worker.
     is_moving: bool,
 }

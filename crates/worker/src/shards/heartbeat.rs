@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use store::{StepKind, StoreError, WorkerInfo, WorkerLoad};
+use store::{OperationKind, StoreError, WorkerInfo, WorkerLoad};
 use tokio::time::{Duration, Instant, sleep_until};
 
 use super::table::LeaseTable;
@@ -58,7 +58,7 @@ impl Heartbeat {
             next = Instant::now();
             match self
                 .monitor
-                .within(StepKind::Lease, interval, self.send())
+                .with_timeout(OperationKind::Lease, interval, self.send())
                 .await
             {
                 Ok(()) => next += interval,
@@ -79,7 +79,9 @@ impl Heartbeat {
             .await?;
         self.table.renew(&renewed, sent);
         let missing = leases.iter().filter(|lease| !renewed.contains(lease));
-        let lost = missing.filter(|it| self.table.remove(it, "lost")).count();
+        let lost = missing
+            .filter(|lease| self.table.remove(lease, "lost"))
+            .count();
         let mut history = self.history.lock();
         if lost > 0 {
             // The other workers could reach the database, so they need no grace period.

@@ -64,7 +64,7 @@ impl Leases {
     }
 
     /// Whether this term's lease is valid or paused.
-    pub(crate) fn has(&self, lease: &Lease) -> bool {
+    pub(crate) fn contains(&self, lease: &Lease) -> bool {
         let entry = self.entries.get(&lease.shard);
         entry.is_some_and(|entry| entry.lease == *lease)
     }
@@ -115,19 +115,23 @@ impl ShardGuard {
 
     /// Waits until the space must close.
     pub(crate) async fn closing(&mut self) {
-        let _ = self.phase.wait_for(|it| *it != Phase::Serving).await;
+        let _ = self.phase.wait_for(|phase| *phase != Phase::Serving).await;
     }
 
     /// Waits until the space must close without finishing its commits.
     pub(crate) async fn revoked(&mut self) {
-        let _ = self.phase.wait_for(|it| *it == Phase::Revoked).await;
+        let _ = self.phase.wait_for(|phase| *phase == Phase::Revoked).await;
     }
 }
 
 /// Waits while `lease` is paused, and forever if it has ended.
 pub(crate) async fn until_valid(leases: &watch::Receiver<Leases>, lease: Lease) {
     let mut leases = leases.clone();
-    if leases.wait_for(|it| it.is_valid(&lease)).await.is_err() {
+    if leases
+        .wait_for(|leases| leases.is_valid(&lease))
+        .await
+        .is_err()
+    {
         std::future::pending().await
     }
 }
@@ -150,7 +154,7 @@ pub(crate) async fn while_valid<T>(
     let mut changes = leases.clone();
     tokio::select! {
         output = checked => output,
-        _ = changes.wait_for(|it| !it.is_valid(&lease)) => None,
+        _ = changes.wait_for(|leases| !leases.is_valid(&lease)) => None,
     }
 }
 

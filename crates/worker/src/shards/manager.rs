@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use store::{Holder, LeaderLease, StepKind, StoreError, WorkerInfo};
+use store::{Holder, LeaderLease, OperationKind, StoreError, WorkerInfo};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
 
@@ -139,7 +139,12 @@ async fn hand_over_or_flush(
 /// Drains all remaining shards, so that nothing is acknowledged after the final flush.
 async fn close_spaces(shared: &Shared, table: &LeaseTable) {
     let leases = table.all();
-    join_all(leases.iter().map(|it| table.drain(it.shard, STEP_TIMEOUT))).await;
+    join_all(
+        leases
+            .iter()
+            .map(|lease| table.drain(lease.shard, STEP_TIMEOUT)),
+    )
+    .await;
     let shards = shared.shards().into_iter();
     let commits = join_all(shards.map(|shard| shared.committer.settle(shard)));
     let _ = timeout(STEP_TIMEOUT, commits).await;
@@ -155,7 +160,7 @@ async fn deregister(shared: &Shared, monitor: &StoreMonitor, table: &LeaseTable,
         shared.store.deregister(id).await
     };
     if let Err(error) = monitor
-        .within(StepKind::Lease, STEP_TIMEOUT, requests)
+        .with_timeout(OperationKind::Lease, STEP_TIMEOUT, requests)
         .await
     {
         tracing::warn!(%error, "could not deregister the worker; its leases will expire");

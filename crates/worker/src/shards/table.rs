@@ -56,13 +56,13 @@ impl LeaseTable {
         self.start_jobs(lease.shard);
     }
 
-    /// Records a renewal by a request sent at `sent`. Ignores leases that were removed meanwhile.
+    /// Records a renewal by a request sent at `sent`. Ignores leases that have since been removed.
     pub(super) fn renew(&self, renewed: &[Lease], sent: Instant) {
         let mut resumed = Vec::new();
         self.update(|entries| {
             for entry in entries
                 .values_mut()
-                .filter(|it| renewed.contains(&it.lease))
+                .filter(|entry| renewed.contains(&entry.lease))
             {
                 if !entry.is_valid() {
                     entry.valid_since = Instant::now();
@@ -124,7 +124,7 @@ impl LeaseTable {
 
     /// Stops using a lease and counts it as `event`. False if it was already removed.
     pub(super) fn remove(&self, lease: &Lease, event: &str) -> bool {
-        let Some(entry) = self.get(lease.shard).filter(|it| it.lease == *lease) else {
+        let Some(entry) = self.get(lease.shard).filter(|entry| entry.lease == *lease) else {
             return false;
         };
         self.update(|entries| entries.remove(&lease.shard).is_some());
@@ -135,14 +135,15 @@ impl LeaseTable {
 
     /// `change` returns whether to wake the readers.
     fn update(&self, change: impl FnOnce(&mut BTreeMap<Shard, Entry>) -> bool) {
-        self.leases.send_if_modified(|it| change(&mut it.entries));
+        self.leases
+            .send_if_modified(|leases| change(&mut leases.entries));
         let leases = self.leases.borrow();
         let count = leases.shards().count().try_into().unwrap_or(i64::MAX);
         self.shared.metrics.owned_shards.set(count);
         let leader = leases.lease_of(Shard::LEADER).and_then(LeaderLease::new);
         self.shared.metrics.leader.set(leader.is_some().into());
         self.leader
-            .send_if_modified(|it| std::mem::replace(it, leader) != leader);
+            .send_if_modified(|current| std::mem::replace(current, leader) != leader);
     }
 
     /// Jobs drop the work of a lease that is not valid, and rely on this to find it again.

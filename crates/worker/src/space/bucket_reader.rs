@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use bucket::{Came, ListedSegment};
-use engine::rows::Wanted;
+use bucket::{ListedSegment, SegmentEntry};
+use engine::rows::RowQuery;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use store::{Lease, SegmentRow, StoreError};
@@ -118,8 +118,8 @@ impl BucketReader {
                 },
                 ended = task.running.join_next() => {
                     self.task = None;
-                    let is_done = matches!(ended, Some(Ok(true)));
-                    match (self.unrestored, is_done) {
+                    let succeeded = matches!(ended, Some(Ok(true)));
+                    match (self.unrestored, succeeded) {
                         (Some(_), true) => {
                             self.unrestored = None;
                             self.due = Instant::now();
@@ -204,7 +204,8 @@ impl Feed {
             if batch.is_empty() {
                 return Ok(Some(ingested));
             }
-            let mut claimed: Vec<Came> = batch.iter().filter_map(Came::read).collect();
+            let mut claimed: Vec<SegmentEntry> =
+                batch.iter().filter_map(SegmentEntry::from_json).collect();
             let (done, reply) = oneshot::channel();
             let next = TaskMessage::Versions {
                 versions: batch,
@@ -230,16 +231,16 @@ impl Feed {
     /// Looks up versions of a segment, by the ids they claim.
     async fn look_up(
         &self,
-        claimed: &[Came],
+        claimed: &[SegmentEntry],
         ingested: &mut IngestOutcome,
     ) -> Result<(), StoreError> {
-        let wanted = Wanted {
+        let query = RowQuery {
             versions: claimed.iter().map(|claimed| claimed.id).collect(),
-            ..Wanted::default()
+            ..RowQuery::default()
         };
-        let found = self.shared.store.read(&self.space, &wanted).await?;
+        let rows = self.shared.store.read(&self.space, &query).await?;
         for claimed in claimed {
-            let Some(row) = found.versions.get(&claimed.id) else {
+            let Some(row) = rows.versions.get(&claimed.id) else {
                 ingested.missing.push(claimed.id);
                 continue;
             };
@@ -279,16 +280,19 @@ impl Feed {
         if ingested.stubs.is_empty() {
             return Ok(());
         }
-        let wanted = Wanted {
+        let query = RowQuery {
             versions: ingested.stubs,
-            ..Wanted::default()
+            ..RowQuery::default()
         };
-        let found = shared.store.read(space, &wanted).await?;
-        let filled = found.versions.iter().filter(|(_, row)| row.whole);
+        let rows = shared.store.read(space, &query).await?;
+        let filled = rows.versions.iter().filter(|(_, row)| row.whole);
         let filled: Vec<ContentId> = filled.map(|(id, _)| *id).collect();
         if !filled.is_empty() {
-            shared.store.segment_again(lease, space, &filled).await?;
-            shared.queues.flush.committed(*space, 0);
+            shared
+                .store
+                .requeue_for_flush(lease, space, &filled)
+                .await?;
+            shared.queues.flush.record_commit(*space, 0);
         }
         Ok(())
     }

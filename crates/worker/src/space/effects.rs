@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use engine::rows::StoredVersion;
-use engine::{Effect, Event, Lane, PeerId, StoreFailure, Vetter};
+use engine::{Effect, Event, Lane, PeerId, StoreFailure, Validator};
 use futures::future::FutureExt;
 use link::ToFront;
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 
-use super::{Next, SpaceTask, connection_of, send};
-use crate::database::failure_of;
+use super::{Next, SpaceTask, send, to_connection_id};
+use crate::database::to_store_failure;
 use crate::hosting::{apply_passes_with_retry, may_change_passes};
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::Submitter;
@@ -37,7 +37,7 @@ impl SpaceTask {
         match effect {
             Effect::Verify {
                 job,
-                party,
+                principal,
                 peer,
                 lane,
                 in_carry_space,
@@ -48,12 +48,12 @@ impl SpaceTask {
                 let from = Submitter {
                     lane,
                     space,
-                    party,
+                    principal,
                     peer,
                 };
                 let check: Check = match in_carry_space {
-                    true => Vetter::vet_in_carry_space,
-                    false => Vetter::vet,
+                    true => Validator::validate_in_carry_space,
+                    false => Validator::validate,
                 };
                 let span = self.trace.verify(job, count);
                 let timer = shared.metrics.verification_duration.start_timer();
@@ -65,11 +65,11 @@ impl SpaceTask {
                         tracing::error!(count, "a verification task failed; dropping its versions");
                         Outcomes::default()
                     });
-                    let Outcomes { of_versions, notes } = outcomes;
+                    let Outcomes { results, notes } = outcomes;
                     Event::Verified {
                         job,
-                        outcomes: of_versions,
-                        notes,
+                        outcomes: results,
+                        notes_checked: notes,
                     }
                 }));
             }
@@ -78,16 +78,16 @@ impl SpaceTask {
                 session,
                 payload,
             } => self.in_flight.push(Box::pin(async move {
-                let shown = shared.notes.verified_account(session, payload).await;
-                Event::WhoChecked { peer, shown }
+                let account = shared.notes.verified_account(session, payload).await;
+                Event::WhoChecked { peer, account }
             })),
-            Effect::Read { job, wanted } => self.in_flight.push(Box::pin(async move {
-                let found = shared
+            Effect::ReadRows { job, query } => self.in_flight.push(Box::pin(async move {
+                let rows = shared
                     .store
-                    .read(&space, &wanted)
+                    .read(&space, &query)
                     .await
-                    .map_err(|error| failure_of(&error));
-                Event::Found { job, found }
+                    .map_err(|error| to_store_failure(&error));
+                Event::RowsRead { job, rows }
             })),
             Effect::ReadRuns {
                 job,
@@ -95,9 +95,9 @@ impl SpaceTask {
                 depth,
             } => self.start_read(async move {
                 let runs = shared.store.runs(&space, &collections, depth).await;
-                Event::Runs {
+                Event::RunsRead {
                     job,
-                    runs: runs.map_err(|error| failure_of(&error)),
+                    runs: runs.map_err(|error| to_store_failure(&error)),
                 }
             }),
             Effect::ReadItems {
@@ -107,14 +107,14 @@ impl SpaceTask {
                 spans,
             } => self.start_read(async move {
                 let items = shared.store.items(&space, &collection, depth, &spans).await;
-                Event::Items {
+                Event::ItemsRead {
                     job,
-                    items: items.map_err(|error| failure_of(&error)),
+                    items: items.map_err(|error| to_store_failure(&error)),
                 }
             }),
             Effect::ReadVersions {
                 job,
-                party,
+                principal,
                 peer,
                 ids,
                 max_bytes,
@@ -122,23 +122,23 @@ impl SpaceTask {
                 let from = Submitter {
                     lane: Lane::Bulk,
                     space,
-                    party,
+                    principal,
                     peer,
                 };
                 let versions = read_versions(shared, from, ids, max_bytes).await;
-                Event::Versions { job, versions }
+                Event::VersionsRead { job, versions }
             }),
-            Effect::ReadBytes { job } => self.in_flight.push(Box::pin(async move {
-                let bytes = shared.store.bytes_taken(&space).await;
-                Event::Bytes {
+            Effect::ReadUsage { job } => self.in_flight.push(Box::pin(async move {
+                let bytes = shared.store.bytes_used(&space).await;
+                Event::UsageRead {
                     job,
-                    bytes: bytes.map_err(|error| failure_of(&error)),
+                    bytes: bytes.map_err(|error| to_store_failure(&error)),
                 }
             })),
             Effect::Commit { job, batch } => {
-                let has_passes = self.terms.is_carry_space && may_change_passes(&batch);
+                let has_passes = self.policy.is_carry_space && may_change_passes(&batch);
                 self.is_committing_passes = has_passes;
-                let span = self.trace.commit(batch.keep.len());
+                let span = self.trace.commit(batch.inserts.len());
                 self.in_flight.push(Box::pin(async move {
                     let outcome = shared.committer.commit(lease, space, batch, span).await;
                     // Before the engine acknowledges anything. A commit that reported failure may have succeeded.
@@ -158,14 +158,14 @@ impl SpaceTask {
                 send(
                     &self.to_front,
                     ToFront::Send {
-                        connection: connection_of(peer),
+                        connection: to_connection_id(peer),
                         bytes: message,
                     },
                 )
                 .await;
             }
             Effect::SendPriority { peer, message } => {
-                let (connection, bytes) = (connection_of(peer), message);
+                let (connection, bytes) = (to_connection_id(peer), message);
                 send(&self.to_front, ToFront::SendPriority { connection, bytes }).await;
             }
             Effect::Handled {
@@ -181,23 +181,23 @@ impl SpaceTask {
                 send(
                     &self.to_front,
                     ToFront::Credit {
-                        connection: connection_of(peer),
+                        connection: to_connection_id(peer),
                         bytes,
                     },
                 )
                 .await;
             }
-            Effect::Worked { address, micros } => {
+            Effect::CpuUsed { address, micros } => {
                 let now = shared.now();
                 if let Some(until) = shared.address_limiter.charge(address, micros, now) {
-                    let throttle = async move { Event::HoldUp { address, until } };
+                    let throttle = async move { Event::ThrottleAddress { address, until } };
                     self.in_flight.push(Box::pin(throttle));
                 }
             }
-            Effect::HeldUp { peer, is_held_up } => {
+            Effect::Throttled { peer, is_throttled } => {
                 let throttled = ToFront::Throttled {
-                    connection: connection_of(peer),
-                    is_throttled: is_held_up,
+                    connection: to_connection_id(peer),
+                    is_throttled,
                 };
                 send(&self.to_front, throttled).await;
             }
@@ -205,19 +205,19 @@ impl SpaceTask {
                 send(
                     &self.to_front,
                     ToFront::Close {
-                        connection: connection_of(peer),
+                        connection: to_connection_id(peer),
                         code,
                     },
                 )
                 .await
             }
             // Peers admitted with the old key stay connected, because they learn the new key here.
-            Effect::ReadKey(read_key) => {
+            Effect::ReadKeyChanged(read_key) => {
                 self.read_key = Some(read_key);
                 let open = &self.shared.open_spaces;
                 open.set_state(self.space, self.hosting_state());
             }
-            Effect::Count(count) => self.metrics().count(count),
+            Effect::Metric(metric) => self.metrics().count(metric),
             // The store can report a lost lease or an unhosted space before this worker notices.
             // Peers redial, and either reach the new owner or are refused.
             Effect::Abandon => {
@@ -240,7 +240,7 @@ fn count_verifications(metrics: &WorkerMetrics, versions: usize, outcomes: Optio
     let Some(outcomes) = outcomes else {
         return count("error", versions);
     };
-    let valid = outcomes.of_versions.iter().flatten().count();
+    let valid = outcomes.results.iter().flatten().count();
     count("valid", valid);
     count("invalid", versions - valid);
 }
@@ -252,11 +252,11 @@ async fn read_versions(
     ids: Vec<ContentId>,
     max_bytes: usize,
 ) -> Result<Vec<StoredVersion>, StoreFailure> {
-    let reading = async move {
+    let read = async move {
         let _permit = shared.bulk_reads.acquire(from, ids.len()).await;
         let versions = shared.store.versions(&from.space, &ids, max_bytes).await;
-        versions.map_err(|error| failure_of(&error))
+        versions.map_err(|error| to_store_failure(&error))
     };
-    let read = tokio::spawn(reading).await;
-    read.unwrap_or(Err(StoreFailure::Unavailable))
+    let result = tokio::spawn(read).await;
+    result.unwrap_or(Err(StoreFailure::Unavailable))
 }

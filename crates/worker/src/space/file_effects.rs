@@ -10,7 +10,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 use tokio::sync::Mutex;
 
-use crate::database::failure_of;
+use crate::database::to_store_failure;
 use crate::files::{FileReader, FirstPartSlot, Reservation, Uploader, Uploads};
 use crate::scheduling::Submitter;
 use crate::shared::Shared;
@@ -35,10 +35,10 @@ impl FileEffects {
     ) -> Option<BoxFuture<'static, FileEvent>> {
         let shared = Arc::clone(shared);
         let event: BoxFuture<'static, FileEvent> = match effect {
-            FileEffect::Wanted { job, after, most } => Box::pin(async move {
+            FileEffect::ListPending { job, after, max } => Box::pin(async move {
                 let files = shared
                     .store
-                    .files_to_fetch(&space, after.as_ref(), most)
+                    .files_to_fetch(&space, after.as_ref(), max)
                     .await;
                 let quota = match (&files, &shared.hosting) {
                     // Even an empty later page needs the quota, for the files already queued.
@@ -51,28 +51,28 @@ impl FileEffects {
                     Ok(quota) => (files, quota),
                     Err(error) => (Err(error), None),
                 };
-                let files = files.map_err(|error| failure_of(&error));
-                FileEvent::Wanted {
+                let files = files.map_err(|error| to_store_failure(&error));
+                FileEvent::PendingListed {
                     job,
                     files,
-                    room: quota,
+                    remaining_quota: quota,
                 }
             }),
-            FileEffect::Withheld {
+            FileEffect::ReadWithheld {
                 job,
                 after,
-                most,
+                max,
                 max_bytes,
             } => Box::pin(async move {
-                let versions = withheld(&shared, &space, after, most, max_bytes).await;
-                let versions = versions.map_err(|error| failure_of(&error));
-                FileEvent::Withheld { job, versions }
+                let versions = read_withheld(&shared, &space, after, max, max_bytes).await;
+                let versions = versions.map_err(|error| to_store_failure(&error));
+                FileEvent::WithheldRead { job, versions }
             }),
-            FileEffect::ReadList { job, file } => Box::pin(async move {
+            FileEffect::ReadChunkList { job, file } => Box::pin(async move {
                 let upload = shared.store.file_upload(&space, &file).await;
                 let list = match upload {
                     Ok(Some(upload)) => {
-                        let location = bucket::FilePlace {
+                        let location = bucket::FileLocation {
                             space,
                             writer: upload.writer,
                             file: file.id,
@@ -86,9 +86,9 @@ impl FileEffects {
                     }
                     _ => None,
                 };
-                FileEvent::List { job, list }
+                FileEvent::ChunkListRead { job, list }
             }),
-            FileEffect::FindRoom { job, bytes } => {
+            FileEffect::ReserveBudget { job, bytes } => {
                 let (reservations, first) =
                     (Arc::clone(&self.reservations), self.first_part.clone());
                 Box::pin(async move {
@@ -97,18 +97,18 @@ impl FileEffects {
                     {
                         reservations.insert(job, reservation);
                     }
-                    FileEvent::Room { job }
+                    FileEvent::BudgetReserved { job }
                 })
             }
-            FileEffect::WatchRoom => Box::pin(async move {
+            FileEffect::WatchBudget => Box::pin(async move {
                 shared.upload_budget.contended().await;
-                FileEvent::RoomWanted
+                FileEvent::BudgetContended
             }),
-            FileEffect::LeaveRoom { job } => {
+            FileEffect::ReleaseBudget { job } => {
                 drop(self.take_reservation(job));
                 return None;
             }
-            FileEffect::KeepPart {
+            FileEffect::UploadPart {
                 job,
                 file,
                 list,
@@ -116,7 +116,7 @@ impl FileEffects {
                 pieces,
             } => {
                 let reservation = self.take_reservation(job);
-                let upload = self.uploads.of(file);
+                let upload = self.uploads.slot(file);
                 let uploader = Uploader {
                     shared,
                     lease,
@@ -128,11 +128,11 @@ impl FileEffects {
                 Box::pin(async move {
                     let outcome = uploader.upload_part(part, pieces).await;
                     drop(reservation);
-                    FileEvent::PartKept { job, outcome }
+                    FileEvent::PartUploaded { job, outcome }
                 })
             }
-            FileEffect::Complete { file, list } => {
-                let upload = self.uploads.of(file);
+            FileEffect::CompleteUpload { file, list } => {
+                let upload = self.uploads.slot(file);
                 let uploader = Uploader {
                     shared,
                     lease,
@@ -143,11 +143,11 @@ impl FileEffects {
                 };
                 Box::pin(async move {
                     let outcome = uploader.complete().await;
-                    FileEvent::Completed { file, outcome }
+                    FileEvent::UploadCompleted { file, outcome }
                 })
             }
             FileEffect::Open {
-                party,
+                principal,
                 peer,
                 job,
                 want,
@@ -155,7 +155,7 @@ impl FileEffects {
                 let from = Submitter {
                     lane: Lane::Bulk,
                     space,
-                    party,
+                    principal,
                     peer,
                 };
                 let reader = Arc::new(Mutex::new(FileReader::new(shared, from, want)));
@@ -186,14 +186,17 @@ impl FileEffects {
 }
 
 /// The next versions whose files are withheld.
-async fn withheld(
+async fn read_withheld(
     shared: &Shared,
     space: &ContentId,
     after: Option<ContentId>,
-    most: usize,
+    max: usize,
     max_bytes: usize,
 ) -> Result<Vec<StoredVersion>, StoreError> {
-    let ids = shared.store.withheld(space, after.as_ref(), most).await?;
+    let ids = shared
+        .store
+        .withheld_versions(space, after.as_ref(), max)
+        .await?;
     if ids.is_empty() {
         return Ok(Vec::new());
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::Judge;
-use engine::rows::{Terms, WaitingRow};
+use engine::rows::{IngestPolicy, WaitingRow};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use instrumentation::{GaugeGuard, record_result, span};
@@ -35,14 +35,14 @@ pub(crate) async fn open_and_run(
     to_front: LinkSender<ToFront>,
 ) -> mpsc::Receiver<Input> {
     // Boxed separately, so that a running space does not retain the opening future's memory.
-    match Box::pin(begin(shared, space, inputs, to_front)).await {
+    match Box::pin(open_on_demand(shared, space, inputs, to_front)).await {
         Ok(running) => running.await,
         Err(inputs) => inputs,
     }
 }
 
 /// Returns the future that runs the opened space, or the receiver if no peer needs the space.
-async fn begin(
+async fn open_on_demand(
     shared: Arc<Shared>,
     space: ContentId,
     mut inputs: mpsc::Receiver<Input>,
@@ -202,7 +202,7 @@ impl Waiters {
         }
     }
 
-    /// Waits for memory while the lobby is not empty, for at most `limit`.
+    /// Waits for memory while there are waiters, for at most `limit`.
     async fn wait_for(
         &mut self,
         share: &mut MemoryShare,
@@ -227,7 +227,7 @@ impl Waiters {
 }
 
 /// The initial state of a space's task.
-pub(crate) struct Opened {
+pub(crate) struct LoadedSpace {
     /// Count and sum of every collection with at least one version.
     pub(crate) sums: Vec<(String, Sums)>,
     /// Write permissions according to the stored access versions.
@@ -238,24 +238,27 @@ pub(crate) struct Opened {
     pub(crate) read_key: Option<Did>,
     pub(crate) needs_restore: bool,
     /// Whether files remain to be fetched.
-    pub(crate) wants_files: bool,
-    /// The ingest policy.
-    pub(crate) terms: Terms,
+    pub(crate) has_pending_files: bool,
+    pub(crate) policy: IngestPolicy,
 }
 
 /// Loads a space. `lease` predates the first read, so the result is current for as long as it lasts.
-async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Opened, Rejection> {
+async fn open(
+    shared: &Arc<Shared>,
+    space: ContentId,
+    lease: Lease,
+) -> Result<LoadedSpace, Rejection> {
     let settled = shared.committer.settle(lease.shard).await;
     settled.map_err(|_| Close::CouldNotOpen)?;
-    let policy = shared.store.door(&space).await?;
-    let policy = policy.ok_or(Close::NotAReader)?;
-    let opened = shared.store.open(&space).await?;
+    let read_policy = shared.store.read_policy(&space).await?;
+    let read_policy = read_policy.ok_or(Close::NotAReader)?;
+    let opened = shared.store.open_space(&space).await?;
     let opened = opened.ok_or(Close::NotAReader)?;
-    if opened.terms.is_carry_space {
+    if opened.policy.is_carry_space {
         // A peer that finds itself level concludes that its passes are in effect.
         apply_passes(shared, lease, space).await?;
     }
-    let constitution = read_constitution(space, &opened.constitution).ok_or_else(|| {
+    let constitution = parse_constitution(space, &opened.constitution).ok_or_else(|| {
         tracing::error!("a space's stored constitution is invalid");
         Close::CouldNotOpen
     })?;
@@ -270,20 +273,20 @@ async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Op
         tracing::error!(%error, "a space could not be opened");
         Close::CouldNotOpen
     })?;
-    Ok(Opened {
+    Ok(LoadedSpace {
         sums: opened.sums,
         waiting: opened.waiting,
         judge,
-        read_key: policy.read_key,
-        needs_restore: opened.is_lost,
-        wants_files: opened.wants_files,
-        terms: opened.terms,
+        read_key: read_policy.read_key,
+        needs_restore: opened.needs_restore,
+        has_pending_files: opened.has_pending_files,
+        policy: opened.policy,
     })
 }
 
 /// Parses a stored constitution, which omits its id because that equals the space's.
-pub(crate) fn read_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
-    let Ok(Value::Object(mut object)) = json::read(canonical, json::MESSAGE_DEPTH) else {
+pub(crate) fn parse_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
+    let Ok(Value::Object(mut object)) = json::from_slice(canonical, json::MAX_MESSAGE_DEPTH) else {
         return None;
     };
     object.insert("id", space.to_string());

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::rows::{StoredVersion, Terms};
-use engine::{Count, Engine, Event, Memory, Millis, PeerId, PeerMessage};
+use engine::rows::{IngestPolicy, StoredVersion};
+use engine::{Engine, Event, MemoryEstimate, Metric, Millis, PeerId, PeerMessage};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::LinkSender;
@@ -16,7 +16,7 @@ use link::{ConnectionId, ToFront, consume_budget_for};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
-use store::{HeldAs, Lease};
+use store::{HostingState, Lease};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant};
 
@@ -38,8 +38,8 @@ mod trace;
 
 use bucket_reader::{BucketEvent, BucketReader};
 use file_effects::FileEffects;
-use loader::Opened;
-pub(crate) use loader::{open_and_run, read_constitution};
+use loader::LoadedSpace;
+pub(crate) use loader::{open_and_run, parse_constitution};
 use sockets::{Admission, Sockets};
 use stall::StallGauge;
 use trace::WriteTrace;
@@ -101,14 +101,14 @@ pub(crate) enum DisconnectCause {
     /// The current read key.
     ReadKey(Option<Did>),
     /// The current state; `None` if the space is no longer hosted.
-    HostingState(Option<HeldAs>),
+    HostingState(Option<HostingState>),
 }
 
 /// The cost of an event for cooperative yielding, in bytes.
-fn weight_of(event: &Event) -> usize {
+fn event_weight(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),
-        Event::Versions {
+        Event::VersionsRead {
             versions: Ok(versions),
             ..
         } => {
@@ -132,7 +132,7 @@ pub(crate) struct SpaceTask {
     space: ContentId,
     /// The key that a joining peer of a private space must have proved.
     read_key: Option<Did>,
-    terms: Terms,
+    policy: IngestPolicy,
     lease: Lease,
     guard: ShardGuard,
     engine: Engine,
@@ -164,19 +164,19 @@ impl SpaceTask {
         shared: Arc<Shared>,
         space: ContentId,
         guard: ShardGuard,
-        opened: Opened,
+        opened: LoadedSpace,
         memory: MemoryShare,
         inputs: mpsc::Receiver<Input>,
         to_front: LinkSender<ToFront>,
     ) -> Box<SpaceTask> {
-        let Opened {
+        let LoadedSpace {
             sums,
             waiting,
             judge,
             read_key,
             needs_restore,
-            wants_files,
-            terms,
+            has_pending_files,
+            policy,
         } = opened;
         let config = Arc::clone(&shared.config.engine);
         let sockets = Sockets::new(
@@ -186,14 +186,14 @@ impl SpaceTask {
         let bucket_reader = BucketReader::new(needs_restore, shared.config.pull_interval);
         shared
             .open_spaces
-            .set_state(space, HeldAs { read_key, terms });
-        let mut engine = Engine::new(shared.node, sums, judge, read_key, terms, config);
-        engine.restore_waiting(waiting);
-        if wants_files {
-            engine.fetch_wanted_files();
+            .set_state(space, HostingState { read_key, policy });
+        let mut engine = Engine::new(shared.node, sums, judge, read_key, policy, config);
+        engine.load_waiting(waiting);
+        if has_pending_files {
+            engine.fetch_pending_files();
         }
         if needs_restore {
-            engine.begin_reading_back();
+            engine.begin_restore();
         }
         Box::new(SpaceTask {
             lease: guard.lease(),
@@ -207,7 +207,7 @@ impl SpaceTask {
             shared,
             space,
             read_key,
-            terms,
+            policy,
             engine,
             inputs,
             to_front,
@@ -236,7 +236,7 @@ impl SpaceTask {
         let has_peers = joining.iter().any(has_peers) || !self.inputs.is_empty();
         if is_restored && !has_peers {
             for request in joining {
-                self.event_of(request).await;
+                self.handle_input(request).await;
             }
             return self.inputs;
         }
@@ -248,7 +248,7 @@ impl SpaceTask {
             // Alternate between due timers and other events, so that neither starves.
             let is_due = wake.is_some_and(|at| at <= Instant::now());
             let event = if let Some(first) = joining.pop_front() {
-                self.event_of(first).await
+                self.handle_input(first).await
             } else if is_due && !just_ticked {
                 just_ticked = true;
                 Some(Event::Tick)
@@ -273,13 +273,13 @@ impl SpaceTask {
                         }
                         Pressure::Shrink => {
                             self.memory.count_reclaim("shrink");
-                            Some(Event::GiveBack)
+                            Some(Event::ReleaseMemory)
                         }
-                        Pressure::Exhausted(is_exhausted) => Some(Event::Short(is_exhausted)),
+                        Pressure::Exhausted(is_exhausted) => Some(Event::MemoryPressure(is_exhausted)),
                     },
                     Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => Some(event),
                     event = self.bucket_reader.next(&self.shared, self.space, self.lease) => match event {
-                        BucketEvent::Versions(versions) => Some(Event::ReadBack { versions, bytes: 0 }),
+                        BucketEvent::Versions(versions) => Some(Event::Restore { versions, bytes: 0 }),
                         BucketEvent::AccessRestored => None,
                         BucketEvent::Restored => {
                             let event = self.finish_restore();
@@ -308,7 +308,7 @@ impl SpaceTask {
                             let _ = done.send(());
                             return self.inputs;
                         }
-                        Some(input) => self.event_of(input).await,
+                        Some(input) => self.handle_input(input).await,
                         None => {
                             self.finish_work(|task| !task.engine.is_idle()).await;
                             return self.inputs;
@@ -325,7 +325,7 @@ impl SpaceTask {
             let Some(event) = event else {
                 continue;
             };
-            consume_budget_for(weight_of(&event)).await;
+            consume_budget_for(event_weight(&event)).await;
             if self.handle(event).await == Next::End {
                 return self.inputs;
             }
@@ -340,17 +340,17 @@ impl SpaceTask {
             DisconnectCause::ReadKey(read_key) => {
                 (read_key != self.read_key).then_some(Close::NotAReader)
             }
-            DisconnectCause::HostingState(Some(now)) => {
-                let is_current = self.hosting_state().is_like(&now);
+            DisconnectCause::HostingState(Some(state)) => {
+                let is_current = self.hosting_state().is_equivalent(&state);
                 (!is_current).then_some(Close::TryAgainLater)
             }
         }
     }
 
-    fn hosting_state(&self) -> HeldAs {
-        HeldAs {
+    fn hosting_state(&self) -> HostingState {
+        HostingState {
             read_key: self.read_key,
-            terms: self.terms,
+            policy: self.policy,
         }
     }
 
@@ -378,13 +378,13 @@ impl SpaceTask {
         let engine = self
             .engine
             .next_wake()
-            .map(|millis| self.shared.instant_of(millis));
+            .map(|millis| self.shared.to_instant(millis));
         let idle = self
             .idle_since
             .map(|since| since + self.shared.config.idle_timeout);
         let report = self
             .is_report_stale
-            .then(|| self.shared.instant_of(self.reported_at + REPORT_INTERVAL));
+            .then(|| self.shared.to_instant(self.reported_at + REPORT_INTERVAL));
         [engine, idle, report].into_iter().flatten().min()
     }
 
@@ -397,7 +397,7 @@ impl SpaceTask {
     }
 
     /// Handles an input and returns its engine event, if any.
-    async fn event_of(&mut self, input: Input) -> Option<Event> {
+    async fn handle_input(&mut self, input: Input) -> Option<Event> {
         if matches!(input, Input::Join(_) | Input::Message { .. }) {
             self.last_active = self.shared.now();
         }
@@ -414,23 +414,23 @@ impl SpaceTask {
             } => {
                 self.trace.received(span);
                 Some(Event::Message {
-                    peer: peer_of(connection),
+                    peer: to_peer_id(connection),
                     message,
                     bytes,
                 })
             }
             Input::Barrier(connection, barrier) => {
-                self.barriers.push((peer_of(connection), barrier));
+                self.barriers.push((to_peer_id(connection), barrier));
                 None
             }
-            Input::Credit { connection, bytes } => Some(Event::Room {
-                peer: peer_of(connection),
+            Input::Credit { connection, bytes } => Some(Event::Credit {
+                peer: to_peer_id(connection),
                 bytes,
             }),
             Input::Leave { connection } => {
                 self.sockets.remove(connection);
                 Some(Event::PeerLeft {
-                    peer: peer_of(connection),
+                    peer: to_peer_id(connection),
                 })
             }
             Input::Restore { done } => {
@@ -469,7 +469,7 @@ impl SpaceTask {
             return None;
         }
         let engine = &self.engine;
-        let is_member = |connection| engine.is_named(peer_of(connection));
+        let is_member = |connection| engine.is_named(to_peer_id(connection));
         let now = Instant::now();
         let admission = self.sockets.admit(did, connection, now, is_member);
         let exceeded = match admission {
@@ -478,7 +478,7 @@ impl SpaceTask {
             Admission::Evicts(_) | Admission::Full => Some("peers"),
         };
         if let Some(limit) = exceeded {
-            self.metrics().count(Count::Limited(limit));
+            self.metrics().count(Metric::Limited(limit));
         }
         let evicted = match admission {
             Admission::Full | Admission::RateLimited => {
@@ -493,13 +493,13 @@ impl SpaceTask {
             let code = close.code();
             send(&self.to_front, ToFront::Close { connection, code }).await;
             self.handle(Event::PeerLeft {
-                peer: peer_of(connection),
+                peer: to_peer_id(connection),
             })
             .await;
         }
         send(&self.to_front, ToFront::Admitted { connection }).await;
         Some(Event::PeerJoined {
-            peer: peer_of(connection),
+            peer: to_peer_id(connection),
             did,
             address,
         })
@@ -544,10 +544,10 @@ impl SpaceTask {
     fn report_memory(&mut self) {
         self.reported_at = self.shared.now();
         self.is_report_stale = false;
-        let Memory { bytes, spare } = self.engine.memory();
+        let MemoryEstimate { bytes, reclaimable } = self.engine.memory();
         self.memory.report(Usage {
-            bytes: bytes + TASK_BYTES + self.engine.peers() * CONNECTION_BYTES,
-            reclaimable: spare,
+            bytes: bytes + TASK_BYTES + self.engine.peer_count() * CONNECTION_BYTES,
+            reclaimable,
             is_idle: self.is_idle(),
             last_active: self.last_active,
         });
@@ -570,11 +570,11 @@ enum Next {
     End,
 }
 
-fn peer_of(connection: ConnectionId) -> PeerId {
+fn to_peer_id(connection: ConnectionId) -> PeerId {
     PeerId(connection.0)
 }
 
-fn connection_of(peer: PeerId) -> ConnectionId {
+fn to_connection_id(peer: PeerId) -> ConnectionId {
     ConnectionId(peer.0)
 }
 

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use bucket::{BucketError, FlushError, ListedSegment, forget_missing_segments, own_writers};
-use minca_record::segment::read_segment;
+use minca_record::segment::segment_versions;
 use store::SegmentKey;
 
 use super::bucket_reader::Feed;
@@ -43,11 +43,11 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     if !missing.is_empty() {
         forget_missing_segments(&*shared.store, &shared.bucket, &feed.lease, space, missing)
             .await?;
-        shared.queues.flush.committed(*space, 0);
+        shared.queues.flush.record_commit(*space, 0);
     }
     // If a writer reused a counter, the first segment read under it wins.
     known.retain(|segment| present.contains(segment));
-    let mut known: HashSet<_> = known.iter().map(|it| (it.writer, it.counter)).collect();
+    let mut known: HashSet<_> = known.iter().map(|key| (key.writer, key.counter)).collect();
     sort_by_write_time(&mut listed);
     for segment in &listed {
         if known.contains(&(segment.writer, segment.name.counter)) {
@@ -75,11 +75,11 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static s
     let bytes = match read.await {
         Ok(bytes) => bytes,
         // Partly written or synced, or since compacted by its writer.
-        Err(BucketError::BadSegment | BucketError::NotFound) => return Ok("damaged"),
+        Err(BucketError::CorruptSegment | BucketError::NotFound) => return Ok("damaged"),
         Err(error) => return Err(error.into()),
     };
-    let _pulled = shared.queues.flush.pulling(*space);
-    let ingested = match feed.ingest(read_segment(&bytes)).await? {
+    let _guard = shared.queues.flush.begin_pull(*space);
+    let ingested = match feed.ingest(segment_versions(&bytes)).await? {
         Some(ingested) if ingested.missing.is_empty() => ingested,
         _ => return Ok("deferred"),
     };

@@ -13,11 +13,12 @@ use std::pin::pin;
 use bucket::{
     BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
 };
+use clock::unix_seconds;
 use engine::Event;
 use futures::StreamExt;
 use link::ToFront;
 use minca_record::json::{Text, Value};
-use minca_record::required::is_access_collection;
+use minca_record::requirement::is_access_collection;
 use minca_sync::close::Close;
 use store::{SegmentKey, Shard, Store, StoreError};
 use tokio::time::{Duration, Instant};
@@ -25,8 +26,7 @@ use tokio::time::{Duration, Instant};
 use super::bucket_reader::{BucketEvent, Feed, IngestOutcome};
 use super::{Input, Next, SpaceTask, send, sleep_until};
 use crate::connection::AuthenticatedPeer;
-use crate::scheduling::{Submitter, cost_of_bytes};
-use crate::system::unix_seconds;
+use crate::scheduling::{Submitter, estimate_micros};
 
 /// If restoring the access history takes longer, joining peers are told to redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,7 +117,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
     // Flush any stored versions that no recorded segment covers.
-    shared.queues.flush.committed(*space, 0);
+    shared.queues.flush.record_commit(*space, 0);
     if let Ok(true) = are_all_restored(store, feed.lease.shard).await {
         tracing::info!("all spaces are restored");
     }
@@ -150,7 +150,7 @@ impl<'a> Segments<'a> {
     async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
         let mut pending = feed.shared.bucket.list_segments(&feed.space).await?;
         let known = feed.shared.store.segment_keys(&feed.space).await?;
-        let positions = known.iter().map(|it| (it.writer, it.counter)).collect();
+        let positions = known.iter().map(|key| (key.writer, key.counter)).collect();
         let mut unlisted: HashSet<SegmentKey> = known.into_iter().collect();
         pending.retain(|segment| !unlisted.remove(&SegmentKey::from(segment)));
         Ok(Segments {
@@ -189,17 +189,18 @@ impl<'a> Segments<'a> {
         };
         // Each segment with the number of its versions stored after the previous round.
         let pending = std::mem::take(&mut self.pending).into_iter();
-        let mut incomplete: Vec<(ListedSegment, usize)> = pending.map(|it| (it, 0)).collect();
+        let mut incomplete: Vec<(ListedSegment, usize)> =
+            pending.map(|segment| (segment, 0)).collect();
         let mut faults = Faults::default();
         loop {
             let mut made_progress = false;
-            let reading = futures::stream::iter(std::mem::take(&mut incomplete));
-            let reading = reading.map(async |(segment, before)| {
+            let fetches = futures::stream::iter(std::mem::take(&mut incomplete));
+            let fetches = fetches.map(async |(segment, before)| {
                 let read = fetch_segment(feed, &segment, scope).await;
                 (segment, before, read)
             });
-            let mut reading = pin!(reading.buffered(concurrency));
-            while let Some((segment, before, read)) = reading.next().await {
+            let mut fetches = pin!(fetches.buffered(concurrency));
+            while let Some((segment, before, read)) = fetches.next().await {
                 let SegmentContents {
                     versions,
                     is_complete,
@@ -210,7 +211,7 @@ impl<'a> Segments<'a> {
                         self.pending.push(segment);
                         continue;
                     }
-                    Err(BucketError::BadSegment) => {
+                    Err(BucketError::CorruptSegment) => {
                         faults.damaged += 1;
                         self.pending.push(segment);
                         continue;
@@ -233,7 +234,7 @@ impl<'a> Segments<'a> {
             }
             if incomplete.is_empty() || !made_progress {
                 self.pending
-                    .extend(incomplete.into_iter().map(|(it, _)| it));
+                    .extend(incomplete.into_iter().map(|(segment, _)| segment));
                 return Ok(faults);
             }
         }
@@ -253,7 +254,7 @@ impl<'a> Segments<'a> {
         let Feed { space, lease, .. } = self.feed;
         let store = &self.feed.shared.store;
         if !ingested.dropped.is_empty() {
-            let recorded = store.note_dropped_bodies(lease, space, &ingested.dropped);
+            let recorded = store.record_dropped_bodies(lease, space, &ingested.dropped);
             recorded.await?;
         }
         self.feed.record_segment(segment, ingested).await?;
@@ -277,9 +278,9 @@ async fn fetch_segment(
         .bucket
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = read.await?;
-    let cost = cost_of_bytes(bytes.len());
+    let cost = estimate_micros(bytes.len());
     let parse = move || {
-        let mut versions = parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
+        let mut versions = parse_segment(&bytes).ok_or(BucketError::CorruptSegment)?;
         let count = versions.len();
         if scope == RestoreScope::Access {
             versions.retain(is_access_version);
@@ -291,18 +292,23 @@ async fn fetch_segment(
         })
     };
     let parsed = shared.pool.run(Submitter::host(*space), cost, parse);
-    parsed.await.ok_or(BucketError::BadSegment)?
+    parsed.await.ok_or(BucketError::CorruptSegment)?
 }
 
 impl SpaceTask {
     /// Waits until peers can be admitted. On failure, rejects the waiting peers and returns false;
     /// the next join retries.
     pub(super) async fn restore_access(&mut self, joining: &mut VecDeque<Input>) -> bool {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut can_admit = false;
-        while self.bucket_reader.needs_restore() && (!can_admit || began.elapsed() < POLL_INTERVAL)
+        while self.bucket_reader.needs_restore()
+            && (!can_admit || started_at.elapsed() < POLL_INTERVAL)
         {
-            let poll_at = if can_admit { began } else { Instant::now() } + POLL_INTERVAL;
+            let poll_at = if can_admit {
+                started_at
+            } else {
+                Instant::now()
+            } + POLL_INTERVAL;
             let wake = self.wake_at().map_or(poll_at, |at| at.min(poll_at));
             let event = tokio::select! {
                 biased;
@@ -312,7 +318,7 @@ impl SpaceTask {
                 }
                 Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => event,
                 event = self.bucket_reader.next(&self.shared, self.space, self.lease) => match event {
-                    BucketEvent::Versions(versions) => Event::ReadBack { versions, bytes: 0 },
+                    BucketEvent::Versions(versions) => Event::Restore { versions, bytes: 0 },
                     BucketEvent::AccessRestored => {
                         can_admit = true;
                         continue;
@@ -334,7 +340,7 @@ impl SpaceTask {
                 can_admit = false;
                 break;
             }
-            if began.elapsed() > ADMISSION_TIMEOUT
+            if started_at.elapsed() > ADMISSION_TIMEOUT
                 && self.reject_waiters(joining).await == Next::End
             {
                 return false;
@@ -351,7 +357,7 @@ impl SpaceTask {
         for done in self.restore_waiters.drain(..) {
             let _ = done.send(());
         }
-        Event::IsWhole
+        Event::RestoreComplete
     }
 
     /// Tells joining peers to redial. Returns [`Next::End`] if the space's row has changed.
@@ -390,11 +396,13 @@ impl SpaceTask {
 
 /// Approximates write order, so that dependencies usually come first.
 pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
-    segments.sort_by_key(|segment| (segment.written, segment.writer, segment.name.counter));
+    segments.sort_by_key(|segment| (segment.modified_at, segment.writer, segment.name.counter));
 }
 
 fn is_access_version(version: &Value) -> bool {
-    let collection = version.as_object().and_then(|it| it.get("collection"));
+    let collection = version
+        .as_object()
+        .and_then(|object| object.get("collection"));
     let collection: Option<&Text> = collection.and_then(Value::as_text);
     collection.is_some_and(is_access_collection)
 }

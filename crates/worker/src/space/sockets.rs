@@ -143,20 +143,20 @@ mod tests {
     }
 
     #[test]
-    fn a_did_may_replace_itself_ten_times_a_minute_and_then_keeps_the_older() {
+    fn replacements_are_limited_to_ten_per_minute() {
         let (mut sockets, start) = (Sockets::new(9, 10), Instant::now());
         for number in 0..=10 {
             let now = start + Duration::from_secs(number);
             let admission = sockets.admit(did(1), ConnectionId(number), now, no_members);
             assert_ne!(admission, Admission::RateLimited);
         }
-        let again = |sockets: &mut Sockets, second| {
+        let reconnect = |sockets: &mut Sockets, second| {
             let now = start + Duration::from_secs(second);
             sockets.admit(did(1), ConnectionId(second), now, no_members)
         };
-        assert_eq!(again(&mut sockets, 60), Admission::RateLimited);
+        assert_eq!(reconnect(&mut sockets, 60), Admission::RateLimited);
         assert_eq!(
-            again(&mut sockets, 61),
+            reconnect(&mut sockets, 61),
             Admission::Replaces(ConnectionId(10))
         );
     }

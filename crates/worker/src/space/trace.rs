@@ -29,7 +29,7 @@ impl WriteTrace {
     pub(super) fn before(&mut self, event: &Event) -> Option<Span> {
         match event {
             Event::Verified { job, .. } => {
-                let index = self.verifying.iter().position(|(it, _)| it == job)?;
+                let index = self.verifying.iter().position(|(id, _)| id == job)?;
                 let (_, message) = self.verifying.swap_remove(index);
                 if self.verified.len() < MAX_VERIFIED {
                     self.verified.push(message);

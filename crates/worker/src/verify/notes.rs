@@ -1,10 +1,8 @@
 //! Verifies the note in a peer's `who` message (04 §6.4).
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_sync::who::shown_note;
+use minca_sync::who::verify_who_note;
 use tokio::sync::Semaphore;
 
 /// Each connection waits for its own check, which bounds the queue.
@@ -24,8 +22,8 @@ impl NoteVerifier {
     pub(crate) async fn verified_account(&self, session: Did, payload: Value) -> Option<Did> {
         let _permit = self.0.acquire().await.ok()?;
         let check = move || {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
-            shown_note(&payload, &session, now).map(|note| note.root())
+            let now = clock::unix_seconds();
+            verify_who_note(&payload, &session, now).map(|note| note.root())
         };
         tokio::task::spawn_blocking(check).await.ok()?
     }

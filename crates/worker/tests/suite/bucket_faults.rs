@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, files, objects, open};
-use bucket::{Bucket, Carried};
-use engine::rows::{Found, Wanted};
+use bucket::{Bucket, SpaceMetadata};
+use engine::rows::{RowQuery, RowSet};
 use futures::TryStreamExt;
 use link::ToFront;
 use minca_record::constitution::Constitution;
@@ -14,9 +14,9 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store::{Holder, LostSpace, NewSpace, Shard, Store, TakeLease};
-use testkit::bad_vendor::{BadVendor, Told};
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use store::{AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, Store};
+use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -37,7 +37,7 @@ fn config() -> WorkerConfig {
 #[tokio::test]
 async fn a_restore_recovers_all_commits_and_no_deleted_space() {
     for seed in SEEDS {
-        let _told = Told(seed);
+        let _seed_guard = SeedGuard(seed);
         run(seed).await;
     }
 }
@@ -46,17 +46,17 @@ async fn run(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let (kept, deleted) = (space(&[&key(1)], &[]), space(&[&key(3)], &[]));
     let folder = tempfile::tempdir().unwrap();
-    let provider = BadVendor::new(objects(&folder).await, seed);
+    let provider = FlakyBucket::new(objects(&folder).await, seed);
     provider.fail_one_in(60);
     let start = |folder, database| {
         let objects = Arc::new(provider.clone());
-        TestWorker::start_through(folder, config(), database, objects)
+        TestWorker::start_with_bucket(folder, config(), database, objects)
     };
 
     let mut host = start(folder, "old").await;
-    host.carry(&kept).await;
-    host.carry(&deleted).await;
-    let mut other = Pen::new(key(3), &deleted);
+    host.host_space(&kept).await;
+    host.host_space(&deleted).await;
+    let mut other = VersionSigner::new(key(3), &deleted);
     host.front.join(2, deleted.id(), key(3).did()).await;
     for number in 0..5 {
         let version = other.write(&Draft::first(&number.to_string(), "to be deleted"));
@@ -66,22 +66,22 @@ async fn run(seed: u64) {
     host.control.flush().await.ok();
     assert!(host.control.delete(deleted.id()).await.unwrap());
 
-    let mut pen = Pen::new(key(1), &kept);
+    let mut pen = VersionSigner::new(key(1), &kept);
     let mut versions = Vec::new();
-    for some in 0..4 {
+    for round in 0..4 {
         host.front.join(1, kept.id(), key(1).did()).await;
-        write_some(&mut host, &mut pen, &mut versions, &mut rng).await;
-        if some < 3 {
+        write_random(&mut host, &mut pen, &mut versions, &mut rng).await;
+        if round < 3 {
             let (_, store, folder) = host.stop().await;
             store.close().await;
             host = start(folder, "old").await;
         }
     }
 
-    provider.behave();
+    provider.disable_faults();
     while host.control.flush().await.is_err() {}
-    let left = || host.store.spaces_to_delete(Shard(0), 1);
-    eventually!(left().await.unwrap().is_empty());
+    let pending = || host.store.spaces_to_delete(Shard(0), 1);
+    eventually!(pending().await.unwrap().is_empty());
     let before = stored(&host, &kept, &versions).await;
     assert_eq!(before.versions.len(), versions.len());
     let (is_flushed, store, folder) = host.stop().await;
@@ -89,7 +89,7 @@ async fn run(seed: u64) {
     store.close().await;
 
     restore(&folder, &kept, &deleted, false).await;
-    provider.misbehave();
+    provider.enable_faults();
     let mut host = start(folder, "new").await;
     for connection in 1.. {
         host.front.admit(connection, kept.id(), key(1).did()).await;
@@ -101,7 +101,7 @@ async fn run(seed: u64) {
     store.close().await;
 
     // Segments that were corrupted on every read are still intact in the bucket.
-    provider.behave();
+    provider.disable_faults();
     restore(&folder, &kept, &deleted, true).await;
     let mut host = start(folder, "new").await;
     host.front.join(1, kept.id(), key(1).did()).await;
@@ -109,34 +109,39 @@ async fn run(seed: u64) {
         stored(&host, &kept, &versions).await.versions,
         before.versions
     );
-    let tally = host.store.tally(&kept.id()).await.unwrap().unwrap();
+    let tally = host
+        .store
+        .space_counters(&kept.id())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(tally.versions, versions.len() as u64);
 }
 
 /// Creates, edits and deletes records at random.
-async fn write_some(
+async fn write_random(
     host: &mut TestWorker,
-    pen: &mut Pen,
+    pen: &mut VersionSigner,
     versions: &mut Vec<Object>,
     rng: &mut StdRng,
 ) {
     let mut heads: Vec<Object> = Vec::new();
     for _ in 0..WRITES / 4 {
         let name = versions.len().to_string();
-        let words = "some words ".repeat(rng.random_range(1..40));
-        let at = rng.random_range(0..=heads.len() * 2);
-        let version = match heads.get(at) {
+        let text = "some words ".repeat(rng.random_range(1..40));
+        let index = rng.random_range(0..=heads.len() * 2);
+        let version = match heads.get(index) {
             Some(head) => {
-                let body = rng.random_ratio(4, 5).then_some(words.as_str());
+                let body = rng.random_ratio(4, 5).then_some(text.as_str());
                 let next = pen.write(&Draft::after(head, body));
                 match body {
-                    Some(_) => heads[at] = next.clone(),
-                    None => drop(heads.swap_remove(at)),
+                    Some(_) => heads[index] = next.clone(),
+                    None => drop(heads.swap_remove(index)),
                 }
                 next
             }
             None => {
-                let first = pen.write(&Draft::first(&name, &words));
+                let first = pen.write(&Draft::first(&name, &text));
                 heads.push(first.clone());
                 first
             }
@@ -150,12 +155,12 @@ async fn write_some(
     }
 }
 
-async fn stored(host: &TestWorker, space: &Constitution, versions: &[Object]) -> Found {
-    let wanted = Wanted {
-        versions: versions.iter().map(id_of).collect(),
-        ..Wanted::default()
+async fn stored(host: &TestWorker, space: &Constitution, versions: &[Object]) -> RowSet {
+    let query = RowQuery {
+        versions: versions.iter().map(version_id).collect(),
+        ..RowQuery::default()
     };
-    host.store.read(&space.id(), &wanted).await.unwrap()
+    host.store.read(&space.id(), &query).await.unwrap()
 }
 
 /// Registers the bucket's spaces in a new database, as `holdfast restore` does.
@@ -163,33 +168,33 @@ async fn restore(
     folder: &tempfile::TempDir,
     kept: &Constitution,
     deleted: &Constitution,
-    also_held: bool,
+    include_hosted: bool,
 ) {
-    let of_deleted = files(folder.path().join("bucket"))
+    let leftover = files(folder.path().join("bucket"))
         .into_iter()
         .find(|path| path.to_str().unwrap().contains(&deleted.id().to_string()));
-    assert_eq!(of_deleted, None);
+    assert_eq!(leftover, None);
     let bucket = Bucket::new(objects(folder).await, "").unwrap();
-    let listed: Vec<Carried> = bucket.list_carried().try_collect().await.unwrap();
-    let spaces: Vec<ContentId> = listed.iter().map(|it| it.space).collect();
+    let listed: Vec<SpaceMetadata> = bucket.list_metadata().try_collect().await.unwrap();
+    let spaces: Vec<ContentId> = listed.iter().map(|metadata| metadata.space).collect();
     assert_eq!(spaces, [kept.id()]);
-    let lost = listed.into_iter().map(|it| LostSpace {
+    let lost = listed.into_iter().map(|metadata| BackedUpSpace {
         space: NewSpace {
-            space: it.space,
-            constitution: it.constitution,
-            read_key: it.read_key,
+            space: metadata.space,
+            constitution: metadata.constitution,
+            read_key: metadata.read_key,
         },
-        revision: it.revision,
-        written: 1,
-        by_operator: it.by_operator,
+        revision: metadata.revision,
+        last_written_at: 1,
+        by_operator: metadata.by_operator,
     });
     let store = open(folder, "new").await;
-    let taken = store.take_lease(Shard(0), Holder([9; 16]), Duration::from_secs(60));
-    let TakeLease::Taken(lease) = taken.await.unwrap() else {
+    let outcome = store.acquire_lease(Shard(0), Holder([9; 16]), Duration::from_secs(60));
+    let AcquireOutcome::Acquired(lease) = outcome.await.unwrap() else {
         panic!("the lease is already held");
     };
-    let lost: Vec<LostSpace> = lost.collect();
-    let count = store.carry_lost(&lease, &lost, also_held).await;
+    let lost: Vec<BackedUpSpace> = lost.collect();
+    let count = store.schedule_restores(&lease, &lost, include_hosted).await;
     assert_eq!(count.unwrap(), 1);
     store.release_lease(&lease).await.unwrap();
     store.close().await;

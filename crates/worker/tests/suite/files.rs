@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::support::file_source::{FileSource, named, naming, stored};
+use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
 use crate::support::{TestWorker, files, objects};
 use minca_record::constitution::Constitution;
-use minca_record::files::{CHUNK, FileId, NamedFile};
+use minca_record::files::{CHUNK_SIZE, FileId, FileRef};
 use minca_record::hash::sha256;
 use minca_record::json::Object;
-use minca_sync::message::{Asked, Message, Part, RequestId, write_want_file};
+use minca_sync::message::{Message, Part, PartSelection, RequestId, write_want_file};
 use serde_json::Value;
 use store::Store;
-use testkit::bad_vendor::{BadVendor, Told};
 use testkit::eventually;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use tokio::runtime::Runtime;
 use worker::WorkerConfig;
 
 /// Bytes of a part.
-const PART: usize = 20 * CHUNK as usize;
+const PART: usize = 20 * CHUNK_SIZE as usize;
 
 fn config() -> WorkerConfig {
     WorkerConfig {
@@ -33,50 +33,50 @@ fn config() -> WorkerConfig {
 /// A worker with a fault-injecting bucket, and a device that supplies files.
 struct Fixture {
     host: TestWorker,
-    provider: BadVendor<dyn bucket::Objects>,
+    provider: FlakyBucket<dyn bucket::ObjectBackend>,
     space: Constitution,
-    pen: Pen,
+    pen: VersionSigner,
     source: FileSource,
 }
 
 impl Fixture {
     async fn start(config: WorkerConfig, files: &[Vec<u8>]) -> Fixture {
-        Fixture::start_again(tempfile::tempdir().unwrap(), config, files).await
+        Fixture::restart(tempfile::tempdir().unwrap(), config, files).await
     }
 
     /// Restarts on an earlier worker's `folder`.
-    async fn start_again(
+    async fn restart(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         files: &[Vec<u8>],
     ) -> Fixture {
-        let provider = BadVendor::without_faults(objects(&folder).await);
-        Fixture::start_through(folder, config, provider, files).await
+        let provider = FlakyBucket::without_faults(objects(&folder).await);
+        Fixture::start_with_bucket(folder, config, provider, files).await
     }
 
-    async fn start_through(
+    async fn start_with_bucket(
         folder: tempfile::TempDir,
         config: WorkerConfig,
-        provider: BadVendor<dyn bucket::Objects>,
+        provider: FlakyBucket<dyn bucket::ObjectBackend>,
         files: &[Vec<u8>],
     ) -> Fixture {
         let objects = Arc::new(provider.clone());
-        let mut host = TestWorker::start_through(folder, config, "db", objects).await;
+        let mut host = TestWorker::start_with_bucket(folder, config, "db", objects).await;
         let space = space(&[&key(1)], &[]);
-        host.carry(&space).await;
+        host.host_space(&space).await;
         host.front.join(1, space.id(), key(1).did()).await;
         Fixture {
             host,
             provider,
-            pen: Pen::new(key(1), &space),
+            pen: VersionSigner::new(key(1), &space),
             space,
             source: FileSource::new(files),
         }
     }
 
-    /// Pushes a version that names files.
-    async fn name(&mut self, record: &str, files: &[NamedFile]) -> Object {
-        let version = naming(&mut self.pen, &Draft::first(record, "one"), files);
+    /// Pushes a version that references files.
+    async fn reference(&mut self, record: &str, files: &[FileRef]) -> Object {
+        let version = version_with_files(&mut self.pen, &Draft::first(record, "one"), files);
         self.host.front.push(1, &version).await;
         version
     }
@@ -85,7 +85,7 @@ impl Fixture {
     async fn write(&mut self, draft: &Draft<'_>) {
         let version = self.pen.write(draft);
         self.host.front.push(1, &version).await;
-        let id = id_of(&version);
+        let id = version_id(&version);
         let is_done = async |source: &FileSource| source.stored.contains(&id);
         self.source
             .serve_until(&mut self.host.front, 1, is_done)
@@ -93,11 +93,11 @@ impl Fixture {
     }
 
     /// Serves file requests until the host has all of `files`.
-    async fn until_stored(&mut self, files: &[NamedFile]) {
+    async fn wait_until_stored(&mut self, files: &[FileRef]) {
         let (store, space) = (Arc::clone(&self.host.store), self.space.id());
         let is_done = async |_: &FileSource| {
             for file in files {
-                if store.kept_file(&space, &file.id).await.unwrap().is_none() {
+                if store.stored_file(&space, &file.id).await.unwrap().is_none() {
                     return false;
                 }
             }
@@ -111,32 +111,32 @@ impl Fixture {
     /// The number of chunks in the file's recorded parts.
     async fn recorded_chunks(&self, file: &[u8]) -> usize {
         let (store, space) = (&self.host.store, self.space.id());
-        let upload = store.file_upload(&space, &named(file)).await.unwrap();
+        let upload = store.file_upload(&space, &named_file(file)).await.unwrap();
         let parts = upload.map(|upload| upload.parts);
         let parts = parts.unwrap_or_default().into_keys();
-        let chunks_of = |part: u32| {
+        let chunks_in_part = |part: u32| {
             let bytes = (file.len() - part as usize * PART).min(PART);
-            bytes.div_ceil(CHUNK as usize)
+            bytes.div_ceil(CHUNK_SIZE as usize)
         };
-        parts.map(chunks_of).sum()
+        parts.map(chunks_in_part).sum()
     }
 
     /// The bucket's file objects, and the number of objects of unfinished uploads.
     fn in_bucket(&self) -> (Vec<PathBuf>, usize) {
         let bucket = self.host.folder.path().join("bucket");
-        let (of_files, others): (Vec<PathBuf>, Vec<PathBuf>) = files(bucket.clone())
+        let (file_objects, others): (Vec<PathBuf>, Vec<PathBuf>) = files(bucket.clone())
             .into_iter()
             .partition(|path| path.starts_with(bucket.join("files")));
         let is_upload = |path: &&PathBuf| path.to_string_lossy().contains("_uploads");
-        (of_files, others.iter().filter(is_upload).count())
+        (file_objects, others.iter().filter(is_upload).count())
     }
 
     /// Connects another device and requests parts of a file.
-    async fn request(&mut self, connection: u64, file: &FileId, asked: &Asked) {
+    async fn request(&mut self, connection: u64, file: &FileId, parts: &PartSelection) {
         let front = &mut self.host.front;
         let device = key(connection).did();
         front.join(connection, self.space.id(), device).await;
-        let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(7), file, asked);
+        let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(7), file, parts);
         front.send_sync(connection, want).await;
     }
 
@@ -154,9 +154,9 @@ impl Fixture {
 
     /// Whether another device can download the whole file.
     async fn serves(&mut self, connection: u64, file: &[u8]) -> bool {
-        let last = u32::try_from(file.len().div_ceil(CHUNK as usize) - 1).unwrap();
-        let id = named(file).id;
-        self.request(connection, &id, &Asked::Chunks(0..=last))
+        let last = u32::try_from(file.len().div_ceil(CHUNK_SIZE as usize) - 1).unwrap();
+        let id = named_file(file).id;
+        self.request(connection, &id, &PartSelection::Chunks(0..=last))
             .await;
         let mut all = Vec::new();
         loop {
@@ -165,7 +165,7 @@ impl Fixture {
             let Some(Part::Chunk(next)) = missing.first().filter(|_| !received.is_empty()) else {
                 return all == file && missing.is_empty();
             };
-            let rest = Asked::Chunks(*next..=last);
+            let rest = PartSelection::Chunks(*next..=last);
             let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(7), &id, &rest);
             self.host.front.send_sync(connection, want).await;
         }
@@ -181,7 +181,7 @@ struct CrashPoint {
 }
 
 /// Kills a worker at each step of an upload and checks recovery. Returns the number of steps.
-fn killed_at_each_step(file: &[u8], at_store: bool) -> usize {
+fn crash_at_each_step(file: &[u8], at_store: bool) -> usize {
     for steps in 0.. {
         for takes_effect in [false, true] {
             let crash = CrashPoint {
@@ -190,9 +190,9 @@ fn killed_at_each_step(file: &[u8], at_store: bool) -> usize {
                 takes_effect,
             };
             // Shutting down the runtime simulates a crash.
-            let until_killed = Runtime::new().unwrap();
-            let (folder, is_killed) = until_killed.block_on(run_until_crash(file, crash));
-            until_killed.shutdown_timeout(Duration::from_secs(60));
+            let runtime = Runtime::new().unwrap();
+            let (folder, is_killed) = runtime.block_on(run_until_crash(file, crash));
+            runtime.shutdown_timeout(Duration::from_secs(60));
             Runtime::new()
                 .unwrap()
                 .block_on(check_recovery(folder, file, crash));
@@ -211,77 +211,82 @@ async fn run_until_crash(file: &[u8], crash: CrashPoint) -> (tempfile::TempDir, 
     let (store, provider) = (Arc::clone(&fixture.host.store), fixture.provider.clone());
     match crash.at_store {
         true => {
-            let last = &store.around.last_takes_effect;
+            let last = &store.middleware.last_takes_effect;
             last.store(crash.takes_effect, Ordering::SeqCst);
-            store.around.steps_left.store(crash.steps, Ordering::SeqCst);
+            store
+                .middleware
+                .steps_left
+                .store(crash.steps, Ordering::SeqCst);
         }
-        false => provider.fall_silent_after(crash.steps, crash.takes_effect),
+        false => provider.hang_after(crash.steps, crash.takes_effect),
     }
-    let names = [named(file)];
-    fixture.name("a", &names).await;
+    let names = [named_file(file)];
+    fixture.reference("a", &names).await;
     let is_killed = tokio::select! {
-        () = store.around.killed.notified() => true,
-        () = provider.is_silent() => true,
-        () = fixture.until_stored(&names) => false,
+        () = store.middleware.killed.notified() => true,
+        () = provider.until_hung() => true,
+        () = fixture.wait_until_stored(&names) => false,
     };
     (fixture.host.folder, is_killed)
 }
 
 /// Checks that a restarted host finishes the upload and leaves no extra objects.
 async fn check_recovery(folder: tempfile::TempDir, file: &[u8], crash: CrashPoint) {
-    let mut fixture = Fixture::start_again(folder, config(), &[file.to_vec()]).await;
+    let mut fixture = Fixture::restart(folder, config(), &[file.to_vec()]).await;
     let recorded = fixture.recorded_chunks(file).await;
     let store = Arc::clone(&fixture.host.store);
-    let kept = store.kept_file(&fixture.space.id(), &named(file).id).await;
-    let all = file.len().div_ceil(CHUNK as usize);
-    let lacking = match kept.unwrap() {
+    let stored_file = store
+        .stored_file(&fixture.space.id(), &named_file(file).id)
+        .await;
+    let all = file.len().div_ceil(CHUNK_SIZE as usize);
+    let missing = match stored_file.unwrap() {
         Some(_) => 0,
         None => all - recorded,
     };
     // The device resends its unacknowledged version.
-    fixture.name("a", &[named(file)]).await;
-    fixture.until_stored(&[named(file)]).await;
-    assert_eq!(fixture.source.chunks, lacking, "{crash:?}");
+    fixture.reference("a", &[named_file(file)]).await;
+    fixture.wait_until_stored(&[named_file(file)]).await;
+    assert_eq!(fixture.source.chunks, missing, "{crash:?}");
     let (in_bucket, uploads) = fixture.in_bucket();
     assert_eq!(in_bucket.len(), 2, "{crash:?}: {in_bucket:?}");
     assert!(fixture.serves(2, file).await, "{crash:?}");
     // Only an upload that was killed before its first part may be abandoned.
     assert!(
-        uploads <= usize::from(lacking == all),
+        uploads <= usize::from(missing == all),
         "{crash:?}: {uploads}"
     );
 }
 
 #[test]
 fn a_small_upload_survives_a_crash_at_any_step() {
-    let file = stored(300_000, 1);
-    assert!(killed_at_each_step(&file, true) >= 3);
-    assert!(killed_at_each_step(&file, false) >= 3);
+    let file = file_contents(300_000, 1);
+    assert!(crash_at_each_step(&file, true) >= 3);
+    assert!(crash_at_each_step(&file, false) >= 3);
 }
 
 #[test]
 fn a_multipart_upload_survives_a_crash_at_any_store_write() {
-    assert!(killed_at_each_step(&stored(PART + 1, 2), true) >= 6);
+    assert!(crash_at_each_step(&file_contents(PART + 1, 2), true) >= 6);
 }
 
 #[test]
 fn a_multipart_upload_survives_a_crash_at_any_bucket_request() {
-    assert!(killed_at_each_step(&stored(PART + 1, 3), false) >= 6);
+    assert!(crash_at_each_step(&file_contents(PART + 1, 3), false) >= 6);
 }
 
 /// The request of a `files.wantFile` case in sync.json.
-fn request_in(message: &Value) -> (FileId, Asked) {
+fn parse_request(message: &Value) -> (FileId, PartSelection) {
     let file = FileId::parse(message["hash"].as_str().unwrap()).unwrap();
     // One case gives its numbers as raw JSON.
     let text = message["chunks"]["$json"].as_str();
     let chunks = text.map(|text| serde_json::from_str(text).unwrap());
     let chunks: Value = chunks.unwrap_or_else(|| message["chunks"].clone());
-    let chunk = |at: usize| chunks[at].as_f64().map(|index| index as u32);
-    let asked = match chunk(0).zip(chunk(1)) {
-        Some((first, last)) => Asked::Chunks(first..=last),
-        None => Asked::List,
+    let chunk = |position: usize| chunks[position].as_f64().map(|index| index as u32);
+    let parts = match chunk(0).zip(chunk(1)) {
+        Some((first, last)) => PartSelection::Chunks(first..=last),
+        None => PartSelection::List,
     };
-    (file, asked)
+    (file, parts)
 }
 
 #[tokio::test]
@@ -291,17 +296,17 @@ async fn want_file_replies_match_the_vectors() {
     let vectors = &vectors["files"];
     let raw = (0..).flat_map(|i| sha256(format!("raw|{i}").as_bytes()));
     let raw: Vec<u8> = raw.take(300_000).collect();
-    assert_eq!(named(&raw).id.to_string(), vectors["raw"]["id"]);
+    assert_eq!(named_file(&raw).id.to_string(), vectors["raw"]["id"]);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&raw)).await;
-    fixture.name("raw", &[named(&raw)]).await;
-    fixture.until_stored(&[named(&raw)]).await;
+    fixture.reference("raw", &[named_file(&raw)]).await;
+    fixture.wait_until_stored(&[named_file(&raw)]).await;
     let cases = vectors["wantFile"].as_array().unwrap().iter();
     let answered = cases.filter(|case| case["does"] == "answer");
     let answered: Vec<&Value> = answered.collect();
     assert_eq!(answered.len(), 10);
     for (connection, case) in (2..).zip(answered) {
-        let (file, asked) = request_in(&case["message"]);
-        fixture.request(connection, &file, &asked).await;
+        let (file, parts) = parse_request(&case["message"]);
+        fixture.request(connection, &file, &parts).await;
         let (received, missing) = fixture.reply(connection).await;
         let part = |part: &Part| match part {
             Part::Chunk(index) => Value::from(*index),
@@ -309,7 +314,7 @@ async fn want_file_replies_match_the_vectors() {
         };
         let reported: Vec<Value> = missing.iter().map(part).collect();
         assert_eq!(Value::from(reported), case["missing"], "{}", case["name"]);
-        let is_all_missing = asked.parts().count() == missing.len();
+        let is_all_missing = parts.parts().count() == missing.len();
         assert_eq!(received.is_empty(), is_all_missing, "{}", case["name"]);
     }
 }
@@ -324,12 +329,12 @@ async fn metrics_report_the_count_and_age_of_waiting_files() {
     let mut fixture = Fixture::start(config, &files).await;
     let metrics = fixture.host.metrics.clone();
     let (count, oldest) = (&metrics.pending_files, &metrics.oldest_pending_file);
-    let files = files.map(|file| named(&file));
-    fixture.name("one", &files).await;
+    let files = files.map(|file| named_file(&file));
+    fixture.reference("one", &files).await;
     while count.get() != 2 || oldest.get() == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    fixture.until_stored(&files).await;
+    fixture.wait_until_stored(&files).await;
     while count.get() > 0 || oldest.get() > 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -338,17 +343,17 @@ async fn metrics_report_the_count_and_age_of_waiting_files() {
 
 #[tokio::test]
 async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
-    let all: Vec<Vec<u8>> = (0..20).map(|seed| stored(1 << 20, seed)).collect();
-    let names: Vec<NamedFile> = all.iter().map(|file| named(file)).collect();
+    let all: Vec<Vec<u8>> = (0..20).map(|seed| file_contents(1 << 20, seed)).collect();
+    let names: Vec<FileRef> = all.iter().map(|file| named_file(file)).collect();
     let config = WorkerConfig {
         file_memory: 4 << 20,
         ..config()
     };
     let mut fixture = Fixture::start(config, &all).await;
     fixture.provider.fail_one_in(1);
-    fixture.provider.misbehave();
-    fixture.name("a", &names[..10]).await;
-    fixture.name("b", &names[10..]).await;
+    fixture.provider.enable_faults();
+    fixture.reference("a", &names[..10]).await;
+    fixture.reference("b", &names[10..]).await;
     // Half of the budget, plus this space's first part.
     let max = 3 << 20;
     let is_full = async |source: &FileSource| source.bytes == max;
@@ -358,25 +363,25 @@ async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
         fixture.write(&Draft::first(record, "one")).await;
     }
     assert_eq!(fixture.source.bytes, max, "uploads stay within the budget");
-    fixture.provider.behave();
-    fixture.until_stored(&names).await;
+    fixture.provider.disable_faults();
+    fixture.wait_until_stored(&names).await;
     assert_eq!(fixture.source.bytes, 20 << 20, "no chunk was fetched twice");
 }
 
 #[tokio::test]
 async fn uploads_complete_despite_bucket_faults() {
     for seed in 0..2 {
-        let _told = Told(seed);
+        let _seed_guard = SeedGuard(seed);
         let all: Vec<Vec<u8>> = (1..5)
-            .map(|nth| stored(nth * PART / 3, nth as u8))
+            .map(|nth| file_contents(nth * PART / 3, nth as u8))
             .collect();
-        let names: Vec<NamedFile> = all.iter().map(|file| named(file)).collect();
+        let names: Vec<FileRef> = all.iter().map(|file| named_file(file)).collect();
         let folder = tempfile::tempdir().unwrap();
-        let provider = BadVendor::new(objects(&folder).await, seed);
-        let mut fixture = Fixture::start_through(folder, config(), provider, &all).await;
-        fixture.name("a", &names).await;
-        fixture.until_stored(&names).await;
-        fixture.provider.behave();
+        let provider = FlakyBucket::new(objects(&folder).await, seed);
+        let mut fixture = Fixture::start_with_bucket(folder, config(), provider, &all).await;
+        fixture.reference("a", &names).await;
+        fixture.wait_until_stored(&names).await;
+        fixture.provider.disable_faults();
         for (connection, file) in (2..).zip(&all) {
             assert!(fixture.serves(connection, file).await, "{}", file.len());
         }
@@ -386,69 +391,69 @@ async fn uploads_complete_despite_bucket_faults() {
 
 #[tokio::test]
 async fn an_upload_that_the_bucket_lost_is_restarted() {
-    let file = stored(3 * PART, 4);
+    let file = file_contents(3 * PART, 4);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
-    fixture.name("a", &[named(&file)]).await;
+    fixture.reference("a", &[named_file(&file)]).await;
     let (store, space) = (Arc::clone(&fixture.host.store), fixture.space.id());
-    let is_begun = async |_: &FileSource| {
-        let upload = store.file_upload(&space, &named(&file)).await.unwrap();
+    let has_started = async |_: &FileSource| {
+        let upload = store.file_upload(&space, &named_file(&file)).await.unwrap();
         upload.is_some_and(|upload| !upload.parts.is_empty())
     };
     let front = &mut fixture.host.front;
-    fixture.source.serve_until(front, 1, is_begun).await;
+    fixture.source.serve_until(front, 1, has_started).await;
     let uploads = fixture.host.folder.path().join("bucket/_uploads.tmp");
     for upload in files(uploads) {
         std::fs::remove_file(upload).unwrap();
     }
-    fixture.until_stored(&[named(&file)]).await;
+    fixture.wait_until_stored(&[named_file(&file)]).await;
     assert!(fixture.serves(2, &file).await);
     assert_eq!(fixture.in_bucket().0.len(), 2);
 }
 
 #[tokio::test]
 async fn a_repeatedly_interrupted_download_resumes() {
-    let file = stored(PART + 1, 5);
+    let file = file_contents(PART + 1, 5);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
-    fixture.name("a", &[named(&file)]).await;
-    fixture.until_stored(&[named(&file)]).await;
+    fixture.reference("a", &[named_file(&file)]).await;
+    fixture.wait_until_stored(&[named_file(&file)]).await;
     // Each response delivers half of the remainder. Four exceeds the limit on attempts.
-    fixture.provider.break_off(4);
+    fixture.provider.interrupt_reads(4);
     assert!(fixture.serves(2, &file).await);
 }
 
 #[tokio::test]
 async fn identical_files_are_not_shared_between_spaces() {
-    let file = stored(300_000, 6);
+    let file = file_contents(300_000, 6);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
-    fixture.name("a", &[named(&file)]).await;
-    fixture.until_stored(&[named(&file)]).await;
+    fixture.reference("a", &[named_file(&file)]).await;
+    fixture.wait_until_stored(&[named_file(&file)]).await;
 
     let other = space(&[&key(3)], &[]);
-    let (host, mut pen) = (&mut fixture.host, Pen::new(key(3), &other));
-    host.carry(&other).await;
+    let (host, mut pen) = (&mut fixture.host, VersionSigner::new(key(3), &other));
+    host.host_space(&other).await;
     host.front.join(3, other.id(), key(3).did()).await;
-    let version = naming(&mut pen, &Draft::first("a", "one"), &[named(&file)]);
+    let version = version_with_files(&mut pen, &Draft::first("a", "one"), &[named_file(&file)]);
     host.front.push(3, &version).await;
     let mut source = FileSource::new(std::slice::from_ref(&file));
     let (store, space) = (Arc::clone(&host.store), other.id());
-    let is_kept = async |_: &FileSource| {
-        let kept = store.kept_file(&space, &named(&file).id).await;
-        kept.unwrap().is_some()
+    let is_stored = async |_: &FileSource| {
+        let stored_file = store.stored_file(&space, &named_file(&file).id).await;
+        stored_file.unwrap().is_some()
     };
-    source.serve_until(&mut host.front, 3, is_kept).await;
+    source.serve_until(&mut host.front, 3, is_stored).await;
     assert_eq!(source.chunks, 2, "each space fetches its own copy");
     assert_eq!(fixture.in_bucket().0.len(), 4);
 }
 
 #[tokio::test]
 async fn files_at_chunk_and_part_boundaries_round_trip() {
-    let chunk = CHUNK as usize;
+    let chunk = CHUNK_SIZE as usize;
     let sizes = [1, 17, chunk - 1, chunk, chunk + 1, PART - 1, PART, PART + 1];
-    let all = sizes.map(|size| stored(size, 7));
+    let all = sizes.map(|size| file_contents(size, 7));
     let mut fixture = Fixture::start(config(), &all).await;
-    let names = all.each_ref().map(|file| named(file));
-    fixture.name("a", &names).await;
-    fixture.until_stored(&names).await;
+    let names = all.each_ref().map(|file| named_file(file));
+    fixture.reference("a", &names).await;
+    fixture.wait_until_stored(&names).await;
     for (connection, file) in (2..).zip(&all) {
         assert!(fixture.serves(connection, file).await, "{}", file.len());
     }
@@ -456,23 +461,23 @@ async fn files_at_chunk_and_part_boundaries_round_trip() {
 
 #[tokio::test]
 async fn a_file_dropped_during_upload_completes_when_referenced_again() {
-    let file = stored(3 * PART, 8);
-    let names = [named(&file)];
+    let file = file_contents(3 * PART, 8);
+    let names = [named_file(&file)];
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
-    let first = fixture.name("a", &names).await;
+    let first = fixture.reference("a", &names).await;
     let (store, space) = (Arc::clone(&fixture.host.store), fixture.space.id());
-    let is_begun = async |_: &FileSource| {
+    let has_started = async |_: &FileSource| {
         let upload = store.file_upload(&space, &names[0]).await.unwrap();
         upload.is_some_and(|upload| !upload.parts.is_empty())
     };
     let front = &mut fixture.host.front;
-    fixture.source.serve_until(front, 1, is_begun).await;
+    fixture.source.serve_until(front, 1, has_started).await;
     fixture.write(&Draft::after(&first, Some("two"))).await;
-    let wanted = store.files_to_fetch(&space, None, 9).await.unwrap();
-    assert!(wanted.files.is_empty());
+    let pending = store.files_to_fetch(&space, None, 9).await.unwrap();
+    assert!(pending.files.is_empty());
 
-    fixture.name("b", &names).await;
-    fixture.until_stored(&names).await;
+    fixture.reference("b", &names).await;
+    fixture.wait_until_stored(&names).await;
     assert!(fixture.serves(2, &file).await);
     let (in_bucket, uploads) = fixture.in_bucket();
     assert_eq!((in_bucket.len(), uploads), (2, 0));
@@ -480,36 +485,36 @@ async fn a_file_dropped_during_upload_completes_when_referenced_again() {
 
 #[tokio::test]
 async fn a_file_dropped_during_download_looks_like_an_unknown_file() {
-    let file = stored(2 * PART, 9);
-    let (id, all) = (named(&file).id, Asked::Chunks(0..=39));
+    let file = file_contents(2 * PART, 9);
+    let (id, all) = (named_file(&file).id, PartSelection::Chunks(0..=39));
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
-    let first = fixture.name("a", &[named(&file)]).await;
-    fixture.until_stored(&[named(&file)]).await;
+    let first = fixture.reference("a", &[named_file(&file)]).await;
+    fixture.wait_until_stored(&[named_file(&file)]).await;
     fixture.request(2, &id, &all).await;
     fixture.write(&Draft::after(&first, Some("two"))).await;
     let (received, missing) = fixture.reply(2).await;
     assert!(file.starts_with(&received));
-    assert_eq!(received.len() / CHUNK as usize + missing.len(), 40);
+    assert_eq!(received.len() / CHUNK_SIZE as usize + missing.len(), 40);
 
     fixture.request(3, &id, &all).await;
     let dropped = fixture.reply(3).await;
-    let never_there = named(&stored(2 * PART, 10)).id;
-    fixture.request(4, &never_there, &all).await;
+    let unknown = named_file(&file_contents(2 * PART, 10)).id;
+    fixture.request(4, &unknown, &all).await;
     assert_eq!(fixture.reply(4).await, dropped);
     assert_eq!((dropped.0.len(), dropped.1.len()), (0, 40));
 }
 
 #[tokio::test]
 async fn dropped_files_are_deleted_in_the_background() {
-    let file = stored(300_000, 11);
+    let file = file_contents(300_000, 11);
     let config = WorkerConfig {
         // Garbage collection scans continuously.
         compact_after: Duration::ZERO,
         ..config()
     };
     let mut fixture = Fixture::start(config, std::slice::from_ref(&file)).await;
-    let first = fixture.name("a", &[named(&file)]).await;
-    fixture.until_stored(&[named(&file)]).await;
+    let first = fixture.reference("a", &[named_file(&file)]).await;
+    fixture.wait_until_stored(&[named_file(&file)]).await;
     assert_eq!(fixture.in_bucket().0.len(), 2);
     fixture.write(&Draft::after(&first, Some("two"))).await;
     eventually!(fixture.in_bucket().0.is_empty());

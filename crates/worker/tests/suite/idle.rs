@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, objects};
-use testkit::counted_requests::{Counted, Requests};
 use testkit::eventually_eq;
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::signer::{Draft, VersionSigner, key, space};
 use worker::WorkerConfig;
 
 #[tokio::test]
 async fn an_idle_host_makes_no_bucket_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = Counted::new(objects(&folder).await);
+    let counted = MeteredBucket::new(objects(&folder).await);
     // Jobs scan continuously.
     let config = WorkerConfig {
         verify_threads: 1,
@@ -20,11 +20,12 @@ async fn an_idle_host_makes_no_bucket_requests() {
         compact_after: Duration::ZERO,
         ..WorkerConfig::default()
     };
-    let mut host = TestWorker::start_through(folder, config, "db", Arc::new(counted.clone())).await;
+    let mut host =
+        TestWorker::start_with_bucket(folder, config, "db", Arc::new(counted.clone())).await;
     let hosted = space(&[&key(1)], &[]);
-    host.carry(&hosted).await;
+    host.host_space(&hosted).await;
     host.front.join(1, hosted.id(), key(1).did()).await;
-    let version = Pen::new(key(1), &hosted).write(&Draft::first("a", "words"));
+    let version = VersionSigner::new(key(1), &hosted).write(&Draft::first("a", "words"));
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
     host.control.flush().await.unwrap();
@@ -32,6 +33,6 @@ async fn an_idle_host_makes_no_bucket_requests() {
     // Work that the flush triggered may still be finishing.
     eventually_eq!(
         counted.during(Duration::from_millis(300)).await,
-        Requests::default()
+        RequestCounts::default()
     );
 }

@@ -1,4 +1,4 @@
-//! Flushes are bounded, and one space's trouble does not reach the others.
+//! Flushes are bounded, and a failure in one space does not affect the others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use store::Store;
-use testkit::bad_vendor::{BadVendor, PutFault};
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::flaky_bucket::{FlakyBucket, PutFault};
+use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -17,7 +17,7 @@ use crate::support::{Front, TestWorker, objects};
 const SOON: Duration = Duration::from_millis(10);
 const NEVER: Duration = Duration::from_secs(3_600);
 
-async fn start(flush_after: Duration) -> (TestWorker, BadVendor<dyn bucket::Objects>) {
+async fn start(flush_after: Duration) -> (TestWorker, FlakyBucket<dyn bucket::ObjectBackend>) {
     let config = WorkerConfig {
         verify_threads: 1,
         flush_after,
@@ -26,8 +26,8 @@ async fn start(flush_after: Duration) -> (TestWorker, BadVendor<dyn bucket::Obje
         ..WorkerConfig::default()
     };
     let folder = tempfile::tempdir().unwrap();
-    let bucket = BadVendor::without_faults(objects(&folder).await);
-    let host = TestWorker::start_through(folder, config, "db", Arc::new(bucket.clone()));
+    let bucket = FlakyBucket::without_faults(objects(&folder).await);
+    let host = TestWorker::start_with_bucket(folder, config, "db", Arc::new(bucket.clone()));
     let host = host.await;
     host.control.pause().await.unwrap();
     (host, bucket)
@@ -37,14 +37,14 @@ async fn start(flush_after: Duration) -> (TestWorker, BadVendor<dyn bucket::Obje
 struct Tenant {
     connection: u64,
     space: ContentId,
-    pen: Pen,
+    pen: VersionSigner,
     records: usize,
 }
 
 impl Tenant {
     async fn join(host: &mut TestWorker, connection: u64) -> Tenant {
         let hosted = space(&[&key(connection)], &[]);
-        host.carry(&hosted).await;
+        host.host_space(&hosted).await;
         host.control.flush().await.unwrap();
         host.front
             .join(connection, hosted.id(), key(connection).did())
@@ -52,7 +52,7 @@ impl Tenant {
         Tenant {
             connection,
             space: hosted.id(),
-            pen: Pen::new(key(connection), &hosted),
+            pen: VersionSigner::new(key(connection), &hosted),
             records: 0,
         }
     }
@@ -69,7 +69,7 @@ impl Tenant {
 
     async fn unflushed(&self, store: &dyn Store) -> usize {
         store
-            .unsegmented(&self.space, usize::MAX)
+            .unflushed_versions(&self.space, usize::MAX)
             .await
             .unwrap()
             .len()
@@ -81,7 +81,7 @@ async fn a_flush_ends_although_the_space_commits_during_every_upload() {
     let (mut host, _) = start(NEVER).await;
     let mut busy = Tenant::join(&mut host, 1).await;
     busy.write(&mut host.front, 1).await;
-    let gate = &host.store.around;
+    let gate = &host.store.middleware;
     gate.segments.forget_permits(usize::MAX);
     let commit_during_uploads = async {
         for upload in 1..5 {
@@ -113,7 +113,7 @@ async fn a_failing_panicking_or_hanging_space_delays_no_other_and_recovers() {
         healthy.write(&mut host.front, 1).await;
         eventually_eq!(healthy.unflushed(&*host.store).await, 0);
         assert_eq!(broken.unflushed(&*host.store).await, 1, "{fault:?}");
-        bucket.let_go();
+        bucket.release();
         eventually_eq!(broken.unflushed(&*host.store).await, 0);
     }
 }
@@ -130,7 +130,7 @@ async fn shutdown_flushes_the_healthy_spaces_and_reports_the_failing_one() {
     assert_eq!(
         healthy.unflushed(&*host.store).await,
         1,
-        "it is not due yet"
+        "the flush is not due yet"
     );
     let (is_flushed, store, _folder) = host.stop().await;
     assert!(!is_flushed);
@@ -138,7 +138,7 @@ async fn shutdown_flushes_the_healthy_spaces_and_reports_the_failing_one() {
 }
 
 #[tokio::test]
-async fn oversized_versions_upload_two_at_a_time_beside_normal_ones() {
+async fn oversized_versions_upload_two_at_a_time_without_blocking_others() {
     let (mut host, bucket) = start(SOON).await;
     let mut tenants = Vec::new();
     for connection in 1..=4 {
@@ -151,7 +151,7 @@ async fn oversized_versions_upload_two_at_a_time_beside_normal_ones() {
     tenants[3].write(&mut host.front, 1).await;
     eventually_eq!(host.segments(), 1);
     eventually_eq!(bucket.broken_puts(), 2);
-    bucket.let_go();
+    bucket.release();
     eventually_eq!(host.segments(), 4);
 }
 
@@ -184,7 +184,7 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
         2,
         "a flush overlapped its space's compaction"
     );
-    bucket.let_go();
+    bucket.release();
     eventually_eq!(compacted.unflushed(&*host.store).await, 0);
     eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 2);
 }

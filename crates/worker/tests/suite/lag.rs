@@ -4,38 +4,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, objects};
-use testkit::bad_vendor::BadVendor;
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::flaky_bucket::FlakyBucket;
+use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 #[tokio::test]
 async fn a_bucket_outage_raises_the_lag_and_writes_continue() {
     let folder = tempfile::tempdir().unwrap();
-    let provider = BadVendor::without_faults(objects(&folder).await);
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
     let config = WorkerConfig {
         verify_threads: 1,
         flush_after: Duration::from_millis(20),
         ..WorkerConfig::default()
     };
     let mut host =
-        TestWorker::start_through(folder, config, "db", Arc::new(provider.clone())).await;
-    let behind = host.metrics.backup_lag.with_label_values(&["flush"]);
+        TestWorker::start_with_bucket(folder, config, "db", Arc::new(provider.clone())).await;
+    let lag = host.metrics.backup_lag.with_label_values(&["flush"]);
     let bound = host
         .metrics
         .backup_lag_threshold
         .with_label_values(&["flush"]);
     let hosted = space(&[&key(1)], &[]);
-    host.carry(&hosted).await;
+    host.host_space(&hosted).await;
     host.control.flush().await.unwrap();
 
     provider.fail_one_in(1);
-    provider.misbehave();
+    provider.enable_faults();
     host.front.join(1, hosted.id(), key(1).did()).await;
-    let mut pen = Pen::new(key(1), &hosted);
+    let mut pen = VersionSigner::new(key(1), &hosted);
     let mut written = 0;
     // Writes are acknowledged throughout.
-    while behind.get() < 2 {
+    while lag.get() < 2 {
         let version = pen.write(&Draft::first(&written.to_string(), "words"));
         host.front.push(1, &version).await;
         host.front.next_stored(1).await;
@@ -46,8 +46,8 @@ async fn a_bucket_outage_raises_the_lag_and_writes_continue() {
     eventually_eq!(host.metrics.jobs.failing("flush"), 1);
     assert_eq!(host.segments(), 0);
 
-    provider.behave();
-    eventually_eq!(behind.get(), 0);
+    provider.disable_faults();
+    eventually_eq!(lag.get(), 0);
     eventually!(host.segments() > 0);
     assert!(host.stop().await.0);
 }

@@ -8,18 +8,18 @@ use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use store::Store;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 /// Fits a few spaces at their initial estimate, and many at their real size.
 const BUDGET: usize = 1 << 20;
 
-async fn running(space_memory: usize) -> TestWorker {
-    running_with(space_memory, WorkerConfig::default().memory_wait_timeout).await
+async fn start(space_memory: usize) -> TestWorker {
+    start_with_timeout(space_memory, WorkerConfig::default().memory_wait_timeout).await
 }
 
-async fn running_with(space_memory: usize, memory_wait_timeout: Duration) -> TestWorker {
+async fn start_with_timeout(space_memory: usize, memory_wait_timeout: Duration) -> TestWorker {
     let config = WorkerConfig {
         memory_wait_timeout,
         verify_threads: 1,
@@ -31,30 +31,33 @@ async fn running_with(space_memory: usize, memory_wait_timeout: Duration) -> Tes
     TestWorker::start(config).await
 }
 
-fn numbered(number: u64) -> Constitution {
+fn numbered_space(number: u64) -> Constitution {
     space(&[&key(1), &key(10_000 + number)], &[])
 }
 
-async fn spaces(host: &TestWorker, count: u64) -> Vec<Constitution> {
+async fn host_spaces(host: &TestWorker, count: u64) -> Vec<Constitution> {
     let mut spaces = Vec::new();
     for number in 0..count {
-        let space = numbered(number);
-        host.carry(&space).await;
+        let space = numbered_space(number);
+        host.host_space(&space).await;
         spaces.push(space);
     }
     spaces
 }
 
-async fn until_waiting(host: &TestWorker, count: i64) {
+async fn wait_for_waiters(host: &TestWorker, count: i64) {
     eventually_eq!(host.metrics.waiting_for_memory.get(), count);
 }
 
 /// In each round a peer joins each space, checks its data, writes and leaves. Returns the resident
 /// set size after each round.
 async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
-    let spaces = spaces(host, count).await;
+    let spaces = host_spaces(host, count).await;
     let mut stored: Vec<Vec<ContentId>> = vec![Vec::new(); spaces.len()];
-    let mut pens: Vec<Pen> = spaces.iter().map(|it| Pen::new(key(1), it)).collect();
+    let mut pens: Vec<VersionSigner> = spaces
+        .iter()
+        .map(|space| VersionSigner::new(key(1), space))
+        .collect();
     let mut connection = 0;
     let mut rss = Vec::new();
     for round in 0..rounds {
@@ -68,21 +71,25 @@ async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
             stored.extend(host.front.next_stored(connection).await);
             host.front.disconnect(connection).await;
             let counted = host.metrics.memory.get();
-            assert!(counted <= BUDGET as i64, "{counted} bytes at a time");
+            assert!(counted <= BUDGET as i64, "{counted} bytes in use");
         }
-        rss.push(resident());
+        rss.push(resident_bytes());
     }
     for (space, stored) in spaces.iter().zip(&stored) {
         assert_eq!(stored.len(), rounds);
-        let held = host.store.versions(&space.id(), stored, 1 << 20).await;
-        assert_eq!(held.unwrap().len(), rounds, "acknowledged and lost");
+        let versions = host.store.versions(&space.id(), stored, 1 << 20).await;
+        assert_eq!(
+            versions.unwrap().len(),
+            rounds,
+            "an acknowledged version was lost"
+        );
     }
     rss
 }
 
 #[tokio::test]
 async fn evicting_spaces_loses_no_data() {
-    let mut host = running(BUDGET).await;
+    let mut host = start(BUDGET).await;
     churn(&mut host, 150, 2).await;
     let closed = host.metrics.memory_reclaims.with_label_values(&["evict"]);
     assert!(closed.get() >= 250, "{} closed", closed.get());
@@ -94,7 +101,7 @@ async fn an_hour_of_churn_leaks_no_memory() {
     if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
         return;
     }
-    let mut host = running(BUDGET).await;
+    let mut host = start(BUDGET).await;
     let rss = churn(&mut host, 1_000, 36).await;
     // By round 20 the database's cache is full.
     let (early, late) = (rss[20], rss[35]);
@@ -103,21 +110,21 @@ async fn an_hour_of_churn_leaks_no_memory() {
 
 #[tokio::test]
 async fn a_new_space_waits_until_an_open_one_is_idle() {
-    let mut host = running(1).await;
-    let spaces = spaces(&host, 3).await;
+    let mut host = start(1).await;
+    let spaces = host_spaces(&host, 3).await;
     host.front.join(1, spaces[0].id(), key(1).did()).await;
     host.front.admit(2, spaces[1].id(), key(1).did()).await;
-    until_waiting(&host, 1).await;
+    wait_for_waiters(&host, 1).await;
     // A waiter that disconnects leaves the queue.
     host.front.admit(3, spaces[2].id(), key(1).did()).await;
-    until_waiting(&host, 2).await;
+    wait_for_waiters(&host, 2).await;
     host.front.disconnect(3).await;
-    until_waiting(&host, 1).await;
+    wait_for_waiters(&host, 1).await;
 
     // The open space is still served, although it exceeds the budget.
-    let version = Pen::new(key(1), &spaces[0]).write(&Draft::first("a", "one"));
+    let version = VersionSigner::new(key(1), &spaces[0]).write(&Draft::first("a", "one"));
     host.front.push(1, &version).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
 
     host.front.disconnect(1).await;
     let connection = ConnectionId(2);
@@ -126,8 +133,8 @@ async fn a_new_space_waits_until_an_open_one_is_idle() {
 
 #[tokio::test]
 async fn a_peer_that_times_out_waiting_for_memory_can_redial() {
-    let mut host = running_with(1, Duration::from_millis(50)).await;
-    let spaces = spaces(&host, 2).await;
+    let mut host = start_with_timeout(1, Duration::from_millis(50)).await;
+    let spaces = host_spaces(&host, 2).await;
     host.front.join(1, spaces[0].id(), key(1).did()).await;
     host.front.admit(2, spaces[1].id(), key(1).did()).await;
     host.front.admit(3, spaces[1].id(), key(2).did()).await;
@@ -136,41 +143,41 @@ async fn a_peer_that_times_out_waiting_for_memory_can_redial() {
     let refused = host.metrics.space_opens.with_label_values(&["no_memory"]);
     assert_eq!(refused.get(), 1, "counted per space, not per peer");
     host.front.disconnect(1).await;
-    host.open_spaces(0).await;
+    host.wait_for_open_spaces(0).await;
     host.front.join(4, spaces[1].id(), key(1).did()).await;
 }
 
 #[tokio::test]
 async fn an_active_space_frees_reclaimable_memory() {
-    let mut host = running(1).await;
-    let space = &spaces(&host, 1).await[0];
+    let mut host = start(1).await;
+    let space = &host_spaces(&host, 1).await[0];
     host.front.join(1, space.id(), key(1).did()).await;
     // A stranger's versions wait for an access change that names it, and can be evicted.
-    let mut stranger = Pen::new(key(999), space);
+    let mut stranger = VersionSigner::new(key(999), space);
     let changes: Vec<_> = (0..200)
         .map(|n| stranger.remove(&key(n).did(), &[]))
         .collect();
     host.front.send_versions(1, &changes).await;
-    let given_back = host.metrics.memory_reclaims.with_label_values(&["shrink"]);
-    eventually!(given_back.get() > 0);
-    let record = Pen::new(key(1), space).write(&Draft::first("a", "one"));
+    let shrinks = host.metrics.memory_reclaims.with_label_values(&["shrink"]);
+    eventually!(shrinks.get() > 0);
+    let record = VersionSigner::new(key(1), space).write(&Draft::first("a", "one"));
     host.front.push(1, &record).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&record)]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&record)]);
 }
 
 #[tokio::test]
 async fn a_worker_stops_while_a_space_waits_for_memory() {
-    let mut host = running(1).await;
-    let spaces = spaces(&host, 2).await;
+    let mut host = start(1).await;
+    let spaces = host_spaces(&host, 2).await;
     host.front.join(1, spaces[0].id(), key(1).did()).await;
     host.front.admit(2, spaces[1].id(), key(1).did()).await;
-    until_waiting(&host, 1).await;
+    wait_for_waiters(&host, 1).await;
     let (flushed, _, _) = host.stop().await;
     assert!(flushed);
 }
 
 /// Resident set size in bytes.
-fn resident() -> i64 {
+fn resident_bytes() -> i64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kilobytes = line.unwrap().trim().trim_end_matches(" kB");
@@ -178,21 +185,21 @@ fn resident() -> i64 {
 }
 
 /// Compares reported memory with the growth of the process. The first hundred joins are a warm-up.
-async fn compare(joins: impl Iterator<Item = (ContentId, u64)>) {
-    let mut host = running(1 << 30).await;
+async fn assert_estimate_matches_rss(joins: impl Iterator<Item = (ContentId, u64)>) {
+    let mut host = start(1 << 30).await;
     let mut measured = Vec::new();
     let mut spaces = HashSet::new();
     for (connection, (space, peer)) in (0..).zip(joins) {
         if spaces.insert(space) {
-            host.carry(&numbered(spaces.len() as u64)).await;
+            host.host_space(&numbered_space(spaces.len() as u64)).await;
         }
         if connection == 100 {
-            measured.push((resident(), host.metrics.memory.get()));
+            measured.push((resident_bytes(), host.metrics.memory.get()));
         }
         host.front.join(connection, space, key(peer).did()).await;
         host.front.next_hello(connection).await;
     }
-    let rss = resident() - measured[0].0;
+    let rss = resident_bytes() - measured[0].0;
     // Spaces report their memory periodically.
     let reported = || host.metrics.memory.get() - measured[0].1;
     eventually!(rss < 2 * reported());
@@ -205,10 +212,10 @@ async fn compare(joins: impl Iterator<Item = (ContentId, u64)>) {
 
 #[tokio::test]
 async fn the_memory_estimate_for_spaces_is_within_a_factor_of_two() {
-    compare((1..=1_000).map(|number| (numbered(number).id(), 1))).await;
+    assert_estimate_matches_rss((1..=1_000).map(|number| (numbered_space(number).id(), 1))).await;
 }
 
 #[tokio::test]
 async fn the_memory_estimate_for_peers_is_within_a_factor_of_two() {
-    compare((1..=1_000).map(|peer| (numbered(1).id(), peer))).await;
+    assert_estimate_matches_rss((1..=1_000).map(|peer| (numbered_space(1).id(), peer))).await;
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, objects};
-use bucket::{Bucket, Pace, Progress, prove_space};
+use bucket::{Bucket, ScrubProgress, ScrubThrottle, scrub_space};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::{Shard, Store};
-use testkit::counted_requests::{Counted, Requests};
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -30,18 +30,18 @@ fn config() -> WorkerConfig {
 }
 
 async fn write_and_edit(host: &mut TestWorker, hosted: &Constitution) {
-    host.carry(hosted).await;
+    host.host_space(hosted).await;
     host.front.join(1, hosted.id(), key(1).did()).await;
-    let mut pen = Pen::new(key(1), hosted);
+    let mut pen = VersionSigner::new(key(1), hosted);
     let firsts = (0..RECORDS).map(|number| pen.write(&Draft::first(&number.to_string(), "words")));
     let firsts: Vec<Object> = firsts.collect();
     let edits = firsts
         .iter()
-        .map(|it| pen.write(&Draft::after(it, Some("others"))));
+        .map(|first| pen.write(&Draft::after(first, Some("others"))));
     let edits: Vec<Object> = edits.collect();
     for versions in [firsts, edits] {
-        for some in versions.chunks(PER_MESSAGE) {
-            host.front.send_versions(1, some).await;
+        for chunk in versions.chunks(PER_MESSAGE) {
+            host.front.send_versions(1, chunk).await;
         }
         let mut stored = 0;
         while stored < RECORDS {
@@ -51,7 +51,7 @@ async fn write_and_edit(host: &mut TestWorker, hosted: &Constitution) {
     }
 }
 
-async fn until(mut condition: impl FnMut() -> bool) {
+async fn wait_until(mut condition: impl FnMut() -> bool) {
     let condition = async {
         while !condition() {
             tokio::time::sleep(Duration::from_micros(100)).await;
@@ -63,66 +63,75 @@ async fn until(mut condition: impl FnMut() -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = Counted::new(objects(&folder).await);
-    let through = Arc::new(counted.clone());
-    let mut host = TestWorker::start_through(folder, config(), "db", through.clone()).await;
+    let counted = MeteredBucket::new(objects(&folder).await);
+    let backend = Arc::new(counted.clone());
+    let mut host = TestWorker::start_with_bucket(folder, config(), "db", backend.clone()).await;
     host.control.pause().await.unwrap();
-    let (hosted, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    let (hosted, deleted) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     write_and_edit(&mut host, &hosted).await;
-    host.carry(&gone).await;
+    host.host_space(&deleted).await;
     host.control.flush().await.unwrap();
-    assert!(host.control.delete(gone.id()).await.unwrap());
+    assert!(host.control.delete(deleted.id()).await.unwrap());
     host.control.flush().await.unwrap();
     let compacted = host.metrics.compactions.with_label_values(&["ok"]);
 
     counted.take();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(counted.take(), Requests::default());
+    assert_eq!(counted.take(), RequestCounts::default());
     assert_eq!(host.metrics.paused.get(), 1);
 
     // Paused again between two steps of a compaction.
     let before = host.metrics.segments_written.get();
     host.control.resume().await.unwrap();
     // Segments are the largest objects by far.
-    until(|| counted.take().bytes_put > 2_000).await;
+    wait_until(|| counted.take().bytes_written > 2_000).await;
     host.control.pause().await.unwrap();
     assert_eq!(compacted.get(), 0);
     let between = host.metrics.segments_written.get();
     assert!(between > before, "the step in progress finished");
     counted.take();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let asked = counted.take();
-    assert_eq!((asked.puts, asked.deletes, asked.lists), (0, 0, 0));
+    let requests = counted.take();
+    assert_eq!((requests.puts, requests.deletes, requests.lists), (0, 0, 0));
 
     host.control.resume().await.unwrap();
-    until(|| compacted.get() > 0 && host.metrics.deletions.count(bucket::DeletionKind::Space) > 0)
-        .await;
+    wait_until(|| {
+        compacted.get() > 0 && host.metrics.deletions.count(bucket::DeletionKind::Space) > 0
+    })
+    .await;
     assert_eq!(host.metrics.paused.get(), 0);
     eventually!(host.metrics.segments_written.get() > between);
     eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
     eventually_eq!(host.store.dropped_bodies(&hosted.id()).await.unwrap(), []);
 
     host.control.pause().await.unwrap();
-    let bucket = Bucket::new(through, "").unwrap();
-    let progress = Progress::default();
-    let proof = prove_space(&*host.store, &bucket, &hosted.id(), Pace::full(), &progress).await;
-    let proof = proof.unwrap().unwrap();
-    assert_eq!(proof.differences, []);
-    assert!(proof.versions >= 2 * RECORDS as u64);
+    let bucket = Bucket::new(backend, "").unwrap();
+    let progress = ScrubProgress::default();
+    let report = scrub_space(
+        &*host.store,
+        &bucket,
+        &hosted.id(),
+        ScrubThrottle::unlimited(),
+        &progress,
+    )
+    .await;
+    let report = report.unwrap().unwrap();
+    assert_eq!(report.inconsistencies, []);
+    assert!(report.versions >= 2 * RECORDS as u64);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pause_suspends_scrubbing() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = Counted::new(objects(&folder).await);
+    let counted = MeteredBucket::new(objects(&folder).await);
     let config = WorkerConfig {
         scrub_interval: Duration::ZERO,
         ..config()
     };
-    let host = TestWorker::start_through(folder, config, "db", Arc::new(counted.clone())).await;
+    let host = TestWorker::start_with_bucket(folder, config, "db", Arc::new(counted.clone())).await;
     host.control.pause().await.unwrap();
     let scrubbed = host.metrics.scrubs.with_label_values(&["ok"]);
-    host.carry(&space(&[&key(1)], &[])).await;
+    host.host_space(&space(&[&key(1)], &[])).await;
     host.control.flush().await.unwrap();
     counted.take();
     for _ in 0..2 {
@@ -130,15 +139,15 @@ async fn a_pause_suspends_scrubbing() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(
             (scrubbed.get(), counted.take()),
-            (before, Requests::default())
+            (before, RequestCounts::default())
         );
         host.control.resume().await.unwrap();
-        until(|| scrubbed.get() > before).await;
+        wait_until(|| scrubbed.get() > before).await;
         host.control.pause().await.unwrap();
         // The scrub in progress stops reading.
         eventually_eq!(
             counted.during(Duration::from_millis(100)).await,
-            Requests::default()
+            RequestCounts::default()
         );
     }
 }

@@ -10,7 +10,7 @@ use minca_record::json::Object;
 use minca_record::segment::{SegmentName, SegmentWriter};
 use store::Store;
 use testkit::eventually;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use worker::WorkerConfig;
 
 /// Another client's store writer.
@@ -26,7 +26,7 @@ fn config() -> WorkerConfig {
 }
 
 /// A space's folder in a host's bucket.
-fn folder_of(host: &TestWorker, space: &Constitution) -> PathBuf {
+fn space_folder(host: &TestWorker, space: &Constitution) -> PathBuf {
     host.folder
         .path()
         .join("bucket")
@@ -36,12 +36,12 @@ fn folder_of(host: &TestWorker, space: &Constitution) -> PathBuf {
 /// Copies new files, like a folder sync service.
 fn sync_folder(from: &Path, to: &Path) {
     for file in files(from.to_owned()) {
-        let there = to.join(file.strip_prefix(from).unwrap());
-        if !there.exists() {
-            std::fs::create_dir_all(there.parent().unwrap()).unwrap();
-            let part = there.with_extension("tmp");
+        let target = to.join(file.strip_prefix(from).unwrap());
+        if !target.exists() {
+            std::fs::create_dir_all(target.parent().unwrap()).unwrap();
+            let part = target.with_extension("tmp");
             std::fs::copy(&file, &part).unwrap();
-            std::fs::rename(part, there).unwrap();
+            std::fs::rename(part, target).unwrap();
         }
     }
 }
@@ -53,12 +53,12 @@ fn put(host: &TestWorker, space: &Constitution, counter: u64, versions: &[&Objec
         segment.push(&version.canonical());
     }
     let bytes = segment.finish();
-    let name = SegmentName::of(counter, &bytes).to_string();
+    let name = SegmentName::new(counter, &bytes).to_string();
     write(host, space, &name, &bytes)
 }
 
 fn write(host: &TestWorker, space: &Constitution, name: &str, bytes: &[u8]) -> PathBuf {
-    let folder = folder_of(host, space).join(OTHER);
+    let folder = space_folder(host, space).join(OTHER);
     std::fs::create_dir_all(&folder).unwrap();
     let part = folder.join("part.tmp");
     std::fs::write(&part, bytes).unwrap();
@@ -66,9 +66,9 @@ fn write(host: &TestWorker, space: &Constitution, name: &str, bytes: &[u8]) -> P
     folder.join(name)
 }
 
-async fn holds(host: &TestWorker, space: &Constitution, versions: &[ContentId]) -> bool {
-    let held = host.store.versions(&space.id(), versions, usize::MAX).await;
-    held.unwrap().len() == versions.len()
+async fn has_versions(host: &TestWorker, space: &Constitution, versions: &[ContentId]) -> bool {
+    let stored = host.store.versions(&space.id(), versions, usize::MAX).await;
+    stored.unwrap().len() == versions.len()
 }
 
 fn pulled(host: &TestWorker, outcome: &str) -> u64 {
@@ -81,7 +81,7 @@ fn pulled(host: &TestWorker, outcome: &str) -> u64 {
 #[tokio::test]
 async fn hosts_with_synced_folders_see_each_others_versions() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = Pen::new(key(1), &space);
+    let mut pen = VersionSigner::new(key(1), &space);
     // A timed flush could rewrite pulled versions before their segment is recorded.
     let config = || WorkerConfig {
         flush_after: Duration::from_secs(3_600),
@@ -92,28 +92,28 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
         TestWorker::start(config()).await,
     ];
     for host in &mut hosts {
-        host.carry(&space).await;
+        host.host_space(&space).await;
         host.front.join(1, space.id(), key(7).did()).await;
     }
     let mut all = Vec::new();
     for (from, to) in [(0, 1), (1, 0), (0, 1)] {
         let version = pen.write(&Draft::first(&format!("note{}", all.len()), "one"));
-        all.push(id_of(&version));
+        all.push(version_id(&version));
         hosts[from].front.join(2, space.id(), key(1).did()).await;
         hosts[from].front.push(2, &version).await;
         hosts[from].front.next_stored(2).await;
         hosts[from].front.disconnect(2).await;
         hosts[from].control.flush().await.unwrap();
         sync_folder(
-            &folder_of(&hosts[from], &space),
-            &folder_of(&hosts[to], &space),
+            &space_folder(&hosts[from], &space),
+            &space_folder(&hosts[to], &space),
         );
         // The other host pushes it to its peers.
-        while hosts[to].front.next_pushed(1).await != id_of(&version) {}
-        assert!(holds(&hosts[to], &space, &all).await);
+        while hosts[to].front.next_pushed(1).await != version_id(&version) {}
+        assert!(has_versions(&hosts[to], &space, &all).await);
         let id = space.id();
-        let left = || hosts[to].store.unsegmented(&id, 1);
-        eventually!(left().await.unwrap().is_empty());
+        let unflushed = || hosts[to].store.unflushed_versions(&id, 1);
+        eventually!(unflushed().await.unwrap().is_empty());
     }
     for host in &hosts {
         host.control.flush().await.unwrap();
@@ -124,11 +124,11 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
 #[tokio::test]
 async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = Pen::new(key(1), &space);
+    let mut pen = VersionSigner::new(key(1), &space);
     let first = pen.write(&Draft::first("changes", "one"));
     let second = pen.write(&Draft::after(&first, Some("two")));
     let mut host = TestWorker::start(config()).await;
-    host.carry(&space).await;
+    host.host_space(&space).await;
     let damaged = write(
         &host,
         &space,
@@ -136,44 +136,44 @@ async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
         b"half of a segm",
     );
     let older = br#"{"v":7,"versions":[]}"#;
-    let name = SegmentName::of(2, older).to_string();
+    let name = SegmentName::new(2, older).to_string();
     write(&host, &space, &name, older);
     put(&host, &space, 4, &[&second]);
     let huge = vec![b' '; (16 << 20) + 1];
-    let name = SegmentName::of(5, &huge).to_string();
+    let name = SegmentName::new(5, &huge).to_string();
     write(&host, &space, &name, &huge);
     host.front.join(1, space.id(), key(7).did()).await;
     eventually!(pulled(&host, "damaged") > 1 && pulled(&host, "deferred") > 1);
     assert_eq!(
         pulled(&host, "ok"),
         1,
-        "another format holds nothing, and is read once"
+        "a segment in another format counts as empty and is read once"
     );
-    assert!(!holds(&host, &space, &[id_of(&second)]).await);
+    assert!(!has_versions(&host, &space, &[version_id(&second)]).await);
 
     put(&host, &space, 3, &[&first]);
     eventually!(pulled(&host, "ok") == 3);
-    eventually!(holds(&host, &space, &[id_of(&first), id_of(&second)]).await);
+    eventually!(has_versions(&host, &space, &[version_id(&first), version_id(&second)]).await);
     eventually!(damaged.exists() && pulled(&host, "too_large") > 0);
 }
 
 #[tokio::test]
 async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = Pen::new(key(1), &space);
+    let mut pen = VersionSigner::new(key(1), &space);
     let mut host = TestWorker::start(WorkerConfig {
         compact_after: Duration::ZERO,
         ..config()
     })
     .await;
-    host.carry(&space).await;
-    let mut theirs = Vec::new();
+    host.host_space(&space).await;
+    let mut foreign = Vec::new();
     let mut ids = Vec::new();
     // Enough small segments with superseded bodies to trigger compaction.
     let mut last = pen.write(&Draft::first("changes", "version"));
     for counter in 1..=12 {
-        theirs.push(put(&host, &space, counter, &[&last]));
-        ids.push(id_of(&last));
+        foreign.push(put(&host, &space, counter, &[&last]));
+        ids.push(version_id(&last));
         last = pen.write(&Draft::after(&last, Some("version")));
     }
     host.front.join(1, space.id(), key(1).did()).await;
@@ -182,20 +182,20 @@ async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
     host.control.flush().await.unwrap();
     let compacted = host.metrics.compactions.with_label_values(&["ok"]);
     eventually!(compacted.get() > 0);
-    assert!(theirs.iter().all(|file| file.exists()));
+    assert!(foreign.iter().all(|file| file.exists()));
 
     // When the other client deletes a segment, the host backs up its versions itself.
-    std::fs::remove_file(&theirs[0]).unwrap();
+    std::fs::remove_file(&foreign[0]).unwrap();
     let keys = async || host.store.segment_keys(&space.id()).await.unwrap();
     let is_forgotten = async || {
         keys()
             .await
             .iter()
-            .all(|key| !theirs[0].ends_with(&key.name))
+            .all(|key| !foreign[0].ends_with(&key.name))
     };
     eventually!(is_forgotten().await);
     let own = || {
-        files(folder_of(&host, &space))
+        files(space_folder(&host, &space))
             .iter()
             .filter(|file| !file.to_str().unwrap().contains(OTHER))
             .map(|file| std::fs::read_to_string(file).unwrap_or_default())
@@ -205,19 +205,20 @@ async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
 
     host.control.delete(space.id()).await.unwrap();
     eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) == 1);
-    assert!(theirs[1..].iter().all(|file| file.exists()));
+    assert!(foreign[1..].iter().all(|file| file.exists()));
 }
 
 #[tokio::test]
 async fn a_refused_copy_does_not_count_as_a_backup() {
     let space = space(&[&key(1)], &[]);
-    let genuine = Pen::new(key(1), &space).write(&Draft::first("changes", "genuine words"));
+    let genuine =
+        VersionSigner::new(key(1), &space).write(&Draft::first("changes", "genuine words"));
     let mut host = TestWorker::start(WorkerConfig {
         flush_after: Duration::from_secs(3_600),
         ..config()
     })
     .await;
-    host.carry(&space).await;
+    host.host_space(&space).await;
     let mut copy = genuine.clone();
     copy.insert("body", "others");
     put(&host, &space, 1, &[&copy]);
@@ -230,6 +231,6 @@ async fn a_refused_copy_does_not_count_as_a_backup() {
     assert_eq!(
         host.segments(),
         3,
-        "the host has the genuine one in its own"
+        "the host flushes the genuine version to its own segment"
     );
 }

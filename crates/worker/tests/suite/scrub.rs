@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{TestWorker, files, naming, objects, open, take_lease};
+use crate::support::{TestWorker, acquire_lease, files, objects, open, version_with_file};
 use ::store::Store;
-use bucket::{Bucket, FilePlace, FolderStore, Pace, Progress, prove_space};
+use bucket::{Bucket, FileLocation, FolderStore, ScrubProgress, ScrubThrottle, scrub_space};
 use minca_record::constitution::Constitution;
-use minca_record::files::{ChunkList, NamedFile};
-use testkit::pen::{Draft, Pen, key, space};
+use minca_record::files::{ChunkList, FileRef};
+use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
@@ -29,12 +29,12 @@ fn scrubbing() -> WorkerConfig {
 }
 
 /// Stores some versions and stops the host.
-async fn store_some() -> (tempfile::TempDir, Constitution, Pen) {
+async fn populate() -> (tempfile::TempDir, Constitution, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut founder = Pen::new(founder, &space);
+    let mut founder = VersionSigner::new(founder, &space);
     let mut host = TestWorker::start(config()).await;
-    host.carry(&space).await;
+    host.host_space(&space).await;
     host.front.join(1, space.id(), key(1).did()).await;
     for number in 0..20 {
         let name = number.to_string();
@@ -54,18 +54,18 @@ fn scrubs(host: &TestWorker, outcome: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_writes_cause_no_false_differences() {
-    let (folder, space, mut founder) = store_some().await;
-    let mut host = TestWorker::start_again(folder, config(), "db").await;
+    let (folder, space, mut founder) = populate().await;
+    let mut host = TestWorker::restart(folder, config(), "db").await;
     host.front.join(1, space.id(), key(1).did()).await;
     let folder = host.folder.path().join("bucket");
     let objects = FolderStore::open(folder, "prover").await.unwrap();
     let bucket = Bucket::new(Arc::new(objects), "").unwrap();
     let mut last = founder.write(&Draft::first("changes", "text"));
     for _ in 0..5 {
-        let (store, progress) = (Arc::clone(&host.store), Progress::default());
+        let (store, progress) = (Arc::clone(&host.store), ScrubProgress::default());
         let (id, bucket) = (space.id(), bucket.clone());
         let scrub = tokio::spawn(async move {
-            prove_space(&*store, &bucket, &id, Pace::full(), &progress).await
+            scrub_space(&*store, &bucket, &id, ScrubThrottle::unlimited(), &progress).await
         });
         // Drop bodies and write segments during the scrub.
         while !scrub.is_finished() {
@@ -73,17 +73,17 @@ async fn concurrent_writes_cause_no_false_differences() {
             host.front.next_stored(1).await;
             last = founder.write(&Draft::after(&last, Some("text")));
         }
-        let proof = scrub.await.unwrap().unwrap().unwrap();
-        assert_eq!(proof.differences, []);
-        assert!(proof.versions >= 20);
+        let report = scrub.await.unwrap().unwrap().unwrap();
+        assert_eq!(report.inconsistencies, []);
+        assert!(report.versions >= 20);
     }
     assert!(host.stop().await.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
-    let (folder, _, _) = store_some().await;
-    let host = TestWorker::start_again(folder, scrubbing(), "db").await;
+    let (folder, _, _) = populate().await;
+    let host = TestWorker::restart(folder, scrubbing(), "db").await;
     eventually!(scrubs(&host, "ok") >= 2);
     assert_eq!(scrubs(&host, "damaged") + scrubs(&host, "error"), 0);
     eventually!(host.metrics.oldest_scrub.get() < 600);
@@ -92,12 +92,12 @@ async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_segment_is_found_in_the_background_and_counted() {
-    let (folder, _, _) = store_some().await;
+    let (folder, _, _) = populate().await;
     let mut segments = files(folder.path().join("bucket"));
-    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
     assert!(segments.len() > 1);
     std::fs::write(&segments[0], "{}").unwrap();
-    let host = TestWorker::start_again(folder, scrubbing(), "db").await;
+    let host = TestWorker::restart(folder, scrubbing(), "db").await;
     eventually!(scrubs(&host, "damaged") > 0);
     assert_eq!(scrubs(&host, "ok"), 0);
     assert!(host.stop().await.0);
@@ -105,11 +105,11 @@ async fn a_damaged_segment_is_found_in_the_background_and_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
-    let (folder, space, _) = store_some().await;
+    let (folder, space, _) = populate().await;
     let store = open(&folder, "db").await;
-    let lease = take_lease(&store).await;
-    let before = store.tally(&space.id()).await.unwrap().unwrap();
-    store.set_aside(&lease, &space.id()).await.unwrap();
+    let lease = acquire_lease(&store).await;
+    let before = store.space_counters(&space.id()).await.unwrap().unwrap();
+    store.quarantine(&lease, &space.id()).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store.close().await;
 
@@ -117,10 +117,15 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
         compact_after: Duration::ZERO,
         ..scrubbing()
     };
-    let host = TestWorker::start_again(folder, config, "db").await;
+    let host = TestWorker::restart(folder, config, "db").await;
     eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) > 0);
     eventually_eq!(host.metrics.restored.get(), 1);
-    let after = host.store.tally(&space.id()).await.unwrap().unwrap();
+    let after = host
+        .store
+        .space_counters(&space.id())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(
         (after.versions, after.bytes),
         (before.versions, before.bytes)
@@ -132,9 +137,9 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
-    let (id, progress) = (space.id(), Progress::default());
-    let proof = prove_space(&*store, &bucket, &id, Pace::full(), &progress).await;
-    assert_eq!(proof.unwrap().unwrap().differences, []);
+    let (id, progress) = (space.id(), ScrubProgress::default());
+    let report = scrub_space(&*store, &bucket, &id, ScrubThrottle::unlimited(), &progress).await;
+    assert_eq!(report.unwrap().unwrap().inconsistencies, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,42 +160,42 @@ async fn the_files_of_an_oversized_space_are_still_scrubbed() {
 
 /// Corrupts a file in the bucket and returns the host once its scrub has noticed.
 async fn damage_a_file(scrubbing: WorkerConfig) -> TestWorker {
-    let (folder, space, mut founder) = store_some().await;
-    let list = ChunkList::of_file(b"a file").unwrap();
-    let version = naming(&mut founder, &list);
-    let mut host = TestWorker::start_again(folder, config(), "db").await;
+    let (folder, space, mut founder) = populate().await;
+    let list = ChunkList::from_file(b"a file").unwrap();
+    let version = version_with_file(&mut founder, &list);
+    let mut host = TestWorker::restart(folder, config(), "db").await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
     let (_, store, folder) = host.stop().await;
     store.close().await;
 
-    let place = FilePlace {
+    let location = FileLocation {
         space: space.id(),
         writer: [7; 16],
         file: list.id(),
     };
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
     bucket
-        .put_file(&place, vec!["a life".into()])
+        .put_file(&location, vec!["a life".into()])
         .await
         .unwrap();
-    bucket.put_chunk_list(&place, &list).await.unwrap();
+    bucket.put_chunk_list(&location, &list).await.unwrap();
     let store = open(&folder, "db").await;
-    let lease = take_lease(&store).await;
-    let named = NamedFile {
+    let lease = acquire_lease(&store).await;
+    let named = FileRef {
         id: list.id(),
         size: list.size(),
     };
-    let kept = store.keep_file(&lease, &place.space, &named, place.writer);
-    assert!(kept.await.unwrap());
+    let stored = store.finish_file_upload(&lease, &location.space, &named, location.writer);
+    assert!(stored.await.unwrap());
     store.release_lease(&lease).await.unwrap();
     store.close().await;
 
-    let host = TestWorker::start_again(folder, scrubbing, "db").await;
+    let host = TestWorker::restart(folder, scrubbing, "db").await;
     eventually!(scrubs(&host, "repaired") > 0);
-    let kept = host.store.kept_file(&space.id(), &list.id()).await;
-    assert_eq!(kept.unwrap(), None);
+    let stored = host.store.stored_file(&space.id(), &list.id()).await;
+    assert_eq!(stored.unwrap(), None);
     assert_eq!(scrubs(&host, "damaged"), 0);
     host
 }

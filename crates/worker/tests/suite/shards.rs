@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bucket::{Bucket, Objects};
+use bucket::{Bucket, ObjectBackend};
 use link::{ConnectionId, ReadPolicy, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -14,16 +14,16 @@ use minca_record::signing::SigningKey;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::postgres::{PostgresOptions, migrate};
 use store::{ClusterSnapshot, Holder, Lease, PostgresStore, Shard, Store, WorkerInfo, WorkerLoad};
-use testkit::bad_vendor::{BadVendor, PutFault};
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::{Worker, WorkerConfig, WorkerMetrics};
 
-use crate::support::{Front, TestWorker, objects, sync_of};
+use crate::support::{Front, TestWorker, decode_sync, objects};
 
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_secs(3_600);
 const SHORT_LEASE: Duration = Duration::from_secs(3);
 /// How long a test watches for something that must not happen.
 const QUIET: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ fn config(lease: Duration) -> WorkerConfig {
 }
 
 fn options(url: &str) -> PostgresOptions {
-    PostgresOptions::new(url, 8, AN_HOUR).unwrap()
+    PostgresOptions::new(url, 8, HOUR).unwrap()
 }
 
 async fn open(url: &str) -> Arc<dyn Store> {
@@ -56,7 +56,7 @@ async fn open(url: &str) -> Arc<dyn Store> {
 /// One database and one bucket.
 struct Cluster {
     store: Arc<dyn Store>,
-    objects: Arc<dyn Objects>,
+    objects: Arc<dyn ObjectBackend>,
     lease: Duration,
     server: Server,
     _folder: tempfile::TempDir,
@@ -82,14 +82,19 @@ impl Cluster {
             .await
     }
 
-    async fn start_with(&self, number: u8, url: &str, objects: Arc<dyn Objects>) -> TestWorker {
+    async fn start_with(
+        &self,
+        number: u8,
+        url: &str,
+        objects: Arc<dyn ObjectBackend>,
+    ) -> TestWorker {
         let (folder, store) = (tempfile::tempdir().unwrap(), open(url).await);
         TestWorker::start_in(folder, config(self.lease), store, id(number), objects).await
     }
 
-    /// A worker with its own faults between it and the bucket.
-    async fn start_faulty(&self, number: u8) -> (TestWorker, BadVendor<dyn Objects>) {
-        let faults = BadVendor::without_faults(self.objects.clone());
+    /// Starts a worker with its own fault injector in front of the bucket.
+    async fn start_faulty(&self, number: u8) -> (TestWorker, FlakyBucket<dyn ObjectBackend>) {
+        let faults = FlakyBucket::without_faults(self.objects.clone());
         let host = self
             .start_with(number, &self.server.url(), Arc::new(faults.clone()))
             .await;
@@ -102,7 +107,7 @@ impl Cluster {
 
     async fn leases(&self) -> Vec<Lease> {
         let shards = self.snapshot().await.shards;
-        shards.iter().flatten().map(|it| it.lease).collect()
+        shards.iter().flatten().map(|status| status.lease).collect()
     }
 
     async fn drain(&self, number: u8) {
@@ -111,7 +116,7 @@ impl Cluster {
 
     async fn is_flushed(&self, device: &Device) -> bool {
         self.store
-            .backlog(&device.space.id())
+            .flush_backlog(&device.space.id())
             .await
             .unwrap()
             .is_none()
@@ -131,7 +136,7 @@ fn is_leader(host: &TestWorker) -> bool {
 
 fn fail_heartbeats(host: &TestWorker, fails: bool) {
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(fails, Ordering::SeqCst);
 }
@@ -152,15 +157,15 @@ fn unique() -> u64 {
 /// The founder's device in a space of its own.
 struct Device {
     space: Constitution,
-    pen: Pen,
+    pen: VersionSigner,
     connection: u64,
 }
 
 impl Device {
     async fn join(host: &mut TestWorker, shard: u32) -> Device {
         let (founder, space) = space_in(&*host.store, Shard(shard));
-        host.carry(&space).await;
-        let pen = Pen::new(founder, &space);
+        host.host_space(&space).await;
+        let pen = VersionSigner::new(founder, &space);
         let mut device = Device {
             space,
             pen,
@@ -187,7 +192,7 @@ impl Device {
     async fn push(&mut self, host: &mut TestWorker) -> ContentId {
         let version = self.pen.write(&Draft::first(&unique().to_string(), "text"));
         host.front.push(self.connection, &version).await;
-        id_of(&version)
+        version_id(&version)
     }
 
     async fn write(&mut self, host: &mut TestWorker) -> ContentId {
@@ -204,11 +209,11 @@ impl Device {
 
 #[tokio::test]
 async fn shards_and_leadership_follow_joins_drains_and_stops() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     // An offline command holds one shard.
     let command = cluster
         .store
-        .acquire_leases(id(9), &[Shard(5)], AN_HOUR)
+        .acquire_leases(id(9), &[Shard(5)], HOUR)
         .await
         .unwrap();
     let first = cluster.start(3).await;
@@ -237,17 +242,17 @@ async fn shards_and_leadership_follow_joins_drains_and_stops() {
 
 #[tokio::test]
 async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_them() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let mut first = cluster.start(1).await;
     let mut device = Device::join(&mut first, MOVING).await;
-    let permits = first.store.around.hold_commits().await;
+    let permits = first.store.middleware.block_commits().await;
     let version = device.push(&mut first).await;
-    first.store.around.until_a_commit_waits().await;
+    first.store.middleware.wait_for_blocked_commit().await;
 
     let mut second = cluster.start(2).await;
     eventually_eq!(counts([&first]), [5]);
     assert!(!device.dial(&mut first).await && !device.dial(&mut second).await);
-    first.store.around.commits.add_permits(permits);
+    first.store.middleware.commits.add_permits(permits);
     assert_eq!(first.front.next_stored(device.connection).await, [version]);
     assert_eq!(first.front.next_code(device.connection).await, 1001);
     eventually!(cluster.is_flushed(&device).await);
@@ -271,7 +276,7 @@ async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_the
 
 #[tokio::test]
 async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let (mut first, faults) = cluster.start_faulty(1).await;
     faults.break_puts("", PutFault::Hang);
     let mut device = Device::join(&mut first, STAYING).await;
@@ -281,12 +286,12 @@ async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
     // Another space of the shard cannot open before the commit ends.
     let mut spaces = (100..).map(|number| space(&[&key(number)], &[]));
     let opening = spaces
-        .find(|it| cluster.store.shard_of(&it.id()) == Shard(STAYING))
+        .find(|space| cluster.store.shard_of(&space.id()) == Shard(STAYING))
         .unwrap();
-    first.carry(&opening).await;
-    first.store.around.hold_commits().await;
+    first.host_space(&opening).await;
+    first.store.middleware.block_commits().await;
     device.push(&mut first).await;
-    first.store.around.until_a_commit_waits().await;
+    first.store.middleware.wait_for_blocked_commit().await;
     first.front.admit(1, opening.id(), key(1).did()).await;
     assert_eq!(first.front.next_within(1, QUIET).await, None);
 
@@ -300,7 +305,7 @@ async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
 
 #[tokio::test]
 async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let mut host = cluster.start(1).await;
     let mut device = Device::join(&mut host, MOVING).await;
     device.write(&mut host).await;
@@ -313,7 +318,7 @@ async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
     let load = WorkerLoad::default();
     cluster
         .store
-        .heartbeat(&successor, load, &[], AN_HOUR)
+        .heartbeat(&successor, load, &[], HOUR)
         .await
         .unwrap();
     eventually_eq!(host.metrics.unowned_shards.get(), 4);
@@ -323,7 +328,7 @@ async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
         assert_eq!(
             counts([&host]),
             [4],
-            "an unresponsive successor gets no more"
+            "an unresponsive successor gets no more shards"
         );
         cluster.drain(2).await;
     };
@@ -343,7 +348,7 @@ async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() 
     eventually!(faults.broken_puts() > 0);
     let revision = cluster
         .store
-        .unlisted(&space)
+        .pending_metadata_backup(&space)
         .await
         .unwrap()
         .unwrap()
@@ -358,21 +363,23 @@ async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() 
     device.connection = stale;
     device.want(&mut first, version).await;
     while let Some(reply) = first.front.next_within(stale, QUIET).await {
-        assert!(!matches!(sync_of(reply), Some(Message::Versions(_))));
+        assert!(!matches!(decode_sync(reply), Some(Message::Versions(_))));
     }
     eventually!(is_leader(&second) && !is_leader(&first));
 
-    // The first worker's pending PUT must not replace the newer record.
-    second.carry_with(&device.space, Some(key(5).did())).await;
+    // The first worker's pending PUT must not replace the newer metadata backup.
+    second
+        .host_space_with_key(&device.space, Some(key(5).did()))
+        .await;
     eventually!(
         bucket
-            .get_carried(&space)
+            .get_metadata(&space)
             .await
-            .is_ok_and(|it| it.read_key.is_some())
+            .is_ok_and(|metadata| metadata.read_key.is_some())
     );
-    faults.let_go();
+    faults.release();
     tokio::time::sleep(QUIET).await;
-    assert!(bucket.get_carried(&space).await.unwrap().revision > revision);
+    assert!(bucket.get_metadata(&space).await.unwrap().revision > revision);
     assert!(first.metrics.jobs.runs("metadata_repair", "ok") > 0);
 
     fail_heartbeats(&first, false);
@@ -399,10 +406,10 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
     proxies.iter().for_each(Proxy::refuse);
     eventually!(cluster.leases().await.is_empty());
     device.want(&mut first, version).await;
-    proxies[1].admit();
+    proxies[1].stop_refusing();
     eventually!(counts([&second]) >= [4]);
     tokio::time::sleep(QUIET).await;
-    proxies[0].admit();
+    proxies[0].stop_refusing();
     while !matches!(
         first.front.next_sync(device.connection).await,
         Message::Versions(_)
@@ -412,11 +419,11 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
 
 #[tokio::test]
 async fn a_failing_store_refuses_no_handshake() {
-    let mut host = TestWorker::start(config(AN_HOUR)).await;
+    let mut host = TestWorker::start(config(HOUR)).await;
     let (_, space) = space_in(&*host.store, Shard(0));
-    host.carry(&space).await;
+    host.host_space(&space).await;
     host.store
-        .around
+        .middleware
         .fails_lookups
         .store(true, Ordering::SeqCst);
     assert_eq!(
@@ -427,7 +434,7 @@ async fn a_failing_store_refuses_no_handshake() {
     let connection = ConnectionId(2);
     assert_eq!(host.front.next(2).await, ToFront::NotOwner { connection });
     host.store
-        .around
+        .middleware
         .fails_lookups
         .store(false, Ordering::SeqCst);
     host.front.join(3, space.id(), key(1).did()).await;
@@ -435,48 +442,54 @@ async fn a_failing_store_refuses_no_handshake() {
 
 #[tokio::test]
 async fn shards_commit_concurrently_up_to_the_limit() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let config = WorkerConfig {
         max_concurrent_commits: 2,
-        ..config(AN_HOUR)
+        ..config(HOUR)
     };
     let mut host = TestWorker::start_on(config, cluster.store.clone(), id(1)).await;
     let mut written = Vec::new();
     for number in 0..3 {
         let (founder, space) = space_in(&*host.store, Shard(number));
-        host.carry(&space).await;
+        host.host_space(&space).await;
         let connection = u64::from(number);
         host.front.join(connection, space.id(), founder.did()).await;
-        let version = Pen::new(founder, &space).write(&Draft::first("a", "one"));
+        let version = VersionSigner::new(founder, &space).write(&Draft::first("a", "one"));
         written.push((connection, version));
     }
-    let permits = host.store.around.hold_commits().await;
+    let permits = host.store.middleware.block_commits().await;
     for (connection, version) in &written {
         host.front.push(*connection, version).await;
     }
-    host.store.around.until_commits_wait(2).await;
+    host.store.middleware.wait_for_blocked_commits(2).await;
     tokio::time::sleep(QUIET).await;
-    host.store.around.commits.add_permits(permits);
+    host.store.middleware.commits.add_permits(permits);
     for (connection, version) in &written {
-        assert_eq!(host.front.next_stored(*connection).await, [id_of(version)]);
+        assert_eq!(
+            host.front.next_stored(*connection).await,
+            [version_id(version)]
+        );
     }
     assert_eq!(
-        host.store.around.max_commits_waiting.load(Ordering::SeqCst),
+        host.store
+            .middleware
+            .max_commits_waiting
+            .load(Ordering::SeqCst),
         2
     );
 }
 
 #[tokio::test]
 async fn a_socket_is_replaced_across_front_ends() {
-    let host = TestWorker::start(config(AN_HOUR)).await;
+    let host = TestWorker::start(config(HOUR)).await;
     let (_, space) = space_in(&*host.store, Shard(0));
-    host.carry(&space).await;
+    host.host_space(&space).await;
     let (_, store, folder) = host.stop().await;
     let stores = (store as Arc<dyn Store>).into();
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
     let metrics = WorkerMetrics::register(&instrumentation::Registry::new()).unwrap();
     let ((multiplexer, end), node) = (link::Multiplexer::new(), key(900).did());
-    let worker = Worker::start(config(AN_HOUR), node, id(1), stores, bucket, end, metrics);
+    let worker = Worker::start(config(HOUR), node, id(1), stores, bucket, end, metrics);
     let _worker = worker.await.unwrap();
 
     // Both front-ends use the same connection id.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::support::{Front, TestWorker, sync_of};
+use crate::support::{Front, TestWorker, decode_sync};
 use bytes::Bytes;
 use engine::EngineConfig;
 use link::{ConnectionId, ToFront, ToWorker};
@@ -14,12 +14,12 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Message, RequestId, write_want};
-use store::{Holder, Shard, Store, TakeLease};
+use store::{AcquireOutcome, Holder, Shard, Store};
 use testkit::eventually;
-use testkit::pen::{Draft, Pen, id_of, key, note as note_of, space};
+use testkit::signer::{Draft, VersionSigner, key, note as note_of, space, version_id};
 use worker::WorkerConfig;
 
-fn quick() -> WorkerConfig {
+fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
         idle_timeout: Duration::from_millis(50),
@@ -28,44 +28,44 @@ fn quick() -> WorkerConfig {
 }
 
 /// A worker that hosts one space, and a pen for that space.
-async fn running(config: WorkerConfig) -> (TestWorker, Constitution, Pen) {
+async fn start(config: WorkerConfig) -> (TestWorker, Constitution, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let running = TestWorker::start(config).await;
-    running.carry(&space).await;
-    let pen = Pen::new(founder, &space);
-    (running, space, pen)
+    let host = TestWorker::start(config).await;
+    host.host_space(&space).await;
+    let pen = VersionSigner::new(founder, &space);
+    (host, space, pen)
 }
 
-fn note(pen: &mut Pen, name: &str) -> Object {
+fn note(pen: &mut VersionSigner, name: &str) -> Object {
     pen.write(&Draft::first(name, "one"))
 }
 
 #[tokio::test]
 async fn a_stored_version_is_pushed_to_other_peers() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
-    assert_eq!(host.front.next_pushed(2).await, id_of(&version));
-    let held = host
+    assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
+    assert_eq!(host.front.next_pushed(2).await, version_id(&version));
+    let stored = host
         .store
-        .versions(&space.id(), &[id_of(&version)], 1)
+        .versions(&space.id(), &[version_id(&version)], 1)
         .await;
-    assert_eq!(held.unwrap().len(), 1);
+    assert_eq!(stored.unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn an_idle_space_closes_and_reopens_with_its_data() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &note(&mut pen, "a")).await;
     host.front.next_stored(1).await;
-    host.open_spaces(1).await;
+    host.wait_for_open_spaces(1).await;
     host.front.disconnect(1).await;
-    host.open_spaces(0).await;
+    host.wait_for_open_spaces(0).await;
     host.front.join(2, space.id(), key(1).did()).await;
     let hello = host.front.next_hello(2).await;
     assert!(hello.sums.contains_key("app.note"));
@@ -75,9 +75,9 @@ async fn an_idle_space_closes_and_reopens_with_its_data() {
 async fn a_join_that_races_with_closing_is_admitted() {
     let config = WorkerConfig {
         idle_timeout: Duration::from_micros(300),
-        ..quick()
+        ..config()
     };
-    let (mut host, space, _) = running(config).await;
+    let (mut host, space, _) = start(config).await;
     for connection in 0..300 {
         let pause = u64::from(rand::random::<u16>()) % 1_500;
         tokio::time::sleep(Duration::from_micros(pause)).await;
@@ -88,32 +88,32 @@ async fn a_join_that_races_with_closing_is_admitted() {
 
 #[tokio::test]
 async fn an_unhosted_space_disconnects_and_refuses_peers() {
-    let (mut host, space, _) = running(quick()).await;
+    let (mut host, space, _) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
-    assert!(host.control.stop_carrying(space.id()).await.unwrap());
+    assert!(host.control.unhost_space(space.id()).await.unwrap());
     assert_eq!(host.front.next_code(1).await, 4003);
     assert_eq!(host.front.next_code(2).await, 4003);
     host.front.admit(3, space.id(), key(3).did()).await;
     assert_eq!(host.front.next_code(3).await, 4003);
-    host.carry(&space).await;
+    host.host_space(&space).await;
     host.front.join(4, space.id(), key(3).did()).await;
 }
 
 #[tokio::test]
 async fn peers_are_disconnected_only_if_the_read_key_changes() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    host.carry(&space).await;
+    host.host_space(&space).await;
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
-    host.carry_with(&space, Some(key(5).did())).await;
+    assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
+    host.host_space_with_key(&space, Some(key(5).did())).await;
     assert_eq!(host.front.next_code(1).await, 4003);
     host.front.admit(2, space.id(), key(1).did()).await;
     assert_eq!(host.front.next_code(2).await, 4003, "proved no read key");
     host.front
-        .admit_on(3, space.id(), key(1).did(), key(5).did())
+        .admit_with_key(3, space.id(), key(1).did(), key(5).did())
         .await;
     let connection = ConnectionId(3);
     assert_eq!(host.front.next(3).await, ToFront::Admitted { connection });
@@ -121,24 +121,24 @@ async fn peers_are_disconnected_only_if_the_read_key_changes() {
 
 #[tokio::test]
 async fn a_space_closed_during_a_commit_reopens_with_that_commit() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    let permits = host.store.around.hold_commits().await;
+    let permits = host.store.middleware.block_commits().await;
     host.front.push(1, &note(&mut pen, "a")).await;
-    host.store.around.until_a_commit_waits().await;
+    host.store.middleware.wait_for_blocked_commit().await;
     // Disconnects all peers while the commit is in flight.
-    host.control.stop_carrying(space.id()).await.unwrap();
-    host.carry(&space).await;
+    host.control.unhost_space(space.id()).await.unwrap();
+    host.host_space(&space).await;
     assert_eq!(host.front.next_code(1).await, 4003);
     host.front.admit(2, space.id(), key(1).did()).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    host.store.around.commits.add_permits(permits);
+    host.store.middleware.commits.add_permits(permits);
     let connection = ConnectionId(2);
     assert_eq!(host.front.next(2).await, ToFront::Admitted { connection });
     let hello = host.front.next_hello(2).await;
     assert!(
         hello.sums.contains_key("app.note"),
-        "its sums lack what was committed"
+        "the sums omit the committed version"
     );
     // The commit is flushed although its space had closed.
     host.control.flush().await.unwrap();
@@ -147,32 +147,32 @@ async fn a_space_closed_during_a_commit_reopens_with_that_commit() {
 
 #[tokio::test]
 async fn a_new_socket_replaces_the_older_one_of_its_did() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     // A refused socket replaces no other.
     host.front
-        .admit_on(9, space.id(), key(1).did(), key(5).did())
+        .admit_with_key(9, space.id(), key(1).did(), key(5).did())
         .await;
     assert_eq!(host.front.next_code(9).await, 4003);
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
     host.front.join(2, space.id(), key(1).did()).await;
     assert_eq!(host.front.next_code(1).await, 4009);
     host.front.disconnect(1).await;
     host.front.join(3, space.id(), key(3).did()).await;
     let version = note(&mut pen, "b");
     host.front.push(3, &version).await;
-    assert_eq!(host.front.next_pushed(2).await, id_of(&version));
+    assert_eq!(host.front.next_pushed(2).await, version_id(&version));
 }
 
 #[tokio::test]
 async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
     let config = WorkerConfig {
         peers_per_space: 2,
-        ..quick()
+        ..config()
     };
-    let (mut host, space, _) = running(config).await;
+    let (mut host, space, _) = start(config).await;
     // A member's device is connected longest.
     host.front.join(1, space.id(), key(20).did()).await;
     let note = note_of(&key(1), &key(20).did(), "/record");
@@ -188,20 +188,20 @@ async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
     while !matches!(host.front.next_sync(1).await, Message::Versions(_)) {}
     host.front.join(2, space.id(), key(21).did()).await;
     eventually!(host.metrics.connections.get() >= 2);
-    assert_eq!(host.limited("peers"), 0);
+    assert_eq!(host.limit_hits("peers"), 0);
     host.front.join(3, space.id(), key(22).did()).await;
     assert_eq!(host.front.next_code(2).await, 1013);
-    assert_eq!(host.limited("peers"), 1);
+    assert_eq!(host.limit_hits("peers"), 1);
 }
 
 #[tokio::test]
 async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
-    let (mut host, first, mut pen) = running(quick()).await;
+    let (mut host, first, mut pen) = start(config()).await;
     let second = space(&[&key(1), &key(2)], &[]);
-    host.carry(&second).await;
+    host.host_space(&second).await;
     host.front.join(1, first.id(), key(1).did()).await;
     host.store
-        .around
+        .middleware
         .panics_at_open
         .store(true, Ordering::SeqCst);
     host.front.admit(2, second.id(), key(2).did()).await;
@@ -213,31 +213,31 @@ async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
 
 #[tokio::test]
 async fn a_commit_that_panics_is_retried() {
-    let (mut host, space, mut pen) = running(quick()).await;
+    let (mut host, space, mut pen) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.store
-        .around
+        .middleware
         .panics_at_commit
         .store(true, Ordering::SeqCst);
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
 }
 
 #[tokio::test]
 async fn a_stop_commits_and_flushes_versions_in_flight() {
     for _ in 0..5 {
-        let (mut host, space, mut pen) = running(quick()).await;
+        let (mut host, space, mut pen) = start(config()).await;
         host.front.join(1, space.id(), key(1).did()).await;
         let versions: Vec<Object> = (0..100).map(|n| note(&mut pen, &format!("r{n}"))).collect();
         host.front.send_versions(1, &versions).await;
         host.front.disconnect(1).await;
         let (flushed, store, _folder) = host.stop().await;
         assert!(flushed);
-        let carried = store.carried(None, 10).await.unwrap();
-        assert_eq!(carried[0].versions, 100);
-        let lacking = store.spaces_to_segment(Shard(0), 10).await.unwrap();
-        assert!(lacking.is_empty());
+        let hosted = store.hosted_spaces(None, 10).await.unwrap();
+        assert_eq!(hosted[0].versions, 100);
+        let unflushed = store.spaces_to_flush(Shard(0), 10).await.unwrap();
+        assert!(unflushed.is_empty());
     }
 }
 
@@ -245,24 +245,24 @@ async fn a_stop_commits_and_flushes_versions_in_flight() {
 async fn a_failed_flush_is_retried() {
     let config = WorkerConfig {
         flush_after: Duration::from_millis(50),
-        ..quick()
+        ..config()
     };
-    let (mut host, space, mut pen) = running(config).await;
+    let (mut host, space, mut pen) = start(config).await;
     // A file blocks the creation of the space's folder.
-    let blocks = host
+    let blocker = host
         .folder
         .path()
         .join("bucket")
         .join(space.id().to_string());
-    std::fs::write(&blocks, b"no folder").unwrap();
+    std::fs::write(&blocker, b"no folder").unwrap();
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &note(&mut pen, "a")).await;
     host.front.next_stored(1).await;
     assert!(
         host.control.flush().await.is_err(),
-        "stored, and not in the bucket"
+        "the version is committed but cannot be flushed"
     );
-    std::fs::remove_file(&blocks).unwrap();
+    std::fs::remove_file(&blocker).unwrap();
     eventually!(host.segments() > 0);
 }
 
@@ -270,28 +270,31 @@ async fn a_failed_flush_is_retried() {
 async fn commits_during_an_upload_wait_for_a_full_segment() {
     let config = WorkerConfig {
         segment_bytes: 8_000,
-        ..quick()
+        ..config()
     };
-    let (mut host, space, mut pen) = running(config).await;
+    let (mut host, space, mut pen) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    let around = &host.store.around;
-    around.segments.forget_permits(usize::MAX);
+    let faults = &host.store.middleware;
+    faults.segments.forget_permits(usize::MAX);
     let mut number = 0;
     let mut push = async |front: &mut support::Front| {
         number += 1;
         front.push(1, &note(&mut pen, &format!("r{number}"))).await;
         front.next_stored(1).await;
     };
-    while around.segments_waiting.load(Ordering::SeqCst) == 0 {
+    while faults.segments_waiting.load(Ordering::SeqCst) == 0 {
         push(&mut host.front).await;
     }
     push(&mut host.front).await;
-    around.segments.add_permits(1_000);
+    faults.segments.add_permits(1_000);
     while host.metrics.segments_written.get() < 2 {
         push(&mut host.front).await;
     }
     for segment in host.store.segments(&space.id()).await.unwrap() {
-        assert!(segment.versions.len() > 2, "a small one: {segment:?}");
+        assert!(
+            segment.versions.len() > 2,
+            "undersized segment: {segment:?}"
+        );
     }
 }
 
@@ -299,36 +302,36 @@ async fn commits_during_an_upload_wait_for_a_full_segment() {
 async fn new_commits_do_not_bypass_flush_backoff() {
     let config = WorkerConfig {
         segment_bytes: 1,
-        ..quick()
+        ..config()
     };
-    let (mut host, space, mut pen) = running(config).await;
-    let blocks = host
+    let (mut host, space, mut pen) = start(config).await;
+    let blocker = host
         .folder
         .path()
         .join("bucket")
         .join(space.id().to_string());
-    std::fs::write(&blocks, b"no folder").unwrap();
+    std::fs::write(&blocker, b"no folder").unwrap();
     host.front.join(1, space.id(), key(1).did()).await;
     for n in 0..30 {
         host.front.push(1, &note(&mut pen, &format!("r{n}"))).await;
         host.front.next_stored(1).await;
         tokio::task::yield_now().await;
     }
-    let tried = || host.metrics.jobs.runs("flush", "error");
-    eventually!(tried() > 0);
+    let attempts = || host.metrics.jobs.runs("flush", "error");
+    eventually!(attempts() > 0);
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(tried() <= 2, "tried {} times", tried());
-    std::fs::remove_file(&blocks).unwrap();
+    assert!(attempts() <= 2, "tried {} times", attempts());
+    std::fs::remove_file(&blocker).unwrap();
     host.control.flush().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_busy_connection_does_not_block_other_spaces() {
-    let (mut host, first, mut pen) = running(quick()).await;
+    let (mut host, first, mut pen) = start(config()).await;
     let second = space(&[&key(1), &key(2)], &[]);
-    host.carry(&second).await;
+    host.host_space(&second).await;
     host.front.join(1, first.id(), key(1).did()).await;
     host.front.join(2, second.id(), key(2).did()).await;
     let junk = bytes::Bytes::from_static(b"{\"type\":\"x\"}");
@@ -339,10 +342,10 @@ async fn a_busy_connection_does_not_block_other_spaces() {
             .send(ToWorker::Message { connection, bytes })
             .await;
     }
-    let mut other = Pen::new(key(2), &second);
+    let mut other = VersionSigner::new(key(2), &second);
     let version = note(&mut other, "a");
     host.front.push(2, &version).await;
-    assert_eq!(host.front.next_stored(2).await, [id_of(&version)]);
+    assert_eq!(host.front.next_stored(2).await, [version_id(&version)]);
     host.front.push(1, &note(&mut pen, "b")).await;
     host.front.next_stored(1).await;
 }
@@ -351,69 +354,69 @@ async fn a_busy_connection_does_not_block_other_spaces() {
 async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
     let config = WorkerConfig {
         lease: Duration::from_secs(1),
-        ..quick()
+        ..config()
     };
-    let (mut host, space, mut pen) = running(config).await;
+    let (mut host, space, mut pen) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
     eventually!(host.worker.is_ready());
 
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(true, Ordering::SeqCst);
     let hour = Duration::from_secs(3_600);
-    let mut taken = TakeLease::HeldByOther { runs_out_in: hour };
-    while !matches!(taken, TakeLease::Taken(_)) {
+    let mut outcome = AcquireOutcome::HeldByOther { expires_in: hour };
+    while !matches!(outcome, AcquireOutcome::Acquired(_)) {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        taken = host
+        outcome = host
             .store
-            .take_lease(Shard(0), Holder([8; 16]), hour)
+            .acquire_lease(Shard(0), Holder([8; 16]), hour)
             .await
             .unwrap();
     }
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(false, Ordering::SeqCst);
     assert_eq!(host.front.next_code(1).await, 1001);
     eventually!(host.worker.is_ready());
-    assert!(!host.worker.holds(Shard(0)) && !host.worker.has_failed());
+    assert!(!host.worker.owns_shard(Shard(0)) && !host.worker.has_failed());
 
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let held = host
+    let stored = host
         .store
-        .versions(&space.id(), &[id_of(&version)], 1)
+        .versions(&space.id(), &[version_id(&version)], 1)
         .await
         .unwrap();
-    assert!(held.is_empty(), "stored under a lost lease");
+    assert!(stored.is_empty(), "stored under a lost lease");
 }
 
 /// A worker with one peer and the given lease TTL.
-async fn with_leases_of(lease: Duration) -> (TestWorker, Constitution, Pen) {
-    let config = WorkerConfig { lease, ..quick() };
-    let (mut host, space, pen) = running(config).await;
+async fn start_with_lease_ttl(lease: Duration) -> (TestWorker, Constitution, VersionSigner) {
+    let config = WorkerConfig { lease, ..config() };
+    let (mut host, space, pen) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
     (host, space, pen)
 }
 
 #[tokio::test]
 async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
-    let (mut host, space, mut pen) = with_leases_of(Duration::from_secs(1)).await;
+    let (mut host, space, mut pen) = start_with_lease_ttl(Duration::from_secs(1)).await;
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(true, Ordering::SeqCst);
     eventually!(!host.worker.is_ready());
     let version = note(&mut pen, "a");
-    let id = id_of(&version);
+    let id = version_id(&version);
     host.front.push(1, &version).await;
     eventually!(host.metrics.commits.with_label_values(&["error"]).get() > 0);
-    let held = host.store.versions(&space.id(), &[id], 1).await.unwrap();
-    assert!(held.is_empty(), "stored under an expired lease");
+    let stored = host.store.versions(&space.id(), &[id], 1).await.unwrap();
+    assert!(stored.is_empty(), "stored under an expired lease");
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(false, Ordering::SeqCst);
     assert_eq!(host.front.next_stored(1).await, [id]);
@@ -421,9 +424,9 @@ async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
 
 #[tokio::test]
 async fn a_long_lease_pause_disconnects_peers() {
-    let (mut host, _, _) = with_leases_of(Duration::from_millis(600)).await;
+    let (mut host, _, _) = start_with_lease_ttl(Duration::from_millis(600)).await;
     host.store
-        .around
+        .middleware
         .fails_heartbeats
         .store(true, Ordering::SeqCst);
     assert_eq!(host.front.next_code(1).await, 1001);
@@ -433,11 +436,11 @@ async fn a_long_lease_pause_disconnects_peers() {
 async fn bulk_reads_are_limited_and_do_not_block_writes() {
     let config = WorkerConfig {
         max_concurrent_bulk_reads: 1,
-        ..quick()
+        ..config()
     };
-    let (mut host, space, mut pen) = running(config).await;
+    let (mut host, space, mut pen) = start(config).await;
     let store = Arc::clone(&host.store);
-    let reads = &store.around;
+    let reads = &store.middleware;
     host.front.join(1, space.id(), key(1).did()).await;
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
@@ -448,13 +451,14 @@ async fn bulk_reads_are_limited_and_do_not_block_writes() {
         host.front
             .join(connection, space.id(), key(connection).did())
             .await;
-        let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[id_of(&version)]);
+        let write =
+            |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[version_id(&version)]);
         host.front.send_sync(connection, write).await;
     }
     eventually!(reads.bulk_reads_waiting.load(Ordering::SeqCst) > 0);
     let another = note(&mut pen, "b");
     host.front.push(1, &another).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&another)]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&another)]);
     reads.bulk_reads.add_permits(2);
     for connection in [2, 3] {
         while !matches!(host.front.next_sync(connection).await, Message::Versions(_)) {}
@@ -463,13 +467,13 @@ async fn bulk_reads_are_limited_and_do_not_block_writes() {
 }
 
 /// Requests a version up to `max` times and counts the replies before throttling begins.
-async fn served(front: &mut Front, connection: u64, id: ContentId, max: usize) -> usize {
+async fn count_served(front: &mut Front, connection: u64, id: ContentId, max: usize) -> usize {
     for count in 0..max {
         let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[id]);
         front.send_sync(connection, write).await;
         loop {
             let wait = Duration::from_millis(500);
-            match front.next_within(connection, wait).await.map(sync_of) {
+            match front.next_within(connection, wait).await.map(decode_sync) {
                 None => return count,
                 Some(Some(Message::Versions(_))) => break,
                 Some(_) => {}
@@ -485,16 +489,16 @@ async fn the_address_rate_limit_spans_spaces() {
         micros_per_version: 20_000,
         ..EngineConfig::default()
     };
-    let (mut host, first, mut pen) = running(WorkerConfig {
+    let (mut host, first, mut pen) = start(WorkerConfig {
         cpu_micros_per_address: 50_000,
         engine: Arc::new(engine),
-        ..quick()
+        ..config()
     })
     .await;
     let second = space(&[&key(1), &key(2)], &[]);
-    host.carry(&second).await;
-    let mut other_pen = Pen::new(key(1), &second);
-    let mut served_at_once = Vec::new();
+    host.host_space(&second).await;
+    let mut other_pen = VersionSigner::new(key(1), &second);
+    let mut served_counts = Vec::new();
     let peers = [
         (7, 1, &first, &mut pen, 2),
         (7, 2, &second, &mut other_pen, 10),
@@ -504,7 +508,7 @@ async fn the_address_rate_limit_spans_spaces() {
         host.front.join(writer, space.id(), key(1).did()).await;
         host.front.push(writer, &version).await;
         host.front.next_stored(writer).await;
-        let id = id_of(&version);
+        let id = version_id(&version);
         for (address, connection, max) in [(address, connection, max), (8, connection + 10, 10)] {
             let peer = key(20 + connection).did();
             let front = &mut host.front;
@@ -512,29 +516,29 @@ async fn the_address_rate_limit_spans_spaces() {
                 .admit_from(address, connection, space.id(), peer)
                 .await;
             front.next(connection).await;
-            served_at_once.push(served(front, connection, id, max).await);
+            served_counts.push(count_served(front, connection, id, max).await);
         }
         host.front.disconnect(writer).await;
     }
-    let [in_first, other, in_second, ..] = served_at_once[..] else {
-        panic!("{served_at_once:?}");
+    let [in_first, other, in_second, ..] = served_counts[..] else {
+        panic!("{served_counts:?}");
     };
     assert_eq!(in_first, 2);
-    assert!(in_second < other && other < 10, "{served_at_once:?}");
+    assert!(in_second < other && other < 10, "{served_counts:?}");
 }
 
 #[tokio::test]
 async fn socket_replacement_is_rate_limited() {
     let config = WorkerConfig {
         replacements_per_minute: 2,
-        ..quick()
+        ..config()
     };
-    let (mut host, space, _) = running(config).await;
+    let (mut host, space, _) = start(config).await;
     for connection in 1..4 {
         host.front.join(connection, space.id(), key(5).did()).await;
     }
-    assert_eq!(host.limited("replacements"), 0);
+    assert_eq!(host.limit_hits("replacements"), 0);
     host.front.admit(4, space.id(), key(5).did()).await;
     assert_eq!(host.front.next_code(4).await, 1013);
-    assert_eq!(host.limited("replacements"), 1);
+    assert_eq!(host.limit_hits("replacements"), 1);
 }

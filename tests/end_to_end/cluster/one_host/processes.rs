@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use member::client::{Connection, Options};
-use member::hosts::call::HostClient;
-use member::hosts::own_space;
-use member::hosts::passes::{KnownSpace, bring_passes_up_to_date};
+use member::hosts::account_spaces;
+use member::hosts::api::HostClient;
+use member::hosts::passes::{KnownSpace, update_passes};
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::replica::Replica;
@@ -18,7 +18,7 @@ use testkit::cluster::{Cluster, Node, Role};
 use crate::cluster::device::Device;
 use crate::cluster::until;
 use crate::files::content;
-use crate::kit::{WAIT, body, found, found_by, now, replica};
+use crate::kit::{WAIT, body, new_account_with_space, new_space_for, now, replica};
 
 /// A device that dials once, so that every refusal and close code is visible.
 struct Peer {
@@ -68,10 +68,10 @@ async fn scenario() {
     let admin = async |command: &str| cluster.run(a, command).await;
 
     // One space on each worker, so one pass crosses to the other worker.
-    let (account, shared) = found(Visibility::Private);
+    let (account, shared) = new_account_with_space(Visibility::Private);
     let map = store.cluster_snapshot().await.unwrap();
     let owner = |space: &Space| map.owner(store.shard_of(&space.id())).unwrap().info.id;
-    let mut others = std::iter::repeat_with(|| found_by(&account, Visibility::Private));
+    let mut others = std::iter::repeat_with(|| new_space_for(&account, Visibility::Private));
     let other = others.find(|it| owner(it) != owner(&shared)).unwrap();
     let join =
         async |space: &Space| Box::pin(Peer::connect(&cluster[b], device(&account, space))).await;
@@ -86,11 +86,15 @@ async fn scenario() {
 
     // Attach and passes.
     let client = HostClient::new(&format!("http://{}", cluster[a].address()));
-    let (host, key) = (client.describe().await.unwrap().did, testkit::pen::key(1));
-    let subscriber = client.subscriber(host, key.clone());
-    let carry_space = own_space::carry_space(&account, &host, 0).unwrap();
+    let (host, key) = (
+        client.describe().await.unwrap().did,
+        testkit::signer::key(1),
+    );
+    let subscriber = client.subscription(host, key.clone());
+    let carry_space = account_spaces::carry_space(&account, &host, 0).unwrap();
     let mut carry = device(&account, &carry_space);
-    let invite = own_space::invite_to(&mut carry, carry_space.current_key().unwrap(), now());
+    let invite =
+        account_spaces::create_invite(&mut carry, carry_space.current_key().unwrap(), now());
     subscriber
         .attach(&account.did(), &invite.unwrap())
         .await
@@ -98,9 +102,9 @@ async fn scenario() {
     assert_refused(&shared, "4003").await;
     let known = [&shared, &other].map(|space| KnownSpace {
         space: space.clone(),
-        is_left: false,
+        has_left: false,
     });
-    bring_passes_up_to_date(&mut carry, &known, now()).unwrap();
+    update_passes(&mut carry, &known, now()).unwrap();
     Peer::connect(&cluster[a], carry).await;
 
     // Replacement.

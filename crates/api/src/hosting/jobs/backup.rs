@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::delete_document;
+use bucket::delete_subscription_backup;
 use hosting::subscription::SubscriptionId;
 use jobs::{Error, Job, Next, Queue, Runner};
 use store::{LeaderLease, StoreError};
@@ -42,9 +42,12 @@ pub(super) fn spawn(
 async fn scan(context: Context, (): ()) -> Result<Next, Error> {
     let (store, control) = (&context.service.store, &context.service.control);
     let find = |limit| async move {
-        let changed = store.subscriptions_to_document(None, limit).await?;
-        let mut ids: Vec<_> = changed.into_iter().map(|it| it.id).collect();
-        let swept = store.documents_to_delete(limit).await?;
+        let changed = store.subscriptions_to_back_up(None, limit).await?;
+        let mut ids: Vec<_> = changed
+            .into_iter()
+            .map(|subscription| subscription.id)
+            .collect();
+        let swept = store.subscription_backups_to_delete(limit).await?;
         // Deletions stay pending while the bucket is paused.
         if !swept.is_empty() && control.maintenance_permit().await?.is_some() {
             ids.extend(swept.into_iter().map(|(id, _)| id));
@@ -59,18 +62,19 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
 async fn back_up(context: Context, id: SubscriptionId) -> Result<Next, Error> {
     let service = &context.service;
     let (store, bucket, secret) = (&*service.store, &service.bucket, &*service.secret);
-    // The bucket cannot check the term. A write that slips through touches only superseded revisions.
+    // The bucket cannot check the leader's term. A stale leader's write affects only superseded
+    // revisions.
     service.cluster.check_leader(&context.lease).await?;
     if store.subscription(&id).await?.is_some() {
         service.write_backup(&id).await?;
     } else {
         let swept = store
-            .documents_to_delete(context.backups.scan_limit())
+            .subscription_backups_to_delete(context.backups.scan_limit())
             .await?;
         if let Some((_, revision)) = swept.into_iter().find(|(swept, _)| *swept == id)
             && let Some(_permit) = service.control.maintenance_permit().await?
         {
-            delete_document(store, bucket, secret, &id, revision).await?;
+            delete_subscription_backup(store, bucket, secret, &id, revision).await?;
         }
     }
     Ok(Next::Done)

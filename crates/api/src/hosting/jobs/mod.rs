@@ -25,7 +25,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const QUOTA_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The retry delay of a sweep that a safety check blocked.
-const BLOCKED_INTERVAL: Duration = Duration::from_secs(30);
+const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Starts and stops the singleton jobs as leadership changes. Dropping it cancels them.
 pub struct LeaderJobs {
@@ -84,7 +84,7 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
     let sweeps = Queue::default();
     sweeps.trigger(());
     runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
-    // Each term starts elsewhere, so that terms shorter than a scan starve no subscription.
+    // Each term starts at a different id, so that terms shorter than a scan starve no subscription.
     let start = ContentId::of(&lease.term().to_be_bytes());
     runner.spawn_periodic(
         job("quota"),
@@ -115,16 +115,16 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
     Ok(Next::After(match service.sweep().await?.ran {
         true => SWEEP_INTERVAL,
-        false => BLOCKED_INTERVAL,
+        false => BLOCKED_RETRY_DELAY,
     }))
 }
 
 /// Defers one item's error to the end of a scan, so that it does not block the items after it.
 #[derive(Default)]
-struct Failures(Option<StoreError>);
+struct DeferredError(Option<StoreError>);
 
-impl Failures {
-    /// Returns an outage or a lost lease at once, since either would fail every item.
+impl DeferredError {
+    /// Returns an outage or a lost lease immediately, since either would fail every item.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
             return result;

@@ -1,20 +1,20 @@
 //! The quota scan, which freezes and releases spaces according to usage (08 §17.1).
 
 use minca_record::content_id::ContentId;
-use store::{StoreError, room_of};
+use store::{StoreError, quota_usage};
 
-use super::Failures;
-use crate::hosting::service::{PAGE, SubscriptionService};
+use super::DeferredError;
+use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
 impl SubscriptionService {
     /// Re-evaluates every subscription that is or was at its quota. Begins after the carry space id
     /// `start` and wraps around.
     pub(super) async fn scan_quotas(&self, start: ContentId) -> Result<(), StoreError> {
-        let mut failures = Failures::default();
-        self.scan_range(Some(start), None, &mut failures).await?;
-        self.scan_range(None, Some(start), &mut failures).await?;
+        let mut deferred = DeferredError::default();
+        self.scan_range(Some(start), None, &mut deferred).await?;
+        self.scan_range(None, Some(start), &mut deferred).await?;
         self.control.notify().await;
-        failures.into_result()
+        deferred.into_result()
     }
 
     /// Scans the ids in `(after, end]`.
@@ -22,17 +22,17 @@ impl SubscriptionService {
         &self,
         mut after: Option<ContentId>,
         end: Option<ContentId>,
-        failures: &mut Failures,
+        deferred: &mut DeferredError,
     ) -> Result<(), StoreError> {
         let is_in_range = |id: &ContentId| end.is_none_or(|end| id.digest() <= end.digest());
         loop {
             let page = self
                 .store
-                .carry_spaces_to_measure(self.policy.quota, after, PAGE);
+                .carry_spaces_to_measure(self.policy.quota, after, PAGE_SIZE);
             let (mut carry_spaces, last) = page.await?;
             carry_spaces.retain(is_in_range);
             for carry_space in &carry_spaces {
-                failures.defer(self.apply_quota(carry_space).await)?;
+                deferred.defer(self.apply_quota(carry_space).await)?;
             }
             after = last.filter(is_in_range);
             if after.is_none() {
@@ -43,10 +43,10 @@ impl SubscriptionService {
 
     /// Freezes or releases the spaces of one carry space.
     pub(crate) async fn apply_quota(&self, carry_space: &ContentId) -> Result<(), StoreError> {
-        let (_, usage) = room_of(&*self.store, &self.policy, carry_space).await?;
+        let (_, usage) = quota_usage(&*self.store, &self.policy, carry_space).await?;
         let waiting: Vec<_> = usage.waiting.iter().map(|(space, _)| *space).collect();
         self.store
-            .write_room(carry_space, &waiting, &usage.frozen, usage.fullness())
+            .set_quota_state(carry_space, &waiting, &usage.frozen, usage.quota_level())
             .await
     }
 }

@@ -2,15 +2,15 @@
 
 use bucket::DeletionKind;
 use futures::StreamExt;
-use hosting::reasons::End;
+use hosting::references::EndReason;
 use hosting::subscription::{State, SubscriptionId};
-use hosting::sweep::{Overdue, Sweep};
+use hosting::sweep::{OverdueFilter, SweepAction};
 use serde::{Deserialize, Serialize};
-use store::{StoreError, SubscriptionChange, Topic, Written, are_references_known};
+use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known};
 use utoipa::ToSchema;
 
-use super::Failures;
-use crate::hosting::service::{PAGE, SubscriptionService};
+use super::DeferredError;
+use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
 /// The outcome of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -31,40 +31,46 @@ impl SubscriptionService {
     /// the revision it replaces.
     ///
     /// # Errors
-    /// The store's. Completed deletions remain.
+    /// If a database operation fails. Deletions that have completed are not rolled back.
     pub async fn sweep(&self) -> Result<SweepReport, StoreError> {
         let (store, now) = (&self.store, self.retention.read().await?.trusted());
-        let are_known = are_references_known(&**store, now).await?;
+        let references_known = are_references_known(&**store, now).await?;
         let mut report = SweepReport {
-            ran: Sweep::may_run(are_known, (self.clock)(), store.database_clock().await?),
+            ran: SweepAction::may_run(
+                references_known,
+                (self.clock)(),
+                store.database_clock().await?,
+            ),
             ..SweepReport::default()
         };
         if !report.ran {
             return Ok(report);
         }
-        let mut has_unexplained =
-            store.has_unexplained().await? && self.has_all_subscriptions().await?;
-        let mut failures = Failures::default();
-        if let Some(times) = Overdue::at(&self.policy, now) {
+        let mut has_unclaimed =
+            store.has_unclaimed_spaces().await? && self.has_all_subscriptions().await?;
+        let mut deferred = DeferredError::default();
+        if let Some(filter) = OverdueFilter::at(&self.policy, now) {
             let mut last = None;
             loop {
-                let page = store.overdue_subscriptions(&times, last.as_ref(), PAGE);
+                let page = store.overdue_subscriptions(&filter, last.as_ref(), PAGE_SIZE);
                 let page = page.await?;
                 for overdue in &page {
-                    failures.defer(self.sweep_one(&overdue.id, now, &mut report).await)?;
+                    deferred.defer(self.sweep_one(&overdue.id, now, &mut report).await)?;
                 }
-                if page.len() < PAGE {
+                if page.len() < PAGE_SIZE {
                     break;
                 }
                 last = page.last().copied();
             }
         }
-        failures.defer(self.sweep_disallowed(now, &mut report).await)?;
-        while has_unexplained {
-            let delete_at = self.deadline(End::PassGone.keeps_for()).await?;
-            let released = store.give_up_unexplained(delete_at, PAGE).await?;
+        deferred.defer(self.sweep_disallowed(now, &mut report).await)?;
+        while has_unclaimed {
+            let delete_at = self
+                .deadline(EndReason::PassRemoved.retention_seconds())
+                .await?;
+            let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
             report.released_spaces += released;
-            has_unexplained = released == PAGE as u64;
+            has_unclaimed = released == PAGE_SIZE as u64;
         }
         if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
         {
@@ -77,7 +83,7 @@ impl SubscriptionService {
                 "swept subscriptions"
             );
         }
-        failures.into_result().map(|()| report)
+        deferred.into_result().map(|()| report)
     }
 
     /// Whether every subscription in the bucket is readable and in the database. A missing one may
@@ -108,20 +114,20 @@ impl SubscriptionService {
     /// Detaches accounts that were removed from the allowlist. A full scan is cheap, because a host
     /// with an allowlist has few subscriptions.
     async fn sweep_disallowed(&self, now: u64, report: &mut SweepReport) -> Result<(), StoreError> {
-        if self.policy.named_accounts.is_none() {
+        if self.policy.allowlist.is_none() {
             return Ok(());
         }
-        let mut failures = Failures::default();
+        let mut deferred = DeferredError::default();
         let mut last: Option<SubscriptionId> = None;
         loop {
-            let page = self.store.subscriptions(last.as_ref(), PAGE).await?;
+            let page = self.store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
             for subscription in &page {
-                if Sweep::of(subscription, &self.policy, now) != Sweep::Keep {
-                    failures.defer(self.sweep_one(&subscription.id, now, report).await)?;
+                if SweepAction::decide(subscription, &self.policy, now) != SweepAction::Keep {
+                    deferred.defer(self.sweep_one(&subscription.id, now, report).await)?;
                 }
             }
-            if page.len() < PAGE {
-                return failures.into_result();
+            if page.len() < PAGE_SIZE {
+                return deferred.into_result();
             }
             last = page.last().map(|subscription| subscription.id);
         }
@@ -147,26 +153,26 @@ impl SubscriptionService {
                     }
                 }
             }
-            let is_done = match Sweep::of(&subscription, &self.policy, now) {
-                Sweep::Keep => return Ok(()),
-                Sweep::Forget => {
-                    let delete_at = self.deadline(End::Swept.keeps_for()).await?;
-                    let forgotten = self.store.forget_subscription(id, revision, delete_at);
-                    let forgotten = forgotten.await?;
-                    report.deleted_subscriptions += u64::from(forgotten);
+            let is_done = match SweepAction::decide(&subscription, &self.policy, now) {
+                SweepAction::Keep => return Ok(()),
+                SweepAction::Delete => {
+                    let delete_at = self.deadline(EndReason::Swept.retention_seconds()).await?;
+                    let deleted = self.store.delete_subscription(id, revision, delete_at);
+                    let deleted = deleted.await?;
+                    report.deleted_subscriptions += u64::from(deleted);
                     self.bucket
                         .deletions()
-                        .record(DeletionKind::Subscription, forgotten.into());
-                    forgotten
+                        .record(DeletionKind::Subscription, deleted.into());
+                    deleted
                 }
-                Sweep::Detach(end) => {
+                SweepAction::Detach(reason) => {
                     subscription.detach();
                     let change = SubscriptionChange {
-                        delete_at: self.deadline(end.keeps_for()).await?,
+                        delete_at: self.deadline(reason.retention_seconds()).await?,
                         ..SubscriptionChange::new(&subscription, Some(revision))
                     };
                     let written = self.store.write_subscription(&change).await?;
-                    let detached = written == Written::Now;
+                    let detached = written == WriteOutcome::Written;
                     report.detached_subscriptions += u64::from(detached);
                     detached
                 }

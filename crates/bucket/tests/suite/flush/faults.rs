@@ -1,10 +1,10 @@
-//! A store and an object store that fail at a chosen call, real ones below them.
+//! Wrappers around a real store and object store that fail at a chosen call.
 
 use std::sync::Arc;
 use std::sync::Mutex;
 
 use async_trait::async_trait;
-use bucket::Objects;
+use bucket::ObjectBackend;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use object_store::multipart::{MultipartStore, PartId};
@@ -13,35 +13,35 @@ use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
     ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult,
 };
-use store::{Answer, Around, Step, StepKind, StoreAround, StoreError};
+use store::{InstrumentedStore, Middleware, Operation, OperationKind, StoreError, StoreResult};
 
-/// Whether a call that fails has had its effect.
+/// Whether a call fails before or after it takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum When {
+pub(crate) enum FaultTiming {
     Before,
     After,
 }
 
-/// Which call fails, counted over both stores.
+/// Selects the call that fails. Calls to the store and the object store share one counter.
 #[derive(Debug, Default)]
-pub(crate) struct Faults(Mutex<Option<(usize, When)>>);
+pub(crate) struct FaultInjector(Mutex<Option<(usize, FaultTiming)>>);
 
-impl Faults {
+impl FaultInjector {
     /// Lets `step` calls pass, then fails one.
-    pub(crate) fn fail_at(&self, step: usize, when: When) {
-        *self.0.lock().unwrap() = Some((step, when));
+    pub(crate) fn fail_at(&self, step: usize, timing: FaultTiming) {
+        *self.0.lock().unwrap() = Some((step, timing));
     }
 
-    /// Counts a call; says how it fails if it does.
-    pub(crate) fn step(&self) -> Option<When> {
-        let mut left = self.0.lock().unwrap();
-        match *left {
-            Some((0, when)) => {
-                *left = None;
-                Some(when)
+    /// Counts a call and returns its fault, if it should fail.
+    pub(crate) fn step(&self) -> Option<FaultTiming> {
+        let mut remaining = self.0.lock().unwrap();
+        match *remaining {
+            Some((0, timing)) => {
+                *remaining = None;
+                Some(timing)
             }
-            Some((steps, when)) => {
-                *left = Some((steps - 1, when));
+            Some((steps, timing)) => {
+                *remaining = Some((steps - 1, timing));
                 None
             }
             None => None,
@@ -50,45 +50,46 @@ impl Faults {
 }
 
 #[derive(Debug)]
-pub(crate) struct FaultyObjects {
-    pub(crate) objects: Arc<dyn Objects>,
-    pub(crate) faults: Arc<Faults>,
+pub(crate) struct FaultyBackend {
+    pub(crate) objects: Arc<dyn ObjectBackend>,
+    pub(crate) faults: Arc<FaultInjector>,
 }
 
 fn object_store_failed() -> object_store::Error {
     object_store::Error::Generic {
         store: "faulty",
-        source: "the call was cut short".into(),
+        source: "injected failure".into(),
     }
 }
 
-impl std::fmt::Display for FaultyObjects {
+impl std::fmt::Display for FaultyBackend {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("faulty")
     }
 }
 
 #[async_trait]
-impl ObjectStore for FaultyObjects {
+impl ObjectStore for FaultyBackend {
     async fn put_opts(
         &self,
-        at: &Path,
+        path: &Path,
         payload: PutPayload,
         options: PutOptions,
     ) -> object_store::Result<PutResult> {
-        self.call(self.objects.put_opts(at, payload, options)).await
+        self.call(self.objects.put_opts(path, payload, options))
+            .await
     }
 
     async fn put_multipart_opts(
         &self,
-        at: &Path,
+        path: &Path,
         options: PutMultipartOptions,
     ) -> object_store::Result<Box<dyn MultipartUpload>> {
-        self.objects.put_multipart_opts(at, options).await
+        self.objects.put_multipart_opts(path, options).await
     }
 
-    async fn get_opts(&self, at: &Path, options: GetOptions) -> object_store::Result<GetResult> {
-        self.objects.get_opts(at, options).await
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
+        self.objects.get_opts(path, options).await
     }
 
     fn delete_stream(
@@ -100,9 +101,9 @@ impl ObjectStore for FaultyObjects {
             let (objects, fault) = (Arc::clone(&objects), faults.step());
             async move {
                 let path = path?;
-                // One that isn't there is an error at some vendors, and a step all the same.
+                // Some providers fail on a missing object. It still counts as a step.
                 let deleted = match fault {
-                    Some(When::Before) => Ok(()),
+                    Some(FaultTiming::Before) => Ok(()),
                     _ => objects.delete(&path).await,
                 };
                 fault.map_or(Ok(()), |_| Err(object_store_failed()))?;
@@ -130,15 +131,15 @@ impl ObjectStore for FaultyObjects {
     }
 }
 
-impl FaultyObjects {
+impl FaultyBackend {
     async fn call<T>(
         &self,
         call: impl Future<Output = object_store::Result<T>>,
     ) -> object_store::Result<T> {
         match self.faults.step() {
             None => call.await,
-            Some(When::Before) => Err(object_store_failed()),
-            Some(When::After) => {
+            Some(FaultTiming::Before) => Err(object_store_failed()),
+            Some(FaultTiming::After) => {
                 call.await?;
                 Err(object_store_failed())
             }
@@ -147,59 +148,60 @@ impl FaultyObjects {
 }
 
 #[async_trait]
-impl MultipartStore for FaultyObjects {
-    async fn create_multipart(&self, at: &Path) -> object_store::Result<MultipartId> {
-        self.call(self.objects.create_multipart(at)).await
+impl MultipartStore for FaultyBackend {
+    async fn create_multipart(&self, path: &Path) -> object_store::Result<MultipartId> {
+        self.call(self.objects.create_multipart(path)).await
     }
 
     async fn put_part(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         index: usize,
         bytes: PutPayload,
     ) -> object_store::Result<PartId> {
-        self.call(self.objects.put_part(at, id, index, bytes)).await
+        self.call(self.objects.put_part(path, id, index, bytes))
+            .await
     }
 
     async fn complete_multipart(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> object_store::Result<PutResult> {
-        self.call(self.objects.complete_multipart(at, id, parts))
+        self.call(self.objects.complete_multipart(path, id, parts))
             .await
     }
 
-    async fn abort_multipart(&self, at: &Path, id: &MultipartId) -> object_store::Result<()> {
-        self.call(self.objects.abort_multipart(at, id)).await
+    async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> object_store::Result<()> {
+        self.call(self.objects.abort_multipart(path, id)).await
     }
 }
 
-/// What a flush, a compaction or a deletion calls fails where it is told to.
-pub(crate) struct FaultySteps(pub(crate) Arc<Faults>);
+/// Injects faults into the store operations that flush, compaction and deletion use.
+pub(crate) struct FaultMiddleware(pub(crate) Arc<FaultInjector>);
 
-/// A store whose steps fail as the bucket's calls do.
-pub(crate) type FaultyStore = StoreAround<FaultySteps>;
+/// A store that shares its fault injector with the bucket.
+pub(crate) type FaultyStore = InstrumentedStore<FaultMiddleware>;
 
-impl Around for FaultySteps {
-    async fn around<T: Send>(
+impl Middleware for FaultMiddleware {
+    async fn call<T: Send>(
         &self,
-        step: Step,
-        answer: impl Future<Output = Answer<T>> + Send,
-    ) -> Answer<T> {
+        step: Operation,
+        operation: impl Future<Output = StoreResult<T>> + Send,
+    ) -> StoreResult<T> {
         let may_fail = match step.kind {
-            StepKind::Read => step.name == "unsegmented",
-            StepKind::Lease | StepKind::Commit => false,
-            StepKind::Segment | StepKind::Space => true,
+            OperationKind::Read => step.name == "unflushed_versions",
+            OperationKind::Lease | OperationKind::Commit => false,
+            OperationKind::Backup | OperationKind::Space => true,
         };
-        let failed = || StoreError::Unavailable("the call was cut short".to_owned());
+        let failed = || StoreError::Unavailable("injected failure".to_owned());
         match may_fail.then(|| self.0.step()).flatten() {
-            None => answer.await,
-            Some(When::Before) => Err(failed()),
-            Some(When::After) => {
-                answer.await?;
+            None => operation.await,
+            Some(FaultTiming::Before) => Err(failed()),
+            Some(FaultTiming::After) => {
+                operation.await?;
                 Err(failed())
             }
         }

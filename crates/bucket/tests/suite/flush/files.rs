@@ -1,57 +1,57 @@
-//! Files of a space: store and bucket agree on them in the end, wherever something was cut short.
+//! The store and the bucket converge on a space's files, even after interruptions.
 
 use std::sync::Arc;
 
 use bucket::{
-    BucketError, FileFault, FilePlace, Mend, Pace, Progress, What, adopt_files,
-    delete_dropped_files, mend_files, prove_space,
+    BucketError, FileFault, FileLocation, InconsistencyKind, RepairSource, ScrubProgress,
+    ScrubThrottle, adopt_files, delete_dropped_files, repair_files, scrub_space,
 };
 use bytes::Bytes;
 use engine::rows::{Batch, RecordRow, VersionFiles};
-use minca_record::files::{ChunkList, NamedFile};
-use store::{KeptFile, SpaceBatch, Store};
+use minca_record::files::{ChunkList, FileRef};
+use store::{SpaceBatch, Store, StoredFile};
 
-use super::faults::When;
+use super::faults::FaultTiming;
 use super::host::{Backend, Host, version};
 
 const WRITER: [u8; 16] = [0x5a; 16];
 
-/// The server in the tests' process makes names of keys that are too long for its files.
-pub(crate) fn has_files(backend: Backend) -> bool {
+/// The in-process S3 server derives file names from keys, and our file keys are too long for that.
+pub(crate) fn supports_files(backend: Backend) -> bool {
     !matches!(backend, Backend::S3Server)
 }
 
-/// A file and where it is.
-pub(crate) struct File {
+/// A file and its location.
+pub(crate) struct TestFile {
     bytes: Bytes,
     list: ChunkList,
-    named: NamedFile,
-    place: FilePlace,
+    named: FileRef,
+    location: FileLocation,
 }
 
-impl File {
-    fn new(host: &Host, text: &str) -> File {
+impl TestFile {
+    fn new(host: &Host, text: &str) -> TestFile {
         let bytes = Bytes::from(text.repeat(100_000));
-        let list = ChunkList::of_file(&bytes).unwrap();
-        let named = NamedFile {
+        let list = ChunkList::from_file(&bytes).unwrap();
+        let named = FileRef {
             id: list.id(),
             size: list.size(),
         };
-        let place = FilePlace {
+        let location = FileLocation {
             space: host.space,
             writer: WRITER,
             file: named.id,
         };
-        File {
+        TestFile {
             bytes,
             list,
             named,
-            place,
+            location,
         }
     }
 
-    fn kept(&self) -> KeptFile {
-        KeptFile {
+    fn to_stored(&self) -> StoredFile {
+        StoredFile {
             named: self.named,
             writer: WRITER,
         }
@@ -59,38 +59,40 @@ impl File {
 
     async fn put(&self, host: &Host) {
         let bytes = vec![self.bytes.clone()];
-        host.bucket.put_file(&self.place, bytes).await.unwrap();
-        let put = host.bucket.put_chunk_list(&self.place, &self.list);
+        host.bucket.put_file(&self.location, bytes).await.unwrap();
+        let put = host.bucket.put_chunk_list(&self.location, &self.list);
         put.await.unwrap();
     }
 
-    async fn keep(&self, host: &Host) {
+    async fn put_and_record(&self, host: &Host) {
         self.put(host).await;
         let (lease, space) = (&host.lease, &host.space);
-        let kept = host.store.keep_file(lease, space, &self.named, WRITER);
-        assert!(kept.await.unwrap());
+        let stored = host
+            .store
+            .finish_file_upload(lease, space, &self.named, WRITER);
+        assert!(stored.await.unwrap());
     }
 
-    /// Begins to put it in parts; gives the upload.
-    async fn begin(&self, host: &Host) -> String {
+    /// Starts a multipart upload and returns its id.
+    async fn begin_upload(&self, host: &Host) -> String {
         let (lease, space) = (&host.lease, &host.space);
-        let upload = host.bucket.begin_file(&self.place).await.unwrap();
+        let upload = host.bucket.begin_upload(&self.location).await.unwrap();
         let begun = host
             .store
-            .begin_file(lease, space, &self.named, WRITER, Some(&upload));
+            .begin_file_upload(lease, space, &self.named, WRITER, Some(&upload));
         assert!(begun.await.unwrap());
         upload
     }
 
-    async fn is_given_up(&self, host: &Host, upload: &str) -> bool {
+    async fn is_upload_aborted(&self, host: &Host, upload: &str) -> bool {
         let bytes = vec![self.bytes.clone()];
-        let put = host.bucket.put_file_part(&self.place, upload, 0, bytes);
-        matches!(put.await, Err(BucketError::NoUpload))
+        let put = host.bucket.upload_part(&self.location, upload, 0, bytes);
+        matches!(put.await, Err(BucketError::UploadNotFound))
     }
 }
 
-/// Has a version of its own name each file.
-async fn name(host: &Host, files: &[&File]) {
+/// Commits one version per file that references it.
+async fn commit_references(host: &Host, files: &[&TestFile]) {
     let keep: Vec<_> = (500..500 + files.len()).map(version).collect();
     let records = keep.iter().map(|row| RecordRow {
         key: row.key.clone(),
@@ -104,53 +106,55 @@ async fn name(host: &Host, files: &[&File]) {
     let batch = Batch {
         records: records.collect(),
         files: named.collect(),
-        keep,
+        inserts: keep,
         ..Batch::default()
     };
     let batches = [SpaceBatch {
         space: host.space,
         batch: Arc::new(batch),
     }];
-    for landed in host.store.commit(&host.lease, &batches).await.unwrap() {
-        landed.unwrap();
+    for result in host.store.commit(&host.lease, &batches).await.unwrap() {
+        result.unwrap();
     }
 }
 
 /// Marks the files' store writer as the host's own.
-async fn mark(host: &Host) {
-    let marked = host.bucket.put_writer_record(&host.space, &WRITER, 1);
+async fn put_writer_marker(host: &Host) {
+    let marked = host.bucket.put_writer_marker(&host.space, &WRITER, 1);
     marked.await.unwrap();
 }
 
-/// Gives the space a file that is kept, one that is being put, and one that the store doesn't
-/// know of. Gives the second and its upload.
-pub(crate) async fn fill(host: &Host) -> (File, String) {
-    mark(host).await;
-    let [kept, begun, unknown] = ["kept", "begun", "unknown"].map(|text| File::new(host, text));
-    name(host, &[&kept, &begun]).await;
-    kept.keep(host).await;
-    let upload = begun.begin(host).await;
+/// Adds a stored file, a file with an upload in progress, and an unrecorded file. Returns the
+/// second and its upload id.
+pub(crate) async fn add_sample_files(host: &Host) -> (TestFile, String) {
+    put_writer_marker(host).await;
+    let [stored, begun, unknown] =
+        ["kept", "begun", "unknown"].map(|text| TestFile::new(host, text));
+    commit_references(host, &[&stored, &begun]).await;
+    stored.put_and_record(host).await;
+    let upload = begun.begin_upload(host).await;
     unknown.put(host).await;
     (begun, upload)
 }
 
-/// Whether nothing is left of an upload.
-pub(crate) async fn is_given_up(host: &Host, (file, upload): &(File, String)) -> bool {
-    file.is_given_up(host, upload).await
+/// Whether the upload no longer exists.
+pub(crate) async fn is_upload_aborted(host: &Host, (file, upload): &(TestFile, String)) -> bool {
+    file.is_upload_aborted(host, upload).await
 }
 
-async fn files_that_nothing_names_are_deleted_wherever_it_was_cut_short(backend: Backend) {
-    if !has_files(backend) {
+async fn interrupted_file_gc_resumes(backend: Backend) {
+    if !supports_files(backend) {
         return;
     }
-    for when in [When::Before, When::After] {
+    for timing in [FaultTiming::Before, FaultTiming::After] {
         for step in 0.. {
             let mut host = Host::new(backend).await;
-            let [kept, begun, stays] = ["kept", "begun", "stays"].map(|it| File::new(&host, it));
-            name(&host, &[&kept, &begun, &stays]).await;
-            kept.keep(&host).await;
-            stays.keep(&host).await;
-            let upload = begun.begin(&host).await;
+            let [stored, begun, referenced] =
+                ["kept", "begun", "stays"].map(|text| TestFile::new(&host, text));
+            commit_references(&host, &[&stored, &begun, &referenced]).await;
+            stored.put_and_record(&host).await;
+            referenced.put_and_record(&host).await;
+            let upload = begun.begin_upload(&host).await;
             host.drop_bodies([500, 501]).await;
 
             let (lease, space) = (host.lease, host.space);
@@ -159,20 +163,20 @@ async fn files_that_nothing_names_are_deleted_wherever_it_was_cut_short(backend:
                     delete_dropped_files(&host.store, &host.bucket, &lease, &space, u64::MAX);
                 deleted.await
             };
-            host.faults.fail_at(step, when);
+            host.faults.fail_at(step, timing);
             let is_done = delete().await.is_ok();
-            host.faults.fail_at(usize::MAX, when);
+            host.faults.fail_at(usize::MAX, timing);
             delete().await.unwrap();
-            let at = format!("step {step}, {when:?}");
-            let left = host
+            let context = format!("step {step}, {timing:?}");
+            let remaining = host
                 .store
                 .begin_deleting_files(&lease, &space, u64::MAX, 9)
                 .await;
-            assert_eq!(left.unwrap(), [], "{at}");
+            assert_eq!(remaining.unwrap(), [], "{context}");
             let listed = host.bucket.list_files(&space).await.unwrap();
-            let listed: Vec<FilePlace> = listed.iter().map(|file| file.place).collect();
-            assert_eq!(listed, [stays.place], "{at}");
-            assert!(begun.is_given_up(&host, &upload).await, "{at}");
+            let listed: Vec<FileLocation> = listed.iter().map(|file| file.location).collect();
+            assert_eq!(listed, [referenced.location], "{context}");
+            assert!(begun.is_upload_aborted(&host, &upload).await, "{context}");
             if is_done {
                 assert!(step >= 5, "only {step} steps failed");
                 break;
@@ -181,12 +185,12 @@ async fn files_that_nothing_names_are_deleted_wherever_it_was_cut_short(backend:
     }
 }
 
-async fn what_is_wrong_with_files_is_found_and_mended(backend: Backend) {
-    if !has_files(backend) {
+async fn file_faults_are_detected_and_repaired(backend: Backend) {
+    if !supports_files(backend) {
         return;
     }
     let host = Host::new(backend).await;
-    mark(&host).await;
+    put_writer_marker(&host).await;
     let names = [
         "good",
         "gone",
@@ -195,113 +199,143 @@ async fn what_is_wrong_with_files_is_found_and_mended(backend: Backend) {
         "known to nobody",
         "left over",
     ];
-    let files = names.map(|text| File::new(&host, text));
-    let [good, gone, damaged, listless, not_known, left_over] = &files;
-    name(&host, &[good, gone, damaged, listless, not_known]).await;
-    for file in [good, gone, damaged, listless] {
-        file.keep(&host).await;
+    let files = names.map(|text| TestFile::new(&host, text));
+    let [good, missing, corrupt, without_list, unrecorded, orphaned] = &files;
+    commit_references(&host, &[good, missing, corrupt, without_list, unrecorded]).await;
+    for file in [good, missing, corrupt, without_list] {
+        file.put_and_record(&host).await;
     }
-    not_known.put(&host).await;
-    left_over.put(&host).await;
+    unrecorded.put(&host).await;
+    orphaned.put(&host).await;
     host.bucket
-        .delete_files(&[gone.place, listless.place])
+        .delete_files(&[missing.location, without_list.location])
         .await
         .unwrap();
-    let bytes = vec![listless.bytes.clone()];
-    host.bucket.put_file(&listless.place, bytes).await.unwrap();
-    let mut flipped = damaged.bytes.to_vec();
+    let bytes = vec![without_list.bytes.clone()];
+    host.bucket
+        .put_file(&without_list.location, bytes)
+        .await
+        .unwrap();
+    let mut flipped = corrupt.bytes.to_vec();
     flipped[300_000] ^= 1;
-    let put = host.bucket.put_file(&damaged.place, vec![flipped.into()]);
+    let put = host
+        .bucket
+        .put_file(&corrupt.location, vec![flipped.into()]);
     put.await.unwrap();
 
     let (lease, space) = (&host.lease, &host.space);
-    let prove = async || {
-        let progress = Progress::default();
-        let proof = prove_space(&host.store, &host.bucket, space, Pace::full(), &progress).await;
-        let mut proof = proof.unwrap().unwrap();
-        // The space has no constitution that is one.
-        proof.differences.retain(|it| it.what != What::Constitution);
-        proof
+    let scrub = async || {
+        let progress = ScrubProgress::default();
+        let report = scrub_space(
+            &host.store,
+            &host.bucket,
+            space,
+            ScrubThrottle::unlimited(),
+            &progress,
+        )
+        .await;
+        let mut report = report.unwrap().unwrap();
+        // The fixture's constitution is a placeholder.
+        report
+            .inconsistencies
+            .retain(|inconsistency| inconsistency.kind != InconsistencyKind::Constitution);
+        report
     };
-    let proof = prove().await;
+    let report = scrub().await;
     assert_eq!(
-        (proof.files, &proof.left_over_files),
-        (4, &vec![left_over.kept()])
+        (report.files, &report.orphaned_files),
+        (4, &vec![orphaned.to_stored()])
     );
-    let fault = |file: &File, fault| What::File {
-        file: file.kept(),
+    let fault = |file: &TestFile, fault| InconsistencyKind::File {
+        file: file.to_stored(),
         fault,
     };
     let expected = [
-        (fault(gone, FileFault::Gone), Mend::ByDevices),
-        (fault(damaged, FileFault::Damaged), Mend::ByDevices),
-        (fault(listless, FileFault::List), Mend::FromBucket),
+        (fault(missing, FileFault::Missing), RepairSource::Devices),
+        (fault(corrupt, FileFault::Corrupt), RepairSource::Devices),
         (
-            What::FileNotInStore {
-                file: not_known.kept(),
+            fault(without_list, FileFault::ChunkList),
+            RepairSource::Bucket,
+        ),
+        (
+            InconsistencyKind::FileNotInStore {
+                file: unrecorded.to_stored(),
             },
-            Mend::FromBucket,
+            RepairSource::Bucket,
         ),
     ];
-    assert_eq!(proof.differences.len(), expected.len());
-    for (what, mend) in expected {
-        let found = proof.differences.iter().find(|it| it.what == what);
-        assert_eq!(found.map(|it| it.mend), Some(mend), "{what:?}");
+    assert_eq!(report.inconsistencies.len(), expected.len());
+    for (kind, repair_source) in expected {
+        let found = report
+            .inconsistencies
+            .iter()
+            .find(|inconsistency| inconsistency.kind == kind);
+        assert_eq!(
+            found.map(|inconsistency| inconsistency.repair_source),
+            Some(repair_source),
+            "{kind:?}"
+        );
     }
 
-    let mended = mend_files(&host.store, &host.bucket, lease, space, &proof).await;
-    assert_eq!(mended.unwrap(), 4);
+    let repaired = repair_files(&host.store, &host.bucket, lease, space, &report).await;
+    assert_eq!(repaired.unwrap(), 4);
     while delete_dropped_files(&host.store, &host.bucket, lease, space, u64::MAX)
         .await
         .unwrap()
     {}
-    let proof = prove().await;
-    assert_eq!((proof.files, proof.differences), (3, Vec::new()));
-    assert_eq!(proof.left_over_files, []);
+    let report = scrub().await;
+    assert_eq!((report.files, report.inconsistencies), (3, Vec::new()));
+    assert_eq!(report.orphaned_files, []);
     let listed = host.bucket.list_files(space).await.unwrap();
-    assert!(listed.iter().all(|file| file.place != left_over.place));
+    assert!(listed.iter().all(|file| file.location != orphaned.location));
     let wanted = host.store.files_to_fetch(space, None, 9).await.unwrap();
-    let mut wanted: Vec<NamedFile> = wanted.files.iter().map(|file| file.named).collect();
-    let mut expected = vec![gone.named, damaged.named];
+    let mut wanted: Vec<FileRef> = wanted.files.iter().map(|file| file.named).collect();
+    let mut expected = vec![missing.named, corrupt.named];
     wanted.sort();
     expected.sort();
     assert_eq!(wanted, expected);
 }
 
-async fn a_space_finds_its_files_in_the_bucket_again(backend: Backend) {
-    if !has_files(backend) {
+async fn files_in_the_bucket_are_adopted(backend: Backend) {
+    if !supports_files(backend) {
         return;
     }
     let host = Host::new(backend).await;
-    mark(&host).await;
+    put_writer_marker(&host).await;
     let names = [
         "there",
         "with another list",
         "another client's",
         "not named",
     ];
-    let mut files = names.map(|text| File::new(&host, text));
-    files[2].place.writer = [0xee; 16];
-    let [there, other_list, others, not_named] = &files;
-    name(&host, &[there, other_list, others]).await;
+    let mut files = names.map(|text| TestFile::new(&host, text));
+    files[2].location.writer = [0xee; 16];
+    let [present, other_list, others, unreferenced] = &files;
+    commit_references(&host, &[present, other_list, others]).await;
     for file in &files {
         file.put(&host).await;
     }
-    let put = host.bucket.put_chunk_list(&other_list.place, &there.list);
+    let put = host
+        .bucket
+        .put_chunk_list(&other_list.location, &present.list);
     put.await.unwrap();
 
     let (lease, space) = (&host.lease, &host.space);
     let adopted = adopt_files(&host.store, &host.bucket, lease, space, 1).await;
     assert_eq!(adopted.unwrap(), 1);
-    let kept = host.store.kept_files(space, None, 9).await.unwrap();
-    assert_eq!(kept, [there.kept()]);
-    // It stays where it is: a version that names it may come yet.
+    let stored = host.store.stored_files(space, None, 9).await.unwrap();
+    assert_eq!(stored, [present.to_stored()]);
+    // The unreferenced file is kept, because a version that references it may still arrive.
     let listed = host.bucket.list_files(space).await.unwrap();
-    assert!(listed.iter().any(|file| file.place == not_named.place));
+    assert!(
+        listed
+            .iter()
+            .any(|file| file.location == unreferenced.location)
+    );
 }
 
 on_every_backend!(
-    files_that_nothing_names_are_deleted_wherever_it_was_cut_short,
-    what_is_wrong_with_files_is_found_and_mended,
-    a_space_finds_its_files_in_the_bucket_again,
+    interrupted_file_gc_resumes,
+    file_faults_are_detected_and_repaired,
+    files_in_the_bucket_are_adopted,
 );

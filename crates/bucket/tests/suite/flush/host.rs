@@ -1,4 +1,4 @@
-//! A host of one space: SQLite and a bucket, both with faults to order.
+//! Test fixture: a host with one space, backed by SQLite and a bucket, with fault injection.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{
-    Bucket, Compacted, Compaction, FlushError, Flushed, Objects, delete_space, flush_space,
-    list_space,
+    Bucket, Compaction, CompactionStats, FlushError, FlushStats, ObjectBackend, back_up_metadata,
+    delete_space, flush_space,
 };
 use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::TryStreamExt;
@@ -15,16 +15,16 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hex;
-use minca_record::segment::read_segment;
+use minca_record::segment::segment_versions;
 use store::{
-    CarriedSpace, Holder, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch, SqliteStore, Store,
-    StoreError, TakeLease,
+    AcquireOutcome, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch,
+    SqliteStore, Store, StoreError,
 };
 
-use super::faults::{Faults, FaultyObjects, FaultySteps, FaultyStore};
+use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend, FaultyStore};
 use crate::support::{in_folder, on_garage, on_server};
-use testkit::pen;
 use testkit::s3_server::S3Server;
+use testkit::signer;
 
 pub(crate) const SEGMENT_BYTES: usize = 800;
 const NOW: u64 = 1_790_000_000;
@@ -40,10 +40,10 @@ pub(crate) enum Backend {
 
 pub(crate) struct Host {
     folder: tempfile::TempDir,
-    pub(crate) faults: Arc<Faults>,
+    pub(crate) faults: Arc<FaultInjector>,
     pub(crate) store: FaultyStore,
-    pub(crate) objects: Arc<dyn Objects>,
-    /// Where the bucket is a server's of this host's own, that.
+    pub(crate) objects: Arc<dyn ObjectBackend>,
+    /// Keeps this host's S3 server running, if it has one.
     _server: Option<S3Server>,
     pub(crate) bucket: Bucket,
     pub(crate) space: ContentId,
@@ -78,39 +78,39 @@ pub(crate) fn version(number: usize) -> VersionRow {
 }
 
 pub(crate) fn constitution() -> Constitution {
-    pen::space(&[&pen::key(1)], &[])
+    signer::space(&[&signer::key(1)], &[])
 }
 
 async fn take_lease(store: &dyn Store, space: &ContentId, holder: u8) -> Lease {
     let shard = store.shard_of(space);
     let taken = store
-        .take_lease(shard, Holder([holder; 16]), Duration::from_secs(3_600))
+        .acquire_lease(shard, Holder([holder; 16]), Duration::from_secs(3_600))
         .await;
     match taken.unwrap() {
-        TakeLease::Taken(lease) => lease,
-        TakeLease::HeldByOther { .. } => panic!("the lease is another's"),
+        AcquireOutcome::Acquired(lease) => lease,
+        AcquireOutcome::HeldByOther { .. } => panic!("the lease is held by another process"),
     }
 }
 
 impl Host {
     pub(crate) async fn new(backend: Backend) -> Self {
-        Host::reaching_its_bucket_by(backend, |objects| objects).await
+        Host::with_wrapped_backend(backend, |objects| objects).await
     }
 
-    /// One that reaches its bucket through another store.
-    pub(crate) async fn reaching_its_bucket_by(
+    /// Creates a host whose object store is wrapped by `wrap`.
+    pub(crate) async fn with_wrapped_backend(
         backend: Backend,
-        through: impl FnOnce(Arc<dyn Objects>) -> Arc<dyn Objects>,
+        wrap: impl FnOnce(Arc<dyn ObjectBackend>) -> Arc<dyn ObjectBackend>,
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let faults = Arc::new(Faults::default());
+        let faults = Arc::new(FaultInjector::default());
         let store = FaultyStore {
             store: Arc::new(
                 SqliteStore::open(&folder.path().join("data"))
                     .await
                     .unwrap(),
             ),
-            around: FaultySteps(Arc::clone(&faults)),
+            middleware: FaultMiddleware(Arc::clone(&faults)),
         };
         let (objects, server) = match backend {
             Backend::Folder => (in_folder(folder.path()).await, None),
@@ -120,20 +120,20 @@ impl Host {
             }
             Backend::Garage => (on_garage(), None),
         };
-        let faulty = FaultyObjects {
-            objects: through(Arc::clone(&objects)),
+        let faulty = FaultyBackend {
+            objects: wrap(Arc::clone(&objects)),
             faults: Arc::clone(&faults),
         };
         let bucket = Bucket::new(Arc::new(faulty), "backup/host-1").unwrap();
 
         let space = constitution().id();
         let lease = take_lease(&store, &space, 1).await;
-        let carried = NewSpace {
+        let new_space = NewSpace {
             space,
             constitution: b"{}".to_vec(),
             read_key: None,
         };
-        store.carry(&lease, &carried).await.unwrap();
+        store.host_space(&lease, &new_space).await.unwrap();
         Self {
             folder,
             faults,
@@ -148,7 +148,7 @@ impl Host {
         }
     }
 
-    /// Another process takes the shard over, after the one before ended.
+    /// Simulates another process taking over the shard.
     pub(crate) async fn take_over(&mut self) {
         assert!(self.folder.path().exists());
         self.store.release_lease(&self.lease).await.unwrap();
@@ -165,19 +165,19 @@ impl Host {
         });
         let batch = Batch {
             records: records.collect(),
-            keep,
+            inserts: keep,
             ..Batch::default()
         };
         let batches = [SpaceBatch {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        for landed in self.store.commit(&self.lease, &batches).await.unwrap() {
-            landed.unwrap();
+        for result in self.store.commit(&self.lease, &batches).await.unwrap() {
+            result.unwrap();
         }
     }
 
-    /// Drops the bodies of versions, as where others supersede them.
+    /// Drops the bodies of versions, as if they had been superseded.
     pub(crate) async fn drop_bodies(&mut self, numbers: impl IntoIterator<Item = usize>) {
         let numbers: Vec<usize> = numbers.into_iter().collect();
         let batch = Batch {
@@ -188,34 +188,34 @@ impl Host {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        for landed in self.store.commit(&self.lease, &batches).await.unwrap() {
-            landed.unwrap();
+        for result in self.store.commit(&self.lease, &batches).await.unwrap() {
+            result.unwrap();
         }
         self.dropped.extend(numbers);
     }
 
-    /// Compacts the space, step by step.
-    pub(crate) async fn compact(&self) -> Result<(Compaction, Compacted), FlushError> {
+    /// Runs all steps of a compaction.
+    pub(crate) async fn compact(&self) -> Result<(Compaction, CompactionStats), FlushError> {
         self.compact_under(&self.lease).await
     }
 
     pub(crate) async fn compact_under(
         &self,
         lease: &Lease,
-    ) -> Result<(Compaction, Compacted), FlushError> {
-        let fresh = [0x10 + self.terms; 16];
+    ) -> Result<(Compaction, CompactionStats), FlushError> {
+        let new_writer_id = [0x10 + self.terms; 16];
         let (store, bucket) = (&self.store, &self.bucket);
         let mut compaction =
             Compaction::plan(store, bucket, lease, &self.space, NOW, SEGMENT_BYTES).await?;
-        let mut all = Compacted::default();
+        let mut total = CompactionStats::default();
         loop {
-            let done = compaction.step(store, bucket, fresh, NOW).await?;
-            all.written += done.written;
-            all.deleted += done.deleted;
-            if !done.more {
-                return Ok((compaction, all));
+            let stats = compaction.step(store, bucket, new_writer_id, NOW).await?;
+            total.written += stats.written;
+            total.deleted += stats.deleted;
+            if !stats.has_more {
+                return Ok((compaction, total));
             }
-            all.more = true;
+            total.has_more = true;
         }
     }
 
@@ -223,83 +223,86 @@ impl Host {
         delete_space(&self.store, &self.bucket, &self.lease, &self.space, NOW).await
     }
 
-    /// Has the host hold the space again.
-    pub(crate) async fn carry_again(&self) -> Result<CarriedSpace, StoreError> {
-        let carried = NewSpace {
+    /// Starts hosting the space again.
+    pub(crate) async fn host_again(&self) -> Result<HostedSpace, StoreError> {
+        let new_space = NewSpace {
             space: self.space,
             constitution: b"{}".to_vec(),
             read_key: None,
         };
-        self.store.carry(&self.lease, &carried).await
+        self.store.host_space(&self.lease, &new_space).await
     }
 
-    /// Whether the space waits to be compacted.
-    pub(crate) async fn waits_for_compaction(&self) -> bool {
-        let waiting = self
+    pub(crate) async fn needs_compaction(&self) -> bool {
+        let pending = self
             .store
             .spaces_to_compact(self.lease.shard, Duration::ZERO, 9);
-        !waiting.await.unwrap().is_empty()
+        !pending.await.unwrap().is_empty()
     }
 
-    pub(crate) async fn flush(&self) -> Result<Flushed, FlushError> {
+    pub(crate) async fn flush(&self) -> Result<FlushStats, FlushError> {
         self.flush_under(&self.lease).await
     }
 
-    pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<Flushed, FlushError> {
-        let fresh = [0x10 + self.terms; 16];
+    pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<FlushStats, FlushError> {
+        let new_writer_id = [0x10 + self.terms; 16];
         flush_space(
             &self.store,
             &self.bucket,
             lease,
             &self.space,
-            fresh,
+            new_writer_id,
             NOW,
             SEGMENT_BYTES,
         )
         .await
     }
 
-    /// Has the bucket list the spaces as they are.
-    pub(crate) async fn list_all(&self) -> Result<(), FlushError> {
-        for unlisted in self.store.spaces_to_list(self.lease.shard, 99).await? {
-            list_space(&self.store, &self.bucket, &self.lease, &unlisted).await?;
+    /// Backs up all pending space metadata.
+    pub(crate) async fn back_up_all_metadata(&self) -> Result<(), FlushError> {
+        for pending in self
+            .store
+            .pending_metadata_backups(self.lease.shard, 99)
+            .await?
+        {
+            back_up_metadata(&self.store, &self.bucket, &self.lease, &pending).await?;
         }
         Ok(())
     }
 
-    /// Flushes until there is no more.
-    pub(crate) async fn flush_all(&self) -> Result<Flushed, FlushError> {
-        let mut all = Flushed::default();
+    /// Flushes until nothing is pending.
+    pub(crate) async fn flush_all(&self) -> Result<FlushStats, FlushError> {
+        let mut total = FlushStats::default();
         loop {
             let flushed = self.flush().await?;
-            all.segments += flushed.segments;
-            all.versions += flushed.versions;
-            all.bytes += flushed.bytes;
-            if !flushed.more {
-                return Ok(all);
+            total.segments += flushed.segments;
+            total.versions += flushed.versions;
+            total.bytes += flushed.bytes;
+            if !flushed.has_more {
+                return Ok(total);
             }
         }
     }
 
-    /// Every segment in the bucket is whole, holds the versions as they are, and is
-    /// of a store writer that was announced. Gives the versions' ids.
+    /// Asserts that every segment is intact, matches the store and has a writer marker. Returns the
+    /// version ids.
     pub(crate) async fn check_bucket(&self) -> BTreeSet<String> {
         let keys = self.all_keys().await;
         let mut ids = BTreeSet::new();
         for segment in self.bucket.list_segments(&self.space).await.unwrap() {
-            let record = format!(
+            let marker_key = format!(
                 "backup/host-1/host/writers/{}/{}.json",
                 self.space,
                 hex::encode(&segment.writer)
             );
-            assert!(keys.contains(&record), "{record} in {keys:?}");
+            assert!(keys.contains(&marker_key), "{marker_key} in {keys:?}");
             let bytes = self
                 .bucket
                 .get_segment(&self.space, &segment.writer, &segment.name)
                 .await
                 .unwrap();
             assert_eq!(bytes.len() as u64, segment.bytes);
-            for value in read_segment(&bytes) {
+            for value in segment_versions(&bytes) {
                 let object = value.as_object().unwrap();
                 let id = object.get("id").unwrap().as_str().unwrap().to_owned();
                 let number = object
@@ -314,8 +317,8 @@ impl Host {
                 let row = version(number);
                 assert_eq!(row.id.to_string(), id);
                 let body = object.get("body").map(minca_record::json::Value::canonical);
-                let kept = row.body.filter(|_| !self.dropped.contains(&number));
-                assert_eq!(body, kept, "version {number}");
+                let expected_body = row.body.filter(|_| !self.dropped.contains(&number));
+                assert_eq!(body, expected_body, "version {number}");
                 assert_eq!(
                     object
                         .get("proof")
@@ -328,14 +331,14 @@ impl Host {
         ids
     }
 
-    /// The ids of all versions in the bucket, in whatever form.
+    /// The ids of all versions in the bucket, whole or stub.
     pub(crate) async fn ids_in_bucket(&self) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for segment in self.bucket.list_segments(&self.space).await.unwrap() {
             let read = self
                 .bucket
                 .get_segment(&self.space, &segment.writer, &segment.name);
-            for value in read_segment(&read.await.unwrap()) {
+            for value in segment_versions(&read.await.unwrap()) {
                 let id = value.as_object().unwrap().get("id").unwrap();
                 ids.insert(id.as_str().unwrap().to_owned());
             }
@@ -343,7 +346,7 @@ impl Host {
         ids
     }
 
-    /// Deletes one of the segments that the store knows of.
+    /// Deletes one recorded segment from the bucket.
     pub(crate) async fn lose_a_segment(&self) {
         let known = self.store.segments(&self.space).await.unwrap();
         let lost = known.last().unwrap();
@@ -356,9 +359,9 @@ impl Host {
         deleted.await.unwrap();
     }
 
-    /// A segment of the host's own with a version that its store has never seen, as where a
-    /// database was brought back that is older than the bucket.
-    pub(crate) async fn put_what_the_store_lacks(&self) {
+    /// Writes one of the host's own segments with a version that the store lacks, as after a
+    /// database rollback.
+    pub(crate) async fn put_newer_segment(&self) {
         let own = self.recorded_segments().await;
         let (writer, ..) = own.first().unwrap();
         let id = version_id(1_000);
@@ -367,12 +370,12 @@ impl Host {
         put.await.unwrap();
     }
 
-    /// A segment of a store writer that isn't a host's, as in a folder that others share.
-    pub(crate) async fn put_as_another_client(&self) {
+    /// Writes a segment as a foreign store writer, as in a shared folder.
+    pub(crate) async fn put_foreign_segment(&self) {
         let bytes = br#"{"v":8,"versions":[]}"#.as_slice();
         let put = self.bucket.put_segment(&self.space, &[0xee; 16], 1, bytes);
         let name = put.await.unwrap().to_string();
-        // As where it was read back.
+        // Record it, as a restore would.
         let row = SegmentRow {
             writer: [0xee; 16],
             counter: 1,
@@ -396,7 +399,7 @@ impl Host {
             .collect()
     }
 
-    /// Writer, name and length of each segment the store knows of.
+    /// Writer, name and length of each segment recorded in the store.
     pub(crate) async fn recorded_segments(&self) -> BTreeSet<([u8; 16], String, u64)> {
         let rows = self.store.segments(&self.space).await.unwrap();
         rows.into_iter()

@@ -1,4 +1,4 @@
-//! Flushing a space, and a flush that ends anywhere: nothing is lost.
+//! Flushing a space loses nothing, even if it is interrupted at any step.
 
 /// Runs each `async fn(Backend)` as one test per backend.
 macro_rules! on_every_backend {
@@ -24,34 +24,34 @@ macro_rules! on_every_backend {
     };
 }
 
-mod compacting;
-mod deleting;
+mod compaction;
+mod deletion;
 mod faults;
 mod files;
 mod host;
-mod listing;
-mod vendors;
+mod metadata;
+mod provider_faults;
 
 use std::collections::BTreeSet;
 
-use bucket::{FlushError, Flushed};
-use faults::{Faults, When};
+use bucket::{FlushError, FlushStats};
+use faults::{FaultInjector, FaultTiming};
 use host::Backend;
 use host::{Host, SEGMENT_BYTES, version_id};
 use store::{Store, StoreError};
 
-/// What happens between a flush that failed and the next.
+/// The event between a failed flush and its retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Between {
-    /// The same process goes on.
+enum BeforeRetry {
+    /// The same process retries immediately.
     Nothing,
-    /// The process ends, and another takes over.
+    /// The process exits and another takes over.
     TakeOver,
-    /// The same process goes on, and more is taken in first.
+    /// The same process commits more versions first.
     MoreVersions,
 }
 
-async fn what_was_taken_in_is_in_the_bucket_and_not_twice(backend: Backend) {
+async fn committed_versions_are_flushed_exactly_once(backend: Backend) {
     let host = Host::new(backend).await;
     host.commit(0..20).await;
     let flushed = host.flush_all().await.unwrap();
@@ -69,27 +69,27 @@ async fn what_was_taken_in_is_in_the_bucket_and_not_twice(backend: Backend) {
         .sum();
     assert_eq!(bytes, flushed.bytes);
 
-    // Once more with nothing new: nothing is written.
+    // A second flush writes nothing.
     let before = host.all_keys().await;
-    assert_eq!(host.flush().await.unwrap(), Flushed::default());
+    assert_eq!(host.flush().await.unwrap(), FlushStats::default());
     assert_eq!(host.all_keys().await, before);
 }
 
-async fn a_space_with_nothing_to_write_leaves_no_trace_in_the_bucket(backend: Backend) {
+async fn empty_flush_writes_no_objects(backend: Backend) {
     let host = Host::new(backend).await;
-    assert_eq!(host.flush().await.unwrap(), Flushed::default());
+    assert_eq!(host.flush().await.unwrap(), FlushStats::default());
     assert!(host.all_keys().await.is_empty());
 }
 
-async fn a_flush_says_whether_there_is_more(backend: Backend) {
+async fn flush_reports_whether_more_is_pending(backend: Backend) {
     let host = Host::new(backend).await;
     host.commit(0..12).await;
     let mut seen = Vec::new();
     loop {
         let flushed = host.flush().await.unwrap();
         assert_eq!(flushed.segments, 1);
-        seen.push(flushed.more);
-        if !flushed.more {
+        seen.push(flushed.has_more);
+        if !flushed.has_more {
             break;
         }
     }
@@ -97,14 +97,14 @@ async fn a_flush_says_whether_there_is_more(backend: Backend) {
     assert_eq!(seen.iter().filter(|more| !**more).count(), 1);
 }
 
-async fn a_backlog_makes_segments_as_large_as_they_may_be_but_for_the_last(backend: Backend) {
+async fn backlog_fills_all_segments_but_the_last(backend: Backend) {
     let host = Host::new(backend).await;
     host.commit(0..60).await;
     host.flush_all().await.unwrap();
     let rows = host.store.segments(&host.space).await.unwrap();
     assert!(rows.len() > 5);
     for row in rows.iter().take(rows.len() - 1) {
-        // No version of these is half a segment.
+        // Each of these versions is smaller than half a segment.
         assert!(
             (SEGMENT_BYTES / 2..=SEGMENT_BYTES).contains(&(row.bytes as usize)),
             "{} bytes",
@@ -113,7 +113,7 @@ async fn a_backlog_makes_segments_as_large_as_they_may_be_but_for_the_last(backe
     }
 }
 
-async fn each_term_writes_under_an_id_of_its_own_with_counters_from_one(backend: Backend) {
+async fn each_lease_term_has_its_own_writer_and_counter(backend: Backend) {
     let mut host = Host::new(backend).await;
     host.commit(0..4).await;
     host.flush_all().await.unwrap();
@@ -127,7 +127,7 @@ async fn each_term_writes_under_an_id_of_its_own_with_counters_from_one(backend:
     for writer in writers {
         let names = segments
             .iter()
-            .filter(|(of, ..)| *of == writer)
+            .filter(|(owner, ..)| *owner == writer)
             .map(|(_, name, _)| name);
         let counters: Vec<_> = names.map(|name| name[..6].to_owned()).collect();
         let expected: Vec<_> = (1..=counters.len())
@@ -138,7 +138,7 @@ async fn each_term_writes_under_an_id_of_its_own_with_counters_from_one(backend:
     assert_eq!(host.check_bucket().await, (0..8).map(version_id).collect());
 }
 
-async fn a_worker_that_was_replaced_records_nothing(backend: Backend) {
+async fn fenced_worker_records_nothing(backend: Backend) {
     let mut host = Host::new(backend).await;
     host.commit(0..4).await;
     let old = host.lease;
@@ -153,32 +153,40 @@ async fn a_worker_that_was_replaced_records_nothing(backend: Backend) {
     assert_eq!(host.check_bucket().await, (0..4).map(version_id).collect());
 }
 
-async fn a_flush_that_ends_at_any_step_loses_nothing(backend: Backend) {
-    for between in [Between::Nothing, Between::TakeOver, Between::MoreVersions] {
-        for when in [When::Before, When::After] {
-            let steps = fail_at_each_step(backend, between, when).await;
+async fn interrupted_flush_loses_nothing(backend: Backend) {
+    for before_retry in [
+        BeforeRetry::Nothing,
+        BeforeRetry::TakeOver,
+        BeforeRetry::MoreVersions,
+    ] {
+        for timing in [FaultTiming::Before, FaultTiming::After] {
+            let steps = fail_at_each_step(backend, before_retry, timing).await;
             assert!(steps > 8, "only {steps} steps failed");
         }
     }
 }
 
-/// Fails each step in turn, each time with a host of its own; gives how many there are.
-async fn fail_at_each_step(backend: Backend, between: Between, when: When) -> usize {
+/// Fails each step in turn, each on a new host. Returns the number of steps.
+async fn fail_at_each_step(
+    backend: Backend,
+    before_retry: BeforeRetry,
+    timing: FaultTiming,
+) -> usize {
     for step in 0.. {
         let mut host = Host::new(backend).await;
         host.commit(0..6).await;
-        host.faults.fail_at(step, when);
+        host.faults.fail_at(step, timing);
         if host.flush_all().await.is_ok() {
             assert_eq!(host.check_bucket().await, (0..6).map(version_id).collect());
             return step;
         }
-        let at = format!("step {step}, {when:?}, then {between:?}");
+        let context = format!("step {step}, {timing:?}, then {before_retry:?}");
 
         let mut expected = 6;
-        match between {
-            Between::Nothing => {}
-            Between::TakeOver => host.take_over().await,
-            Between::MoreVersions => {
+        match before_retry {
+            BeforeRetry::Nothing => {}
+            BeforeRetry::TakeOver => host.take_over().await,
+            BeforeRetry::MoreVersions => {
                 host.commit(6..9).await;
                 expected = 9;
             }
@@ -186,39 +194,47 @@ async fn fail_at_each_step(backend: Backend, between: Between, when: When) -> us
         host.flush_all().await.unwrap();
 
         let all: BTreeSet<_> = (0..expected).map(version_id).collect();
-        assert_eq!(host.check_bucket().await, all, "{at}");
+        assert_eq!(host.check_bucket().await, all, "{context}");
         let (in_bucket, recorded) = (host.bucket_segments().await, host.recorded_segments().await);
-        assert!(recorded.is_subset(&in_bucket), "{at}");
-        if between == Between::Nothing {
-            // The same versions under the same term: the same names.
-            assert_eq!(in_bucket, recorded, "{at}");
+        assert!(recorded.is_subset(&in_bucket), "{context}");
+        if before_retry == BeforeRetry::Nothing {
+            // The same versions in the same term produce the same segment names.
+            assert_eq!(in_bucket, recorded, "{context}");
         }
         let rows = host.store.segments(&host.space).await.unwrap();
-        let mut held: Vec<_> = rows.iter().flat_map(|row| row.versions.clone()).collect();
-        held.sort_by_key(|id| *id.digest());
-        assert_eq!(held.len(), expected, "recorded once each, {at}");
-        held.dedup();
-        assert_eq!(held.len(), expected, "recorded once each, {at}");
+        let mut recorded_ids: Vec<_> = rows.iter().flat_map(|row| row.versions.clone()).collect();
+        recorded_ids.sort_by_key(|id| *id.digest());
+        assert_eq!(
+            recorded_ids.len(),
+            expected,
+            "recorded once each, {context}"
+        );
+        recorded_ids.dedup();
+        assert_eq!(
+            recorded_ids.len(),
+            expected,
+            "recorded once each, {context}"
+        );
     }
-    unreachable!("a flush has an end")
+    unreachable!("flushing terminates")
 }
 
 #[test]
-fn the_faults_fail_the_step_they_are_told_to_and_no_other() {
-    let faults = Faults::default();
-    faults.fail_at(1, When::Before);
+fn fault_injector_fails_only_the_chosen_step() {
+    let faults = FaultInjector::default();
+    faults.fail_at(1, FaultTiming::Before);
     assert_eq!(
         [faults.step(), faults.step(), faults.step()],
-        [None, Some(When::Before), None]
+        [None, Some(FaultTiming::Before), None]
     );
 }
 
 on_every_backend!(
-    what_was_taken_in_is_in_the_bucket_and_not_twice,
-    a_space_with_nothing_to_write_leaves_no_trace_in_the_bucket,
-    a_flush_says_whether_there_is_more,
-    a_backlog_makes_segments_as_large_as_they_may_be_but_for_the_last,
-    each_term_writes_under_an_id_of_its_own_with_counters_from_one,
-    a_worker_that_was_replaced_records_nothing,
-    a_flush_that_ends_at_any_step_loses_nothing,
+    committed_versions_are_flushed_exactly_once,
+    empty_flush_writes_no_objects,
+    flush_reports_whether_more_is_pending,
+    backlog_fills_all_segments_but_the_last,
+    each_lease_term_has_its_own_writer_and_counter,
+    fenced_worker_records_nothing,
+    interrupted_flush_loses_nothing,
 );

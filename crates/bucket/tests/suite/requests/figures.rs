@@ -1,46 +1,46 @@
-//! What a host asks of its bucket, counted: for a test that holds it to its bars, and for a
-//! bench that prints it.
+//! Measures the bucket requests of typical workloads. Shared by the budget tests and the benchmark.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bucket::{
-    Bucket, Compaction, FILE_PART, FilePlace, FlushPolicy, FolderStore, Objects, Unflushed,
-    delete_space, flush_space,
+    Bucket, Compaction, FILE_PART_BYTES, FileLocation, FlushBacklog, FlushPolicy, FolderStore,
+    ObjectBackend, delete_space, flush_space,
 };
 use bytes::Bytes;
 use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{CHUNK, ChunkList};
+use minca_record::files::{CHUNK_SIZE, ChunkList};
 use minca_record::hex;
 use minca_record::version::join;
 use store::{
-    Holder, Lease, NewSpace, Replacement, SegmentRow, SpaceBatch, SqliteStore, Store, TakeLease,
+    AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch,
+    SqliteStore, Store,
 };
 
-use testkit::counted_requests::{Counted, Requests};
+use testkit::metered_bucket::{MeteredBucket, RequestCounts};
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
-/// Puts that an active space may cost in a day.
-pub(crate) const MOST_PUTS: u64 = 300;
-/// Requests by which a space with so many objects is deleted.
-pub(crate) const MOST_TO_DELETE: u64 = 20;
-/// Requests by which a file of 1 GiB may be put, and read.
-pub(crate) const MOST_FOR_A_FILE: (u64, u64) = (210, 1_030);
-/// What a compacted bucket may have for each byte of the versions held.
-pub(crate) const MOST_BYTES: f64 = 1.3;
+/// The PUT budget of an active space.
+pub(crate) const MAX_PUTS_PER_DAY: u64 = 300;
+/// The request budget for deleting a space with `OBJECTS` segments.
+pub(crate) const MAX_DELETE_REQUESTS: u64 = 20;
+/// The request budgets for writing and reading a 1 GiB file.
+pub(crate) const MAX_FILE_REQUESTS: (u64, u64) = (210, 1_030);
+/// Bucket bytes allowed per byte of stored versions, after compaction.
+pub(crate) const MAX_SPACE_AMPLIFICATION: f64 = 1.3;
 
 pub(crate) const WRITES: u64 = 200;
 pub(crate) const OBJECTS: u64 = 10_000;
 
 const SEGMENT_BYTES: usize = 1 << 20;
 const WRITER: [u8; 16] = [1; 16];
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_secs(3_600);
 const AUTHOR: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-/// A space in SQLite, and a bucket that counts.
+/// A space in SQLite, with a bucket that counts requests.
 struct Host {
     folder: tempfile::TempDir,
     store: SqliteStore,
@@ -56,16 +56,16 @@ impl Host {
             .unwrap();
         let space = ContentId::of(b"a space");
         let shard = store.shard_of(&space);
-        let taken = store.take_lease(shard, Holder([1; 16]), AN_HOUR).await;
-        let TakeLease::Taken(lease) = taken.unwrap() else {
-            panic!("somebody holds the lease");
+        let taken = store.acquire_lease(shard, Holder([1; 16]), HOUR).await;
+        let AcquireOutcome::Acquired(lease) = taken.unwrap() else {
+            panic!("the lease is already held");
         };
-        let carried = NewSpace {
+        let new_space = NewSpace {
             space,
             constitution: b"{}".to_vec(),
             read_key: None,
         };
-        store.carry(&lease, &carried).await.unwrap();
+        store.host_space(&lease, &new_space).await.unwrap();
         Host {
             folder,
             store,
@@ -74,14 +74,14 @@ impl Host {
         }
     }
 
-    async fn counted_folder(&self) -> (Counted<FolderStore>, Bucket) {
+    async fn counted_folder(&self) -> (MeteredBucket<FolderStore>, Bucket) {
         let objects = FolderStore::open(self.folder.path().join("bucket"), "host").await;
-        let counted = Counted::new(Arc::new(objects.unwrap()));
+        let counted = MeteredBucket::new(Arc::new(objects.unwrap()));
         let bucket = Bucket::new(Arc::new(counted.clone()), "").unwrap();
         (counted, bucket)
     }
 
-    /// Writes the next version of a record, which supersedes the one before it.
+    /// Writes the next version of a record, superseding the previous one.
     async fn write(&self, record: u64, seq: u64) -> VersionRow {
         let version = version(record, seq);
         let before = (seq > 0).then(|| id(record, seq - 1));
@@ -91,7 +91,7 @@ impl Host {
                 current: version.id,
                 first: None,
             }],
-            keep: vec![version.clone()],
+            inserts: vec![version.clone()],
             drop_bodies: before.into_iter().collect(),
             ..Batch::default()
         };
@@ -99,15 +99,15 @@ impl Host {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        let landed = self.store.commit(&self.lease, &batches).await.unwrap();
-        landed.into_iter().for_each(Result::unwrap);
+        let results = self.store.commit(&self.lease, &batches).await.unwrap();
+        results.into_iter().for_each(Result::unwrap);
         version
     }
 
     async fn flush(&self, bucket: &Bucket) {
         let (store, lease, space) = (&self.store, &self.lease, &self.space);
         let flush = || flush_space(store, bucket, lease, space, WRITER, 1, SEGMENT_BYTES);
-        while flush().await.unwrap().more {}
+        while flush().await.unwrap().has_more {}
     }
 
     async fn compact(&self, bucket: &Bucket) {
@@ -118,7 +118,7 @@ impl Host {
             .step(store, bucket, WRITER, 1)
             .await
             .unwrap()
-            .more
+            .has_more
         {}
     }
 }
@@ -127,7 +127,7 @@ fn id(record: u64, seq: u64) -> ContentId {
     ContentId::of(format!("version {seq} of {record}").as_bytes())
 }
 
-/// As long as versions of notes are.
+/// A version with the size of a typical note.
 fn version(record: u64, seq: u64) -> VersionRow {
     let id = id(record, seq);
     let signed = "s".repeat(500);
@@ -147,23 +147,23 @@ fn version(record: u64, seq: u64) -> VersionRow {
     }
 }
 
-/// A day of a space that is written to 200 times in eight hours, the flusher's clock and its
-/// policy deciding when something goes to the bucket; and the night in which it is compacted.
-pub(crate) async fn an_active_day() -> Requests {
+/// Simulates a day with 200 writes in eight hours, flushed by the default policy, followed by one
+/// compaction.
+pub(crate) async fn active_day_requests() -> RequestCounts {
     let host = Host::new().await;
     let (counted, bucket) = host.counted_folder().await;
     let (policy, start) = (FlushPolicy::default(), Instant::now());
-    let between = 8 * AN_HOUR / WRITES as u32;
-    let mut waiting = Unflushed::default();
+    let interval = 8 * HOUR / WRITES as u32;
+    let mut backlog = FlushBacklog::default();
     for number in 0..WRITES {
-        // Half of them edit what there is.
+        // Half of the writes edit an existing record.
         let version = host.write(number / 2, number % 2).await;
-        let now = start + between * number as u32;
-        waiting.committed(version.stored_bytes(), now);
-        // The last moment before the next write.
-        if waiting.is_due(&policy, now + between) {
+        let now = start + interval * number as u32;
+        backlog.record_commit(version.stored_bytes(), now);
+        // Check just before the next write.
+        if backlog.is_due(&policy, now + interval) {
             host.flush(&bucket).await;
-            waiting = Unflushed::default();
+            backlog = FlushBacklog::default();
         }
     }
     host.flush(&bucket).await;
@@ -171,16 +171,16 @@ pub(crate) async fn an_active_day() -> Requests {
     counted.take()
 }
 
-/// Requests over HTTP by which a space of 10,000 segments is deleted from an S3 server.
-pub(crate) async fn deleting_a_large_space() -> u64 {
+/// Counts the HTTP requests that delete a space with 10,000 segments from an S3 server.
+pub(crate) async fn space_deletion_requests() -> u64 {
     let server = S3Server::start().await;
     let host = Host::new().await;
     let (store, lease, space) = (&host.store, &host.lease, &host.space);
-    let bucket = Bucket::new(at_server(&server), "").unwrap();
+    let bucket = Bucket::new(server_backend(&server), "").unwrap();
     host.write(1, 0).await;
     host.flush(&bucket).await;
 
-    // The rest as it would be there, without asking for it.
+    // Create the other segments directly on disk, bypassing the server.
     let folder = server.bucket_folder();
     let folder = folder.join(space.to_string()).join(hex::encode(&WRITER));
     let segments = (2..=OBJECTS).map(|counter| {
@@ -194,12 +194,15 @@ pub(crate) async fn deleting_a_large_space() -> u64 {
             versions: Vec::new(),
         }
     });
-    let noted = Replacement {
+    let replacement = SegmentReplacement {
         new: segments.collect(),
-        ..Replacement::default()
+        ..SegmentReplacement::default()
     };
-    store.replace_segments(lease, space, &noted).await.unwrap();
-    assert!(store.stop_carrying(lease, space).await.unwrap());
+    store
+        .replace_segments(lease, space, &replacement)
+        .await
+        .unwrap();
+    assert!(store.unhost_space(lease, space).await.unwrap());
     assert!(store.begin_deleting(lease, space).await.unwrap());
 
     let before = server.requests();
@@ -209,15 +212,14 @@ pub(crate) async fn deleting_a_large_space() -> u64 {
     requests
 }
 
-fn at_server(server: &S3Server) -> Arc<dyn Objects> {
-    crate::support::at(&server.endpoint(), BUCKET, None, OWNER)
+fn server_backend(server: &S3Server) -> Arc<dyn ObjectBackend> {
+    crate::support::s3_config(&server.endpoint(), BUCKET, None, OWNER)
         .open_store()
         .unwrap()
 }
 
-/// Bytes in the bucket for each byte of the versions held, before and after a compaction, of
-/// records that are edited over and over.
-pub(crate) async fn bytes_kept() -> (f64, f64) {
+/// Bucket bytes per stored byte for frequently edited records, before and after compaction.
+pub(crate) async fn space_amplification() -> (f64, f64) {
     const RECORDS: u64 = 100;
     const EDITS: u64 = 10;
     let host = Host::new().await;
@@ -230,14 +232,14 @@ pub(crate) async fn bytes_kept() -> (f64, f64) {
     }
     let all = (0..RECORDS).flat_map(|record| (0..EDITS).map(move |seq| id(record, seq)));
     let all: Vec<ContentId> = all.collect();
-    let held = host.store.versions(&host.space, &all, usize::MAX).await;
-    let held = held.unwrap();
-    assert_eq!(held.len(), all.len());
-    let held = held.iter().map(|version| {
+    let stored = host.store.versions(&host.space, &all, usize::MAX).await;
+    let stored = stored.unwrap();
+    assert_eq!(stored.len(), all.len());
+    let stored = stored.iter().map(|version| {
         let (proof, body) = (version.proof.as_deref(), version.body.as_deref());
         join(&version.envelope, proof, body).len() as u64
     });
-    let held: u64 = held.sum();
+    let stored: u64 = stored.sum();
     let in_bucket = async || {
         let listed = bucket.list_segments(&host.space).await.unwrap();
         listed.iter().map(|segment| segment.bytes).sum::<u64>()
@@ -245,44 +247,52 @@ pub(crate) async fn bytes_kept() -> (f64, f64) {
     let before = in_bucket().await;
     host.compact(&bucket).await;
     let after = in_bucket().await;
-    (before as f64 / held as f64, after as f64 / held as f64)
+    (before as f64 / stored as f64, after as f64 / stored as f64)
 }
 
-/// Requests by which a file of 1 GiB is put, and read one capped reply at a
-/// time: counted on one of an eighth of that, and what grows with the size taken as often as it
-/// would come.
-pub(crate) async fn a_large_file() -> (u64, u64) {
-    const REPLY: u64 = minca_sync::message::MAX_CHUNKS_PER_REPLY as u64 * CHUNK;
+/// Counts the requests that write a 1 GiB file and read it one maximum-size reply at a time.
+/// Measures a file an eighth of that size and scales up the size-dependent counts.
+pub(crate) async fn large_file_requests() -> (u64, u64) {
+    const REPLY: u64 = minca_sync::message::MAX_CHUNKS_PER_REPLY as u64 * CHUNK_SIZE;
     const EIGHTH: u64 = 128 << 20;
     let host = Host::new().await;
     let (counted, bucket) = host.counted_folder().await;
     let bytes = Bytes::from(vec![7; EIGHTH as usize]);
-    let list = ChunkList::of_file(&bytes).unwrap();
-    let place = FilePlace {
+    let list = ChunkList::from_file(&bytes).unwrap();
+    let location = FileLocation {
         space: host.space,
         writer: WRITER,
         file: list.id(),
     };
-    let upload = bucket.begin_file(&place).await.unwrap();
-    let begun = counted.take().all();
+    let upload = bucket.begin_upload(&location).await.unwrap();
+    let begun = counted.take().total();
     let mut tags = Vec::new();
-    for (index, start) in (0..).zip((0..EIGHTH).step_by(FILE_PART as usize)) {
-        let part = bytes.slice(start as usize..EIGHTH.min(start + FILE_PART) as usize);
-        let put = bucket.put_file_part(&place, &upload, index, vec![part]);
+    for (index, start) in (0..).zip((0..EIGHTH).step_by(FILE_PART_BYTES as usize)) {
+        let part = bytes.slice(start as usize..EIGHTH.min(start + FILE_PART_BYTES) as usize);
+        let put = bucket.upload_part(&location, &upload, index, vec![part]);
         tags.push(put.await.unwrap());
     }
-    let parts = counted.take().all();
-    bucket.complete_file(&place, &upload, tags).await.unwrap();
-    bucket.put_chunk_list(&place, &list).await.unwrap();
-    let parts = parts * (8 * EIGHTH).div_ceil(FILE_PART) / EIGHTH.div_ceil(FILE_PART);
-    let to_write = begun + parts + counted.take().all();
+    let parts = counted.take().total();
+    bucket
+        .complete_upload(&location, &upload, tags)
+        .await
+        .unwrap();
+    bucket.put_chunk_list(&location, &list).await.unwrap();
+    let parts = parts * (8 * EIGHTH).div_ceil(FILE_PART_BYTES) / EIGHTH.div_ceil(FILE_PART_BYTES);
+    let to_write = begun + parts + counted.take().total();
 
-    assert!(bucket.chunk_list(&place, EIGHTH).await.unwrap().is_some());
-    let listed = counted.take().all();
+    assert!(
+        bucket
+            .chunk_list(&location, EIGHTH)
+            .await
+            .unwrap()
+            .is_some()
+    );
+    let listed = counted.take().total();
     for start in (0..EIGHTH).step_by(REPLY as usize) {
         let range = start..start + REPLY;
-        let mut stretch = bucket.read_file(&place, range).await.unwrap().unwrap();
-        while stretch.try_next().await.unwrap().is_some() {}
+        let mut stream = bucket.read_file(&location, range).await.unwrap().unwrap();
+        while stream.try_next().await.unwrap().is_some() {}
     }
-    (to_write, listed + 8 * counted.take().all())
+    (to_write, listed + 8 * counted.take().total())
 }

@@ -1,48 +1,48 @@
-//! The buckets the tests run on.
+//! Constructors for the backends that the tests run on.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use bucket::remote::{Access, Addressing, Secret};
-use bucket::{FolderStore, Objects, RemoteBucket};
+use bucket::remote::{Addressing, ProviderConfig, Secret};
+use bucket::{FolderStore, ObjectBackend, RemoteBucket};
 use object_store::prefix::PrefixStore;
 
-use testkit::counted_requests::Counted;
 use testkit::garage_server::{self, Garage, fresh_prefix, garage};
+use testkit::metered_bucket::MeteredBucket;
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
-/// A bucket's folder in this one.
-pub(crate) async fn in_folder(folder: &Path) -> Arc<dyn Objects> {
+/// A folder backend inside `folder`.
+pub(crate) async fn in_folder(folder: &Path) -> Arc<dyn ObjectBackend> {
     let opened = FolderStore::open(folder.join("bucket"), "host").await;
     Arc::new(opened.unwrap())
 }
 
-/// The bucket of a server, by its owner's key.
-pub(crate) fn on_server(server: &S3Server) -> Arc<dyn Objects> {
+/// A backend on `server`, with the owner's credentials.
+pub(crate) fn on_server(server: &S3Server) -> Arc<dyn ObjectBackend> {
     remote(server, OWNER).open_store().unwrap()
 }
 
-/// A part of Garage's bucket that nobody else has.
-pub(crate) fn on_garage() -> Arc<dyn Objects> {
+/// A backend on Garage, under a unique prefix.
+pub(crate) fn on_garage() -> Arc<dyn ObjectBackend> {
     fresh_store(garage())
 }
 
-/// As [`on_garage`], for a test that covers other backends too.
-pub(crate) fn on_garage_unless_skipped() -> Option<Arc<dyn Objects>> {
+/// Like [`on_garage`], for a test that also covers other backends.
+pub(crate) fn on_garage_unless_skipped() -> Option<Arc<dyn ObjectBackend>> {
     garage_server::garage_unless_skipped().map(fresh_store)
 }
 
-fn fresh_store(server: &Garage) -> Arc<dyn Objects> {
+fn fresh_store(server: &Garage) -> Arc<dyn ObjectBackend> {
     use garage_server::{BUCKET, OWNER, REGION};
-    let all = at(&server.endpoint(), BUCKET, Some(REGION), OWNER);
+    let all = s3_config(&server.endpoint(), BUCKET, Some(REGION), OWNER);
     let all = all.open_store().unwrap();
-    // Counted, since a shared store of any kind has no uploads with names.
-    Arc::new(PrefixStore::new(Counted::new(all), fresh_prefix()))
+    // `MeteredBucket` is needed because `Arc<dyn _>` does not implement `MultipartStore`.
+    Arc::new(PrefixStore::new(MeteredBucket::new(all), fresh_prefix()))
 }
 
-/// How that is reached with a key.
+/// The settings for Garage's bucket with the given credentials.
 pub(crate) fn remote_at_garage(key: (&str, &str)) -> RemoteBucket {
-    at(
+    s3_config(
         &garage().endpoint(),
         garage_server::BUCKET,
         Some(garage_server::REGION),
@@ -50,12 +50,12 @@ pub(crate) fn remote_at_garage(key: (&str, &str)) -> RemoteBucket {
     )
 }
 
-/// How the bucket of a server is reached with a key.
+/// The settings for `server`'s bucket with the given credentials.
 pub(crate) fn remote(server: &S3Server, key: (&str, &str)) -> RemoteBucket {
-    at(&server.endpoint(), BUCKET, None, key)
+    s3_config(&server.endpoint(), BUCKET, None, key)
 }
 
-pub(crate) fn at(
+pub(crate) fn s3_config(
     endpoint: &str,
     bucket: &str,
     region: Option<&str>,
@@ -67,7 +67,7 @@ pub(crate) fn at(
         endpoint: Some(endpoint.parse().unwrap()),
         certificates: None,
         allow_http: true,
-        access: Access::S3 {
+        provider: ProviderConfig::S3 {
             region: region.map(str::to_owned),
             addressing: Addressing::Path,
             key: Some((key_id.to_owned().into(), Secret::from(secret.to_owned()))),

@@ -10,8 +10,8 @@ use minca_record::version::Version;
 use minca_sync::envelope::write_sync;
 use minca_sync::item::Item;
 use minca_sync::message::{
-    Hello, Holds, MAX_HELLO_COLLECTIONS, MAX_IDS, Message, RequestId, Says, is_system, write_hello,
-    write_reconcile, write_reconciled, write_stored, write_versions, write_want,
+    Hello, Holds, MAX_HELLO_COLLECTIONS, MAX_IDS, Message, ReconcileReply, RequestId, is_system,
+    write_hello, write_reconcile, write_reconciled, write_stored, write_versions, write_want,
 };
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
@@ -78,8 +78,8 @@ impl Client {
     }
 
     pub fn is_idle(&self) -> bool {
-        let it = &self.connection;
-        it.busy.is_empty() && it.wanted.is_empty() && it.outbox.is_empty()
+        let connection = &self.connection;
+        connection.busy.is_empty() && connection.wanted.is_empty() && connection.outbox.is_empty()
     }
 
     pub fn receive(&mut self, message: Message, now: u64) {
@@ -97,22 +97,22 @@ impl Client {
                 };
                 self.send(|out| write_reconciled(out, round.id, &answer));
             }
-            Message::Reconciled(answer) => self.continue_session(answer.id, answer.says),
+            Message::Reconciled(answer) => self.continue_session(answer.id, answer.reply),
             Message::Want(want) => self.send_versions(Some(want.id), &mut want.ids.into()),
             Message::PushUpdate(push) => self.ingest(vec![push.version.into()], now),
             Message::Versions(answer) => {
                 let count = answer.versions.len();
                 self.ingest(answer.versions, now);
-                let it = &mut self.connection;
+                let connection = &mut self.connection;
                 let mut ids = answer
                     .id
-                    .and_then(|id| it.wants.remove(&id))
+                    .and_then(|id| connection.wants.remove(&id))
                     .unwrap_or_default();
                 if (1..ids.len()).contains(&count) {
-                    it.want_queue.push_front(ids.split_off(count));
+                    connection.want_queue.push_front(ids.split_off(count));
                 }
                 for id in &ids {
-                    it.wanted.remove(id);
+                    connection.wanted.remove(id);
                 }
             }
             _ => {}
@@ -138,7 +138,7 @@ impl Client {
                 self.start_session(collection);
             }
         }
-        // The real client does not coalesce these, which no host can make up for.
+        // The real client sends these replies without coalescing, which no host can compensate for.
         if self.is_idle() && std::mem::take(&mut self.connection.owes_reply) {
             self.hello(true);
         }
@@ -186,9 +186,9 @@ impl Client {
         );
     }
 
-    fn continue_session(&mut self, id: RequestId, answer: Says) {
+    fn continue_session(&mut self, id: RequestId, answer: ReconcileReply) {
         let mut session = self.connection.sessions.remove(&id).unwrap();
-        if let Says::Message(message) = answer
+        if let ReconcileReply::Message(message) = answer
             && let Some(next) = self.round(&mut session, message)
         {
             self.send(|out| write_reconcile(out, id, &session.collection, Depth::Full, &next));
@@ -216,9 +216,9 @@ impl Client {
         let mut round = Initiator::new(message, FrameLimit::SYNC).unwrap();
         loop {
             let (found, next) = match round.step(&self.items[&session.collection]) {
-                InitiatorStep::Needs(_) => panic!("all items are in memory"),
+                InitiatorStep::NeedsItems(_) => panic!("all items are in memory"),
                 InitiatorStep::Found(found) => (found, None),
-                InitiatorStep::Done { found, next } => (found, Some(next)),
+                InitiatorStep::Done { diff: found, next } => (found, Some(next)),
             };
             session
                 .have
@@ -246,7 +246,7 @@ impl Client {
     fn ingest(&mut self, versions: Vec<Value>, now: u64) {
         let mut versions: Vec<_> = versions
             .into_iter()
-            .map(|it| Version::shape(it).unwrap())
+            .map(|it| Version::from_json(it).unwrap())
             .collect();
         versions.retain(|it| !self.versions.contains_key(&it.id()) && self.waiting.insert(it.id()));
         let chains = versions

@@ -7,10 +7,10 @@ use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::constitution::Constitution;
 use minca_record::version::Version;
 use proptest::prelude::*;
-use testkit::pen::key;
 use testkit::shapes::{Clock, Shape};
+use testkit::signer::key;
 
-use crate::support::host::{Host, read};
+use crate::support::host::{Host, parse_message};
 use crate::support::responder::did_after;
 use client::Client;
 
@@ -46,7 +46,7 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
             up_credit -= message.len();
             traffic += message.len();
             if message.len() <= MAX_MESSAGE {
-                host.hear(1, &message);
+                host.receive(1, &message);
                 continue;
             }
             host.event(Event::Message {
@@ -80,8 +80,8 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
             let bytes = message.len();
             down_credit -= bytes;
             traffic += bytes;
-            host.event(Event::Room { peer, bytes });
-            if let PeerMessage::Sync(message) = read(&message) {
+            host.event(Event::Credit { peer, bytes });
+            if let PeerMessage::Sync(message) = parse_message(&message) {
                 client.receive(message, host.now);
             }
         }
@@ -98,7 +98,7 @@ fn generate(shape: Shape) -> (Constitution, Vec<Version>, usize) {
     let bytes = objects.iter().map(|it| it.canonical().len()).sum();
     let versions = objects
         .into_iter()
-        .map(|it| Version::shape(it.into()).unwrap());
+        .map(|it| Version::from_json(it.into()).unwrap());
     (space, versions.collect(), bytes)
 }
 
@@ -108,14 +108,14 @@ fn generate(shape: Shape) -> (Constitution, Vec<Version>, usize) {
 fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
     let (space, versions, bytes) = generate(shape);
     for host_initiates in [true, false] {
-        let mut host = Host::with(key(900).did(), &space, config.clone());
+        let mut host = Host::with_config(key(900).did(), &space, config.clone());
         if let Some(seed) = seed {
             host.shuffle(seed);
-            host.one_fails_of = Some(20);
-            host.lands_anyway = seed % 2 == 0;
+            host.fail_one_in = Some(20);
+            host.persist_on_failure = seed % 2 == 0;
         }
-        for (direction, held) in [("upload", &versions[..]), ("download", &[])] {
-            let mut client = Client::new(did_after(host.node, host_initiates), host.node, held);
+        for (direction, initial) in [("upload", &versions[..]), ("download", &[])] {
+            let mut client = Client::new(did_after(host.node, host_initiates), host.node, initial);
             let start = host.now;
             let traffic = sync(&mut host, &mut client, 3 * bytes);
             let (ratio, millis) = (
@@ -130,7 +130,7 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             assert_eq!(host.rows.versions.len(), versions.len(), "{case}");
             assert_eq!(client.versions.len(), versions.len(), "{case}");
             assert!(host.rows.waiting.is_empty(), "{case}");
-            assert_eq!(host.limited("request_rate"), 0, "{case}");
+            assert_eq!(host.limit_hits("request_rate"), 0, "{case}");
         }
     }
 }

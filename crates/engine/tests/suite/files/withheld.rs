@@ -1,162 +1,189 @@
-//! Files of versions that don't stand when they come.
+//! Files are not fetched for a version that does not stand on arrival, until it does.
 
 use engine::{Effect, EngineConfig, Event, FileEffect};
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use minca_record::json::Object;
 
-use super::{Meeting, nothing};
-use crate::support::files::{named, stored, write};
+use super::{Fixture, intact};
+use crate::support::files::{file_content, named_file, write_with_files};
 use crate::support::host::Host;
-use testkit::pen::{Draft, Pen, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space};
 
-/// A guest who is peer 7 and wrote of files, and a founder who removed the guest and stepped down
-/// without having seen that, which strikes the removal.
-struct Withdrawing {
-    meeting: Meeting,
+/// A guest (peer 7) wrote a version that names files. A founder removed the guest, then stepped
+/// down without having seen the removal, which strikes it.
+struct Scenario {
+    fixture: Fixture,
     written: Object,
     removal: Object,
-    struck: Object,
-    /// Of another founder.
-    founder: Pen,
+    stepdown: Object,
+    /// The second founder.
+    founder: VersionSigner,
     /// Another guest.
-    other: Pen,
+    other: VersionSigner,
 }
 
-impl Withdrawing {
-    fn new(files: &[NamedFile]) -> Withdrawing {
+impl Scenario {
+    fn new(files: &[FileRef]) -> Scenario {
         let (one, founder, guest, other) = (key(1), key(3), key(2), key(4));
         let space = space(&[&one, &founder], &[&guest, &other]);
         let mut host = Host::new(key(901).did(), &space);
         host.join(7, guest.did());
-        let mut pen = Pen::new(guest.clone(), &space);
-        let written = write(&mut pen, &Draft::first("a", "one"), files);
-        let mut one = Pen::new(one, &space);
-        let (removal, struck) = (one.remove(&guest.did(), &[]), one.step_down(&[]));
-        Withdrawing {
-            meeting: Meeting { host, pen },
+        let mut pen = VersionSigner::new(guest.clone(), &space);
+        let written = write_with_files(&mut pen, &Draft::first("a", "one"), files);
+        let mut one = VersionSigner::new(one, &space);
+        let (removal, stepdown) = (one.remove(&guest.did(), &[]), one.step_down(&[]));
+        Scenario {
+            fixture: Fixture { host, pen },
             written,
             removal,
-            struck,
-            founder: Pen::new(founder, &space),
-            other: Pen::new(other, &space),
+            stepdown,
+            founder: VersionSigner::new(founder, &space),
+            other: VersionSigner::new(other, &space),
         }
     }
 
-    fn hear(&mut self, versions: &[&Object]) {
+    fn receive(&mut self, versions: &[&Object]) {
         let versions: Vec<Object> = versions.iter().copied().cloned().collect();
-        self.meeting.host.hear_versions(7, &versions);
-        self.meeting.run();
-        self.pass(1_000);
+        self.fixture.host.receive_versions(7, &versions);
+        self.fixture.run();
+        self.advance(1_000);
     }
 
-    /// Lets so many milliseconds go by.
-    fn pass(&mut self, time: u64) {
-        self.meeting.host.now += time;
-        self.meeting.host.event(Event::Tick);
-        self.meeting.run();
+    fn advance(&mut self, millis: u64) {
+        self.fixture.host.now += millis;
+        self.fixture.host.event(Event::Tick);
+        self.fixture.run();
     }
 }
 
 #[test]
-fn files_of_what_does_not_stand_are_fetched_once_it_does() {
-    let file = stored(300_000, 11);
-    for starts_again in [false, true] {
-        let mut it = Withdrawing::new(&[named(&file)]);
-        let (written, removal, struck) =
-            (it.written.clone(), it.removal.clone(), it.struck.clone());
-        it.hear(&[&removal, &written]);
-        assert_eq!(it.meeting.host.rows.versions.len(), 2, "withdrawn");
-        assert_eq!(it.meeting.serve(7, &[&file], nothing), 0);
-        if starts_again {
-            // It went down with the change committed and nothing judged by it.
-            let host = &mut it.meeting.host;
-            host.hear_versions(7, &[struck]);
+fn withheld_files_are_fetched_once_their_version_stands() {
+    let file = file_content(300_000, 11);
+    for restarts in [false, true] {
+        let mut scenario = Scenario::new(&[named_file(&file)]);
+        let (written, removal, stepdown) = (
+            scenario.written.clone(),
+            scenario.removal.clone(),
+            scenario.stepdown.clone(),
+        );
+        scenario.receive(&[&removal, &written]);
+        assert_eq!(scenario.fixture.host.rows.versions.len(), 2, "withdrawn");
+        assert_eq!(scenario.fixture.serve(7, &[&file], intact), 0);
+        if restarts {
+            // Crash after the change is committed but before withheld versions are judged again.
+            let host = &mut scenario.fixture.host;
+            host.receive_versions(7, &[stepdown]);
             while host.rows.versions.len() < 3 {
                 assert!(host.step());
             }
             host.restart(key(901).did(), EngineConfig::default());
-            host.engine.fetch_wanted_files();
+            host.engine.fetch_pending_files();
             host.join(7, key(2).did());
-            it.pass(0);
+            scenario.advance(0);
         } else {
-            it.hear(&[&struck]);
+            scenario.receive(&[&stepdown]);
         }
-        assert!(it.meeting.serve(7, &[&file], nothing) > 0);
-        assert!(it.meeting.holds(&file));
-        assert_eq!(it.meeting.host.files.withheld(None, 1), []);
+        assert!(scenario.fixture.serve(7, &[&file], intact) > 0);
+        assert!(scenario.fixture.has_file(&file));
+        assert_eq!(scenario.fixture.host.files.withheld(None, 1), []);
     }
 }
 
 #[test]
-fn what_is_superseded_while_it_does_not_stand_has_no_files_fetched_later() {
-    let file = stored(300_000, 11);
-    let mut it = Withdrawing::new(&[named(&file)]);
-    let (written, removal, struck) = (it.written.clone(), it.removal.clone(), it.struck.clone());
-    let edit = it.meeting.pen.write(&Draft::after(&written, Some("two")));
-    it.hear(&[&removal, &written]);
-    it.hear(&[&edit]);
-    it.hear(&[&struck]);
-    assert_eq!(it.meeting.host.rows.versions.len(), 4);
-    assert_eq!(it.meeting.serve(7, &[&file], nothing), 0);
+fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
+    let file = file_content(300_000, 11);
+    let mut scenario = Scenario::new(&[named_file(&file)]);
+    let (written, removal, stepdown) = (
+        scenario.written.clone(),
+        scenario.removal.clone(),
+        scenario.stepdown.clone(),
+    );
+    let edit = scenario
+        .fixture
+        .pen
+        .write(&Draft::after(&written, Some("two")));
+    scenario.receive(&[&removal, &written]);
+    scenario.receive(&[&edit]);
+    scenario.receive(&[&stepdown]);
+    assert_eq!(scenario.fixture.host.rows.versions.len(), 4);
+    assert_eq!(scenario.fixture.serve(7, &[&file], intact), 0);
 }
 
 #[test]
-fn files_are_fetched_though_the_commit_that_names_them_fails_at_first() {
-    let file = stored(300_000, 11);
-    let mut it = Withdrawing::new(&[named(&file)]);
-    let (written, removal, struck) = (it.written.clone(), it.removal.clone(), it.struck.clone());
-    it.hear(&[&removal, &written]);
-    it.meeting.host.hear_versions(7, &[struck]);
-    it.meeting.run();
-    it.meeting.host.failing_commits = 2;
+fn withheld_files_are_fetched_after_a_failed_release_commit() {
+    let file = file_content(300_000, 11);
+    let mut scenario = Scenario::new(&[named_file(&file)]);
+    let (written, removal, stepdown) = (
+        scenario.written.clone(),
+        scenario.removal.clone(),
+        scenario.stepdown.clone(),
+    );
+    scenario.receive(&[&removal, &written]);
+    scenario.fixture.host.receive_versions(7, &[stepdown]);
+    scenario.fixture.run();
+    scenario.fixture.host.failing_commits = 2;
     for _ in 0..4 {
-        it.pass(1_000);
+        scenario.advance(1_000);
     }
-    assert_eq!(it.meeting.host.failing_commits, 0);
-    assert!(it.meeting.serve(7, &[&file], nothing) > 0);
-    assert!(it.meeting.holds(&file));
+    assert_eq!(scenario.fixture.host.failing_commits, 0);
+    assert!(scenario.fixture.serve(7, &[&file], intact) > 0);
+    assert!(scenario.fixture.has_file(&file));
 }
 
 #[test]
-fn all_that_was_withheld_is_judged_again_however_often_access_changes() {
-    let files = [named(&stored(300_000, 11)), named(&stored(300_000, 12))];
-    let mut it = Withdrawing::new(&files[..1]);
-    let (written, removal, struck) = (it.written.clone(), it.removal.clone(), it.struck.clone());
-    let for_good = it.founder.assign(&it.other.did, "guest", false, &[]);
-    it.hear(&[&removal, &for_good]);
+fn the_withheld_scan_completes_despite_repeated_access_changes() {
+    let files = [
+        named_file(&file_content(300_000, 11)),
+        named_file(&file_content(300_000, 12)),
+    ];
+    let mut scenario = Scenario::new(&files[..1]);
+    let (written, removal, stepdown) = (
+        scenario.written.clone(),
+        scenario.removal.clone(),
+        scenario.stepdown.clone(),
+    );
+    let unassign = scenario
+        .founder
+        .assign(&scenario.other.did, "guest", false, &[]);
+    scenario.receive(&[&removal, &unassign]);
     for number in 0..150 {
         let name = number.to_string();
-        let version = write(&mut it.other, &Draft::first(&name, "one"), &files[1..]);
-        it.meeting.host.hear_versions(7, &[version]);
+        let version = write_with_files(
+            &mut scenario.other,
+            &Draft::first(&name, "one"),
+            &files[1..],
+        );
+        scenario.fixture.host.receive_versions(7, &[version]);
     }
-    it.hear(&[&written]);
-    it.meeting.host.hear_versions(7, &[struck]);
-    it.meeting.run();
-    assert_eq!(it.meeting.host.files.withheld(None, 200).len(), 151);
-    let reads_them = |effect: &Effect| matches!(effect, Effect::File(FileEffect::Withheld { .. }));
+    scenario.receive(&[&written]);
+    scenario.fixture.host.receive_versions(7, &[stepdown]);
+    scenario.fixture.run();
+    assert_eq!(scenario.fixture.host.files.withheld(None, 200).len(), 151);
+    let is_withheld_read =
+        |effect: &Effect| matches!(effect, Effect::File(FileEffect::ReadWithheld { .. }));
     for number in 0..4 {
         let newcomer = key(100 + number).did();
-        let change = it.founder.assign(&newcomer, "guest", true, &[]);
-        let host = &mut it.meeting.host;
-        host.hear_versions(7, &[change]);
-        host.do_all_but(reads_them);
+        let change = scenario.founder.assign(&newcomer, "guest", true, &[]);
+        let host = &mut scenario.fixture.host;
+        host.receive_versions(7, &[change]);
+        host.run_except(is_withheld_read);
         host.now += 1_000;
         host.event(Event::Tick);
-        host.do_all_but(reads_them);
+        host.run_except(is_withheld_read);
         host.step();
-        host.do_all_but(reads_them);
+        host.run_except(is_withheld_read);
     }
-    assert_eq!(it.meeting.host.files.withheld(None, 200).len(), 150);
+    assert_eq!(scenario.fixture.host.files.withheld(None, 200).len(), 150);
 }
 
 #[test]
-fn files_of_what_is_withdrawn_later_are_kept() {
-    let file = stored(300_000, 11);
-    let mut it = Withdrawing::new(&[named(&file)]);
-    let (written, removal) = (it.written.clone(), it.removal.clone());
-    it.hear(&[&written]);
-    it.meeting.serve(7, &[&file], nothing);
-    it.hear(&[&removal]);
-    assert_eq!(it.meeting.host.rows.versions.len(), 2);
-    assert!(it.meeting.holds(&file));
+fn files_stay_stored_when_their_version_is_withdrawn_later() {
+    let file = file_content(300_000, 11);
+    let mut scenario = Scenario::new(&[named_file(&file)]);
+    let (written, removal) = (scenario.written.clone(), scenario.removal.clone());
+    scenario.receive(&[&written]);
+    scenario.fixture.serve(7, &[&file], intact);
+    scenario.receive(&[&removal]);
+    assert_eq!(scenario.fixture.host.rows.versions.len(), 2);
+    assert!(scenario.fixture.has_file(&file));
 }

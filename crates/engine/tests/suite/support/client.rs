@@ -9,11 +9,12 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use minca_sync::item::Item;
 use minca_sync::message::{
-    Hello, Holds, Message, PushUpdate, Reconcile, Reconciled, RequestId, Says, Versions, Want,
+    Hello, Holds, Message, PushUpdate, Reconcile, ReconcileReply, Reconciled, RequestId, Versions,
+    Want,
 };
 use minca_sync::negentropy::{FrameLimit, Initiator, InitiatorStep, SortedItems, initiate};
 use minca_sync::shallow::Depth;
-use testkit::pen::{id_of, text};
+use testkit::signer::{text, version_id};
 
 use super::host::Host;
 use super::responder::{answer, did_after};
@@ -25,7 +26,7 @@ const HEARTBEAT: Millis = 30_000;
 pub struct Client {
     pub holds: Holds,
     depth: Depth,
-    /// Local writes that are not confirmed as kept.
+    /// Local writes that are not yet confirmed as stored.
     pub pending: BTreeSet<ContentId>,
     pub is_synced: bool,
     pub versions_sent: usize,
@@ -63,20 +64,22 @@ impl Client {
     }
 
     pub fn has(&self, version: &Object) -> bool {
-        self.versions.contains_key(&id_of(version))
+        self.versions.contains_key(&version_id(version))
     }
 
     /// Stores a version, or replaces it with this form of it.
     pub fn store(&mut self, version: &Object) {
-        let (timestamp, id) = Version::shape(version.clone().into()).unwrap().item();
-        self.versions
-            .insert(id_of(version), (Item { timestamp, id }, version.clone()));
+        let (timestamp, id) = Version::from_json(version.clone().into()).unwrap().item();
+        self.versions.insert(
+            version_id(version),
+            (Item { timestamp, id }, version.clone()),
+        );
         self.is_synced = false;
     }
 
     pub fn write_offline(&mut self, version: &Object) {
         self.store(version);
-        self.pending.insert(id_of(version));
+        self.pending.insert(version_id(version));
     }
 
     pub fn write(&mut self, version: &Object) {
@@ -93,12 +96,12 @@ impl Client {
         }
     }
 
-    /// Switches to other item sets and tells the host.
+    /// Switches the sync depth and schedules an immediate hello.
     pub fn set_depth(&mut self, depth: Depth) {
         (self.depth, self.is_synced, self.hello_at) = (depth, false, 0);
     }
 
-    /// Talks to the host for some simulated time.
+    /// Syncs with the host for `duration` of simulated time.
     pub fn run(&mut self, host: &mut Host, duration: Millis) {
         for _ in 0..duration / STEP {
             self.step(host);
@@ -106,7 +109,7 @@ impl Client {
         }
     }
 
-    /// One step, in which the host's store does nothing.
+    /// Advances one step without running the host's pending effects.
     pub fn step(&mut self, host: &mut Host) {
         host.now += STEP;
         if host.engine.next_wake().is_some_and(|at| at <= host.now) {
@@ -126,7 +129,7 @@ impl Client {
             }
         }
         if let Some(message) = self.outbox.pop_front() {
-            host.hear_sync(self.peer, message);
+            host.receive_sync(self.peer, message);
         }
         assert!(
             host.closed
@@ -188,12 +191,14 @@ impl Client {
         }
     }
 
-    fn receive_round(&mut self, Reconciled { id, says }: Reconciled) {
-        let (Says::Message(message), Some(name)) = (says, self.requests.get(&id).cloned()) else {
+    fn receive_round(&mut self, Reconciled { id, reply: says }: Reconciled) {
+        let (ReconcileReply::Message(message), Some(name)) =
+            (says, self.requests.get(&id).cloned())
+        else {
             return self.end_request(id, false);
         };
         let mut round = Initiator::new(message, FrameLimit::SYNC).unwrap();
-        let InitiatorStep::Done { found, next } = round.step(&self.items(&name)) else {
+        let InitiatorStep::Done { diff: found, next } = round.step(&self.items(&name)) else {
             panic!("too many differences for this model");
         };
         let [have, need] = [found.have, found.need]
@@ -236,23 +241,29 @@ impl Client {
 
     fn items(&self, collection: &str) -> SortedItems {
         let versions = self.versions.values();
-        let versions = versions.filter(|(_, it)| text(it, "collection") == collection);
-        let seq = |it: &Object| it.get("seq").and_then(Value::as_f64).unwrap();
+        let versions = versions.filter(|(_, version)| text(version, "collection") == collection);
+        let seq = |version: &Object| version.get("seq").and_then(Value::as_f64).unwrap();
         let mut latest: HashMap<&str, f64> = HashMap::new();
-        for (_, it) in versions.clone() {
-            let latest = latest.entry(text(it, "key")).or_default();
-            *latest = latest.max(seq(it));
+        for (_, version) in versions.clone() {
+            let latest = latest.entry(text(version, "key")).or_default();
+            *latest = latest.max(seq(version));
         }
-        let is_current =
-            |it: &Object| it.get("body").is_some() && seq(it) >= latest[text(it, "key")];
-        let is_shallow =
-            |it: &Object| seq(it) < 1.0 || it.get("deleted").is_some() || is_current(it);
-        let versions = versions.filter(|(_, it)| self.depth == Depth::Full || is_shallow(it));
+        let is_current = |version: &Object| {
+            version.get("body").is_some() && seq(version) >= latest[text(version, "key")]
+        };
+        let is_shallow = |version: &Object| {
+            seq(version) < 1.0 || version.get("deleted").is_some() || is_current(version)
+        };
+        let versions =
+            versions.filter(|(_, version)| self.depth == Depth::Full || is_shallow(version));
         versions.map(|(item, _)| *item).collect()
     }
 
     fn sums(&self) -> BTreeMap<Box<str>, Option<[u8; 16]>> {
-        let names = self.versions.values().map(|(_, it)| text(it, "collection"));
+        let names = self
+            .versions
+            .values()
+            .map(|(_, version)| text(version, "collection"));
         let sum = |name: &str| (name.into(), Some(self.items(name).total().fingerprint()));
         BTreeSet::from_iter(names).into_iter().map(sum).collect()
     }
@@ -277,7 +288,7 @@ impl Client {
 
     fn send_versions(&mut self, id: Option<RequestId>, ids: &[ContentId]) {
         let found = ids.iter().filter_map(|id| self.versions.get(id));
-        let versions: Vec<Value> = found.map(|(_, it)| it.clone().into()).collect();
+        let versions: Vec<Value> = found.map(|(_, version)| version.clone().into()).collect();
         self.versions_sent += versions.len();
         self.outbox
             .push_back(Message::Versions(Versions { id, versions }));

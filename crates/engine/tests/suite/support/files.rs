@@ -1,76 +1,79 @@
-//! A dumb store and bucket of files: bytes in maps.
+//! An in-memory fake of the file tables and the bucket, with helpers for building test files.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use engine::rows::{Batch, FileToFetch, FilesToFetch, part_bytes};
-use engine::{Event, FileEffect, FileEvent, FileKept, FileRead, JobId, StoreFailure, file_frames};
+use engine::rows::{Batch, PendingFile, PendingFiles, part_bytes};
+use engine::{
+    Event, FileEffect, FileEvent, FileRead, JobId, StoreFailure, UploadOutcome, file_frames,
+};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{CHUNK, ChunkList, FileId, NamedFile};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{Part, WantFile};
 
 use super::host::Host;
-use testkit::pen::{Draft, Pen};
+use testkit::signer::{Draft, VersionSigner};
 
-/// Bytes of a part that goes to the bucket at once.
-const PART: usize = 20 * CHUNK as usize;
+/// Size of one upload part, in bytes.
+const PART_BYTES: usize = 20 * CHUNK_SIZE as usize;
 
-/// What a space names of files, and what is in the bucket.
+/// The files that a space's versions name, and the bucket's contents.
 #[derive(Debug, Default)]
-pub struct Files {
-    named: BTreeMap<NamedFile, BTreeSet<ContentId>>,
-    /// Since when they have been: in commits.
-    since: HashMap<NamedFile, u64>,
+pub struct FakeFileStore {
+    named: BTreeMap<FileRef, BTreeSet<ContentId>>,
+    /// The commit number at which each file became named.
+    named_since: HashMap<FileRef, u64>,
     commits: u64,
-    parts: HashMap<NamedFile, BTreeMap<u32, Vec<u8>>>,
-    pub kept: BTreeMap<FileId, Vec<u8>>,
+    parts: HashMap<FileRef, BTreeMap<u32, Vec<u8>>>,
+    pub stored: BTreeMap<FileId, Vec<u8>>,
     lists: HashMap<FileId, ChunkList>,
-    /// Room in memory that was found and not left, in bytes, and the most at once.
-    rooms: HashMap<JobId, usize>,
-    pub most_room: usize,
-    /// Whether it is to be said when others need room.
-    pub watches_room: bool,
-    /// Being read for a peer: what is asked for, and the next of its parts.
-    reading: HashMap<JobId, (WantFile, usize)>,
+    /// Open memory reservations, in bytes.
+    reservations: HashMap<JobId, usize>,
+    pub peak_reserved: usize,
+    /// Whether the engine asked to be notified of budget contention.
+    pub is_watching_budget: bool,
+    /// Open downloads: the request and the index of its next part.
+    downloads: HashMap<JobId, (WantFile, usize)>,
     /// Reads started, each of which is one request to a real bucket.
     pub opened: usize,
-    /// How many bytes there is room for beyond what is kept.
-    pub room: Option<u64>,
-    /// The next parts that can't be put.
-    pub failing: usize,
-    /// Versions whose files are withheld, and all that ever were in the order they were written.
+    /// Remaining storage quota, in bytes.
+    pub remaining_quota: Option<u64>,
+    /// Number of upcoming part uploads that fail.
+    pub failing_uploads: usize,
+    /// Versions whose files are currently withheld.
     withheld: BTreeSet<ContentId>,
-    once_withheld: Vec<ContentId>,
+    /// Every version that was ever withheld, in commit order.
+    withheld_log: Vec<ContentId>,
 }
 
-impl Files {
-    /// Holds a file, as if a peer had brought it.
-    pub fn hold(&mut self, stored: &[u8]) -> NamedFile {
-        let list = ChunkList::of_file(stored).expect("a file");
-        let named = NamedFile {
+impl FakeFileStore {
+    /// Stores a complete file, as if it had been fetched.
+    pub fn insert(&mut self, content: &[u8]) -> FileRef {
+        let list = ChunkList::from_file(content).expect("a file");
+        let named = FileRef {
             id: list.id(),
             size: list.size(),
         };
-        self.kept.insert(named.id, stored.to_vec());
+        self.stored.insert(named.id, content.to_vec());
         self.lists.insert(named.id, list);
         named
     }
 
-    /// Parts in the bucket of a file that isn't whole there.
-    pub fn parts_of(&self, file: &NamedFile) -> usize {
+    /// Number of uploaded parts of an incomplete file.
+    pub fn uploaded_parts(&self, file: &FileRef) -> usize {
         self.parts.get(file).map_or(0, BTreeMap::len)
     }
 
-    /// Whether any room is taken, or anything being read.
-    pub fn is_quiet(&self) -> bool {
-        self.rooms.is_empty() && self.reading.is_empty()
+    /// Whether no reservation or download is open.
+    pub fn is_idle(&self) -> bool {
+        self.reservations.is_empty() && self.downloads.is_empty()
     }
 
     pub fn commit(&mut self, batch: &Batch) {
         self.commits += 1;
         self.withheld.extend(&batch.withheld);
-        self.once_withheld.extend(&batch.withheld);
+        self.withheld_log.extend(&batch.withheld);
         for dropped in &batch.drop_bodies {
             self.withheld.remove(dropped);
             self.named.retain(|_, versions| {
@@ -85,128 +88,141 @@ impl Files {
             for file in &named.files {
                 let versions = self.named.entry(*file).or_default();
                 if versions.is_empty() {
-                    self.since.insert(*file, self.commits);
+                    self.named_since.insert(*file, self.commits);
                 }
                 versions.insert(named.version);
             }
         }
         let named = &self.named;
-        self.kept
+        self.stored
             .retain(|id, _| named.keys().any(|file| file.id == *id));
     }
 
-    /// The next versions whose files are withheld.
-    pub fn withheld(&self, after: Option<ContentId>, most: usize) -> Vec<ContentId> {
-        let mut all = self.once_withheld.iter().copied();
+    /// Returns a page of the versions whose files are withheld.
+    pub fn withheld(&self, after: Option<ContentId>, max: usize) -> Vec<ContentId> {
+        let mut all = self.withheld_log.iter().copied();
         if let Some(after) = after {
             all.find(|id| *id == after);
         }
         all.filter(|id| self.withheld.contains(id))
-            .take(most)
+            .take(max)
             .collect()
     }
 
-    /// Room that is left, and readings that are over, take no answer; nor does watching, at once.
-    pub fn end(&mut self, effect: &FileEffect) -> bool {
+    /// Applies an effect that has no immediate response. Returns false for any other effect.
+    pub fn try_apply(&mut self, effect: &FileEffect) -> bool {
         match effect {
-            FileEffect::LeaveRoom { job } => {
-                assert!(self.rooms.remove(job).is_some(), "leaves room it hasn't");
+            FileEffect::ReleaseBudget { job } => {
+                assert!(
+                    self.reservations.remove(job).is_some(),
+                    "unknown reservation"
+                );
             }
             FileEffect::Close { job } => {
-                self.reading.remove(job);
+                self.downloads.remove(job);
             }
-            // A test says it itself.
-            FileEffect::WatchRoom => {
-                assert!(!self.watches_room, "it does already");
-                self.watches_room = true;
+            // Tests send the contention event themselves.
+            FileEffect::WatchBudget => {
+                assert!(!self.is_watching_budget, "already watching");
+                self.is_watching_budget = true;
             }
             _ => return false,
         }
         true
     }
 
-    pub fn carry_out(&mut self, node: &Did, effect: FileEffect) -> FileEvent {
+    pub fn execute(&mut self, node: &Did, effect: FileEffect) -> FileEvent {
         match effect {
-            FileEffect::Wanted { job, after, most } => {
-                let files = Ok(self.to_fetch(after.as_ref(), most));
-                FileEvent::Wanted {
+            FileEffect::ListPending { job, after, max } => {
+                let files = Ok(self.list_pending(after.as_ref(), max));
+                FileEvent::PendingListed {
                     job,
                     files,
-                    room: self.room,
+                    remaining_quota: self.remaining_quota,
                 }
             }
-            FileEffect::ReadList { job, file } => {
+            FileEffect::ReadChunkList { job, file } => {
                 let list = self.lists.get(&file.id).cloned();
-                FileEvent::List { job, list }
+                FileEvent::ChunkListRead { job, list }
             }
-            FileEffect::FindRoom { job, bytes } => {
-                self.rooms.insert(job, bytes);
-                self.most_room = self.most_room.max(self.rooms.values().sum());
-                FileEvent::Room { job }
+            FileEffect::ReserveBudget { job, bytes } => {
+                self.reservations.insert(job, bytes);
+                self.peak_reserved = self.peak_reserved.max(self.reservations.values().sum());
+                FileEvent::BudgetReserved { job }
             }
-            FileEffect::KeepPart {
+            FileEffect::UploadPart {
                 job,
                 file,
                 list,
                 part,
                 pieces,
             } => {
-                let room = self.rooms.remove(&job).expect("room for the part");
+                let reserved = self
+                    .reservations
+                    .remove(&job)
+                    .expect("a reservation for the part");
                 let bytes = pieces.concat();
-                assert!(bytes.len() <= room);
+                assert!(bytes.len() <= reserved);
                 for (index, chunk) in (u64::from(part) * 20..).zip(bytes.chunks(262_144)) {
-                    assert!(list.is_chunk(index, chunk), "a chunk that isn't the file's");
+                    assert!(
+                        list.matches_chunk(index, chunk),
+                        "the chunk does not match the list"
+                    );
                 }
-                let outcome = self.keep_part(file, &list, part, bytes);
-                FileEvent::PartKept { job, outcome }
+                let outcome = self.upload_part(file, &list, part, bytes);
+                FileEvent::PartUploaded { job, outcome }
             }
-            FileEffect::Complete { file, list } => {
+            FileEffect::CompleteUpload { file, list } => {
                 let parts = self.parts.remove(&file).unwrap_or_default();
-                let stored = parts.into_values().collect::<Vec<_>>().concat();
+                let content = parts.into_values().collect::<Vec<_>>().concat();
                 let outcome = match self.named.contains_key(&file) {
                     true => {
-                        assert_eq!(ChunkList::of_file(&stored).as_ref(), Some(&*list));
-                        self.hold(&stored);
-                        Ok(FileKept::Yes)
+                        assert_eq!(ChunkList::from_file(&content).as_ref(), Some(&*list));
+                        self.insert(&content);
+                        Ok(UploadOutcome::Stored)
                     }
-                    false => Ok(FileKept::NotWanted),
+                    false => Ok(UploadOutcome::NotWanted),
                 };
-                FileEvent::Completed { file, outcome }
+                FileEvent::UploadCompleted { file, outcome }
             }
             FileEffect::Open {
                 peer, job, want, ..
             } => {
                 self.opened += 1;
-                self.reading.insert(job, (want, 0));
-                let read = self.read_on(node, job);
+                self.downloads.insert(job, (want, 0));
+                let read = self.read_next(node, job);
                 FileEvent::Read { peer, job, read }
             }
             FileEffect::Read { peer, job } => {
-                let read = self.read_on(node, job);
+                let read = self.read_next(node, job);
                 FileEvent::Read { peer, job, read }
             }
-            FileEffect::Withheld { .. } => panic!("the rows have the versions"),
-            FileEffect::LeaveRoom { .. } | FileEffect::Close { .. } | FileEffect::WatchRoom => {
-                panic!("it takes no answer")
+            FileEffect::ReadWithheld { .. } => panic!("handled by `Host`"),
+            FileEffect::ReleaseBudget { .. }
+            | FileEffect::Close { .. }
+            | FileEffect::WatchBudget => {
+                panic!("handled by `try_apply`")
             }
         }
     }
 
-    fn to_fetch(&self, after: Option<&FileToFetch>, most: usize) -> FilesToFetch {
+    fn list_pending(&self, after: Option<&PendingFile>, max: usize) -> PendingFiles {
         let names = self.named.keys();
-        let wanted = names.filter(|file| !self.kept.contains_key(&file.id));
-        let mut wanted: Vec<_> = wanted.map(|file| (self.since[file], *file)).collect();
-        wanted.sort_unstable_by(|one, other| other.cmp(one));
+        let pending = names.filter(|file| !self.stored.contains_key(&file.id));
+        let mut pending: Vec<_> = pending
+            .map(|file| (self.named_since[file], *file))
+            .collect();
+        pending.sort_unstable_by(|one, other| other.cmp(one));
         if let Some(after) = after {
-            wanted.retain(|place| *place < (after.since, after.named));
+            pending.retain(|key| *key < (after.wanted_since, after.named));
         }
-        let files = wanted
+        let files = pending
             .into_iter()
-            .take(most)
-            .map(|(since, file)| FileToFetch {
+            .take(max)
+            .map(|(since, file)| PendingFile {
                 named: file,
-                since,
-                parts: self
+                wanted_since: since,
+                stored_parts: self
                     .parts
                     .get(&file)
                     .into_iter()
@@ -215,62 +231,62 @@ impl Files {
                     .collect(),
             });
         let named = self.named.keys();
-        let kept = named.filter(|file| self.kept.contains_key(&file.id));
-        let kept = kept.map(NamedFile::with_list);
-        let begun = self.parts.iter().flat_map(|(file, parts)| {
+        let stored = named.filter(|file| self.stored.contains_key(&file.id));
+        let stored = stored.map(FileRef::size_with_list);
+        let partial = self.parts.iter().flat_map(|(file, parts)| {
             let parts = parts.iter();
             parts.map(|(part, _)| part_bytes(file, *part))
         });
-        FilesToFetch {
+        PendingFiles {
             files: files.collect(),
-            kept_bytes: kept.chain(begun).sum(),
+            stored_bytes: stored.chain(partial).sum(),
         }
     }
 
-    fn keep_part(
+    fn upload_part(
         &mut self,
-        file: NamedFile,
+        file: FileRef,
         list: &ChunkList,
         part: u32,
         bytes: Vec<u8>,
-    ) -> Result<FileKept, StoreFailure> {
-        if self.failing > 0 {
-            self.failing -= 1;
+    ) -> Result<UploadOutcome, StoreFailure> {
+        if self.failing_uploads > 0 {
+            self.failing_uploads -= 1;
             return Err(StoreFailure::Unavailable);
         }
         if !self.named.contains_key(&file) {
-            return Ok(FileKept::NotWanted);
+            return Ok(UploadOutcome::NotWanted);
         }
         self.lists.insert(file.id, list.clone());
-        if file.size as usize <= PART {
-            self.hold(&bytes);
+        if file.size as usize <= PART_BYTES {
+            self.insert(&bytes);
         } else {
             self.parts.entry(file).or_default().insert(part, bytes);
         }
-        Ok(FileKept::Yes)
+        Ok(UploadOutcome::Stored)
     }
 
-    /// A part at a time.
-    fn read_on(&mut self, node: &Did, job: JobId) -> FileRead {
-        let Some((want, next)) = self.reading.get_mut(&job) else {
+    /// Reads the next part of a download.
+    fn read_next(&mut self, node: &Did, job: JobId) -> FileRead {
+        let Some((want, next)) = self.downloads.get_mut(&job) else {
             return FileRead::default();
         };
-        let parts: Vec<Part> = want.asked.parts().collect();
-        let stored = self.kept.get(&want.file);
+        let parts: Vec<Part> = want.selection.parts().collect();
+        let stored = self.stored.get(&want.file);
         let list = self.lists.get(&want.file).filter(|_| stored.is_some());
-        let bytes_of = |part: Part| match part {
+        let part_content = |part: Part| match part {
             Part::List => list.map(|list| list.as_bytes().to_vec()),
             Part::Chunk(index) => {
-                let chunk = stored?.chunks(CHUNK as usize).nth(index as usize);
+                let chunk = stored?.chunks(CHUNK_SIZE as usize).nth(index as usize);
                 chunk.map(<[u8]>::to_vec)
             }
         };
-        let held = parts
+        let found = parts
             .get(*next)
-            .and_then(|part| Some((*part, bytes_of(*part)?)));
-        let Some((part, bytes)) = held else {
+            .and_then(|part| Some((*part, part_content(*part)?)));
+        let Some((part, bytes)) = found else {
             let missing = parts.into_iter().skip(*next).collect();
-            self.reading.remove(&job);
+            self.downloads.remove(&job);
             return FileRead {
                 messages: Vec::new(),
                 missing: Some(missing),
@@ -284,24 +300,24 @@ impl Files {
     }
 }
 
-/// A file's stored bytes: any will do, nobody here can open them.
-pub fn stored(size: usize, seed: u8) -> Vec<u8> {
+/// Deterministic file contents. Any bytes will do, because the host never decrypts them.
+pub fn file_content(size: usize, seed: u8) -> Vec<u8> {
     let bytes = (0..size).map(|at| (at / 7 + at) as u8 ^ seed);
     bytes.collect()
 }
 
-pub fn named(stored: &[u8]) -> NamedFile {
-    let list = ChunkList::of_file(stored).expect("a file");
-    NamedFile {
+pub fn named_file(content: &[u8]) -> FileRef {
+    let list = ChunkList::from_file(content).expect("a file");
+    FileRef {
         id: list.id(),
         size: list.size(),
     }
 }
 
 /// A version that names files.
-pub fn write(pen: &mut Pen, draft: &Draft<'_>, files: &[NamedFile]) -> Object {
+pub fn write_with_files(pen: &mut VersionSigner, draft: &Draft<'_>, files: &[FileRef]) -> Object {
     pen.write_with(draft, |version| {
-        let entry = |file: &NamedFile| {
+        let entry = |file: &FileRef| {
             Value::from(Object::from([
                 ("hash", Value::from(file.id.to_string())),
                 ("size", Value::from(file.size)),
@@ -312,8 +328,8 @@ pub fn write(pen: &mut Pen, draft: &Draft<'_>, files: &[NamedFile]) -> Object {
     })
 }
 
-/// Does all that can be done without time going by.
-pub fn run(host: &mut Host) {
+/// Runs all pending effects and immediate wake-ups without advancing time.
+pub fn run_ready(host: &mut Host) {
     while host.step() || host.engine.next_wake() == Some(0) {
         if host.engine.next_wake() == Some(0) {
             host.event(Event::Tick);

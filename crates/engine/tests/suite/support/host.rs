@@ -1,14 +1,15 @@
-//! Drives an engine over the dumb store, doing what it asks for in any order.
+//! A test host that drives an engine over in-memory stores, with fault injection and optional
+//! random reordering of effects.
 
-mod failing;
+mod faults;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::rows::Terms;
+use engine::rows::IngestPolicy;
 use engine::{
-    Count, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Millis, PeerId,
-    PeerMessage, StoreFailure, Vetter,
+    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric, Millis,
+    PeerId, PeerMessage, StoreFailure, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -18,79 +19,80 @@ use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Message, PushUpdate};
 use minca_sync::shallow::Depth;
-use minca_sync::who::shown_note;
+use minca_sync::who::verify_who_note;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::files::Files;
+use super::files::FakeFileStore;
 use super::rows::Rows;
 
-/// When notes in a `who` are looked at, in seconds since 1970.
-const NOTES_READ_AT: u64 = 1_780_000_000;
+/// The time at which notes in `who` messages are validated, in Unix seconds.
+const NOTE_CHECK_TIME: u64 = 1_780_000_000;
 
 /// A host of one space.
 pub struct Host {
     pub engine: Engine,
     pub node: Did,
     pub rows: Rows,
-    pub files: Files,
+    pub files: FakeFileStore,
     pub space: Constitution,
     pub now: Millis,
-    /// What was sent to whom, in order, until taken.
+    /// Messages sent to peers and not yet taken, in order.
     pub sent: Vec<(PeerId, Vec<u8>)>,
     pub closed: Vec<(PeerId, u16)>,
-    pub held_up: Vec<PeerId>,
-    /// Microseconds spent on each address, as far as the engine told.
-    pub worked: BTreeMap<u64, u64>,
-    pub counts: Vec<Count>,
-    pub handled: usize,
-    pub handled_by: BTreeMap<PeerId, usize>,
+    pub throttled: Vec<PeerId>,
+    /// CPU microseconds that the engine reported, by address.
+    pub cpu_micros: BTreeMap<u64, u64>,
+    pub metrics: Vec<Metric>,
+    pub handled_bytes: usize,
+    pub handled_by_peer: BTreeMap<PeerId, usize>,
     pub abandoned: bool,
-    /// The key readers prove, as last told.
+    /// The read key that the engine last reported.
     pub read_key: Option<Did>,
-    /// The most versions judged in one go, and the most bodies read at once.
-    pub most_judged: usize,
-    pub most_bodies: usize,
-    /// How often it went on at once without anything having come.
-    pub went_on: usize,
-    /// What was asked of the store so far.
+    /// The most versions judged in one event.
+    pub max_judged: usize,
+    /// The most bodies requested in one read.
+    pub max_bodies_read: usize,
+    /// Number of immediate wake-ups with which the engine resumed work after yielding.
+    pub resumes: usize,
+    /// Number of store reads.
     pub reads: usize,
-    /// How often a collection's runs were read.
+    /// Number of times a collection's runs were read.
     pub runs_read: usize,
     pub commits: usize,
-    /// Versions kept by the largest commit.
+    /// Versions inserted by the largest commit.
     pub largest_commit: usize,
-    /// The lanes in which versions were to be checked.
+    /// The lane of each validation job, in order.
     pub lanes: Vec<Lane>,
-    /// Asked for and not done yet.
-    waiting: Vec<Effect>,
-    /// Done, and the engine hasn't heard of it yet.
-    unheard: Vec<Event>,
-    /// The next commits that fail, in a way of `failure`.
+    /// Effects that have not been executed yet.
+    pending_effects: Vec<Effect>,
+    /// Results of executed effects that have not been delivered to the engine yet.
+    undelivered: Vec<Event>,
+    /// Number of upcoming commits that fail with `failure`.
     pub failing_commits: usize,
     pub failure: StoreFailure,
-    /// A commit that fails has landed all the same.
-    pub lands_anyway: bool,
-    /// The next reads that fail.
+    /// Whether a commit that fails as `Unavailable` is applied anyway.
+    pub persist_on_failure: bool,
+    /// Number of upcoming reads that fail.
     pub failing_reads: usize,
-    /// The next messages whose versions can't be checked.
-    pub failing_checks: usize,
-    /// One of so many reads and commits fails, by chance.
-    pub one_fails_of: Option<u32>,
-    /// A version no commit can take.
-    pub unfit: Option<ContentId>,
-    /// A commit landed and the engine was told otherwise.
+    /// Number of upcoming validation jobs that fail.
+    pub failing_validations: usize,
+    /// Fails one in this many reads and commits at random. Requires `shuffle`.
+    pub fail_one_in: Option<u32>,
+    /// A version that makes every commit containing it fail with a conflict.
+    pub conflicting: Option<ContentId>,
+    /// Set when a commit was applied but reported as failed.
     pub in_doubt: bool,
-    random: Option<StdRng>,
-    vetter: Vetter,
+    rng: Option<StdRng>,
+    validator: Validator,
 }
 
 impl Host {
     pub fn new(node: Did, space: &Constitution) -> Host {
-        Host::with(node, space, EngineConfig::default())
+        Host::with_config(node, space, EngineConfig::default())
     }
 
-    pub fn with(node: Did, space: &Constitution, config: EngineConfig) -> Host {
+    pub fn with_config(node: Did, space: &Constitution, config: EngineConfig) -> Host {
         let rows = Rows {
             first_read_key: space.read_key().copied(),
             ..Rows::default()
@@ -99,44 +101,44 @@ impl Host {
             engine: rows.engine(node, space, config),
             node,
             rows,
-            files: Files::default(),
+            files: FakeFileStore::default(),
             space: space.clone(),
             now: 1_000,
             sent: Vec::new(),
             closed: Vec::new(),
-            held_up: Vec::new(),
-            worked: BTreeMap::new(),
-            counts: Vec::new(),
-            handled: 0,
-            handled_by: BTreeMap::new(),
+            throttled: Vec::new(),
+            cpu_micros: BTreeMap::new(),
+            metrics: Vec::new(),
+            handled_bytes: 0,
+            handled_by_peer: BTreeMap::new(),
             abandoned: false,
             read_key: None,
-            most_judged: 0,
-            most_bodies: 0,
-            went_on: 0,
+            max_judged: 0,
+            max_bodies_read: 0,
+            resumes: 0,
             reads: 0,
             runs_read: 0,
             commits: 0,
             largest_commit: 0,
             lanes: Vec::new(),
-            waiting: Vec::new(),
-            unheard: Vec::new(),
+            pending_effects: Vec::new(),
+            undelivered: Vec::new(),
             failing_commits: 0,
             failure: StoreFailure::Unavailable,
-            lands_anyway: false,
+            persist_on_failure: false,
             failing_reads: 0,
-            failing_checks: 0,
-            one_fails_of: None,
-            unfit: None,
+            failing_validations: 0,
+            fail_one_in: None,
+            conflicting: None,
             in_doubt: false,
-            random: None,
-            vetter: Vetter::default(),
+            rng: None,
+            validator: Validator::default(),
         }
     }
 
-    /// Does what is asked for in a random order from now on.
+    /// Executes effects and delivers their results in random order from now on.
     pub fn shuffle(&mut self, seed: u64) {
-        self.random = Some(StdRng::seed_from_u64(seed));
+        self.rng = Some(StdRng::seed_from_u64(seed));
     }
 
     pub fn event(&mut self, event: Event) {
@@ -144,8 +146,8 @@ impl Host {
         self.engine.handle(self.now, event, &mut effects);
         let judged = effects
             .iter()
-            .filter(|effect| matches!(effect, Effect::Count(Count::Answer(_))));
-        self.most_judged = self.most_judged.max(judged.count());
+            .filter(|effect| matches!(effect, Effect::Metric(Metric::Judged(_))));
+        self.max_judged = self.max_judged.max(judged.count());
         for effect in effects {
             match effect {
                 Effect::Send { peer, message } => {
@@ -154,44 +156,50 @@ impl Host {
                 }
                 Effect::SendPriority { peer, message } => self.sent.push((peer, message.to_vec())),
                 Effect::Handled { peer, bytes } => {
-                    self.handled += bytes;
-                    *self.handled_by.entry(peer).or_default() += bytes;
+                    self.handled_bytes += bytes;
+                    *self.handled_by_peer.entry(peer).or_default() += bytes;
                 }
-                Effect::HeldUp { peer, is_held_up } => match is_held_up {
-                    true => self.held_up.push(peer),
-                    false => self.held_up.retain(|held_up| *held_up != peer),
+                Effect::Throttled { peer, is_throttled } => match is_throttled {
+                    true => self.throttled.push(peer),
+                    false => self.throttled.retain(|throttled| *throttled != peer),
                 },
-                Effect::Worked { address, micros } => {
-                    *self.worked.entry(address).or_default() += micros;
+                Effect::CpuUsed { address, micros } => {
+                    *self.cpu_micros.entry(address).or_default() += micros;
                 }
                 Effect::Close { peer, code } => self.closed.push((peer, code)),
-                Effect::Count(count) => self.counts.push(count),
+                Effect::Metric(metric) => self.metrics.push(metric),
                 Effect::Abandon => self.abandoned = true,
-                Effect::ReadKey(read_key) => {
-                    assert_eq!(self.rows.read_key, Some(read_key), "before its commit");
+                Effect::ReadKeyChanged(read_key) => {
+                    assert_eq!(
+                        self.rows.read_key,
+                        Some(read_key),
+                        "reported before its commit"
+                    );
                     self.read_key = Some(read_key);
                 }
-                Effect::File(effect) if self.files.end(&effect) => {}
+                Effect::File(effect) if self.files.try_apply(&effect) => {}
                 other => {
                     if let Effect::Verify { lane, .. } = other {
                         self.lanes.push(lane);
                     }
-                    self.waiting.push(other);
+                    self.pending_effects.push(other);
                 }
             }
         }
     }
 
-    /// Whether something was committed that the engine hasn't heard of.
-    fn has_unheard(&self) -> bool {
+    /// Whether a commit result has not been delivered to the engine yet.
+    fn has_undelivered_commit(&self) -> bool {
         let is_commit = |event: &Event| matches!(event, Event::Committed { .. });
-        self.unheard.iter().any(is_commit)
+        self.undelivered.iter().any(is_commit)
     }
 
-    /// Nothing is acknowledged, passed on or summed that is not committed.
+    /// Asserts that only committed versions are acknowledged, forwarded or included in sums.
     fn check_sent(&self, message: &[u8]) {
-        match read(message) {
-            PeerMessage::Sync(Message::File(_) | Message::FileDone(_)) => panic!("lacks priority"),
+        match parse_message(message) {
+            PeerMessage::Sync(Message::File(_) | Message::FileDone(_)) => {
+                panic!("file messages must be sent with priority")
+            }
             PeerMessage::Sync(Message::Stored(stored)) => {
                 for id in &stored.ids {
                     assert!(
@@ -201,76 +209,82 @@ impl Host {
                 }
             }
             PeerMessage::Sync(Message::PushUpdate(push)) => {
-                let id = testkit::pen::id_of(&push.version);
+                let id = testkit::signer::version_id(&push.version);
                 assert!(
                     self.rows.versions.contains_key(&id),
-                    "passed on before its commit"
+                    "forwarded before its commit"
                 );
             }
-            PeerMessage::Sync(Message::Hello(hello)) if !self.in_doubt && !self.has_unheard() => {
+            PeerMessage::Sync(Message::Hello(hello))
+                if !self.in_doubt && !self.has_undelivered_commit() =>
+            {
                 let mut sums = self.rows.sums();
                 sums.retain(|name, _| hello.holds.includes(name));
                 assert_eq!(hello.sums.len(), sums.len().min(1_000));
-                for (name, said) in &hello.sums {
-                    let committed = Depth::ALL.map(|it| sums[&**name].at(it).fingerprint());
-                    assert!(committed.map(Some).contains(said), "an uncommitted sum");
+                for (name, sum) in &hello.sums {
+                    let committed = Depth::ALL.map(|depth| sums[&**name].at(depth).fingerprint());
+                    assert!(committed.map(Some).contains(sum), "an uncommitted sum");
                 }
             }
             _ => {}
         }
     }
 
-    /// Does one thing that was asked for; false when there is none.
+    /// Executes one effect or delivers one result. Returns false if there is nothing to do.
     pub fn step(&mut self) -> bool {
-        let Some(random) = &mut self.random else {
-            if self.waiting.is_empty() {
+        let Some(rng) = &mut self.rng else {
+            if self.pending_effects.is_empty() {
                 return false;
             }
-            let event = self.carry_out(0);
+            let event = self.execute(0);
             self.event(event);
             return true;
         };
-        let count = self.waiting.len() + self.unheard.len();
+        let count = self.pending_effects.len() + self.undelivered.len();
         if count == 0 {
             return false;
         }
-        let at = random.random_range(0..count);
-        if at < self.waiting.len() {
-            let event = self.carry_out(at);
-            self.unheard.push(event);
+        let index = rng.random_range(0..count);
+        if index < self.pending_effects.len() {
+            let event = self.execute(index);
+            self.undelivered.push(event);
         } else {
-            let event = self.unheard.remove(at - self.waiting.len());
+            let event = self.undelivered.remove(index - self.pending_effects.len());
             self.event(event);
         }
         true
     }
 
-    /// Whether something like that is asked for and not done yet.
-    pub fn is_asked_for(&self, is_it: impl Fn(&Effect) -> bool) -> bool {
-        self.waiting.iter().any(is_it)
+    /// Whether any pending effect satisfies `matches`.
+    pub fn has_pending(&self, matches: impl Fn(&Effect) -> bool) -> bool {
+        self.pending_effects.iter().any(matches)
     }
 
-    /// Does all that is asked for, but what is like that.
-    pub fn do_all_but(&mut self, is_it: impl Fn(&Effect) -> bool) {
-        while let Some(at) = self.waiting.iter().position(|effect| !is_it(effect)) {
-            let event = self.carry_out(at);
+    /// Executes effects until only those that satisfy `matches` remain.
+    pub fn run_except(&mut self, matches: impl Fn(&Effect) -> bool) {
+        while let Some(index) = self
+            .pending_effects
+            .iter()
+            .position(|effect| !matches(effect))
+        {
+            let event = self.execute(index);
             self.event(event);
         }
     }
 
-    fn carry_out(&mut self, at: usize) -> Event {
-        let effect = self.waiting.remove(at);
-        if let Some(event) = self.failing_read(&effect) {
+    fn execute(&mut self, index: usize) -> Event {
+        let effect = self.pending_effects.remove(index);
+        if let Some(event) = self.inject_read_failure(&effect) {
             return event;
         }
         match effect {
-            Effect::Verify { job, .. } if self.failing_checks > 0 => {
-                self.failing_checks -= 1;
+            Effect::Verify { job, .. } if self.failing_validations > 0 => {
+                self.failing_validations -= 1;
                 let outcomes = Vec::new();
                 Event::Verified {
                     job,
                     outcomes,
-                    notes: 0,
+                    notes_checked: 0,
                 }
             }
             Effect::Verify {
@@ -280,16 +294,17 @@ impl Host {
                 ..
             } => {
                 let space = self.space.id();
-                let check = match in_carry_space {
-                    true => Vetter::vet_in_carry_space,
-                    false => Vetter::vet,
+                let validate = match in_carry_space {
+                    true => Validator::validate_in_carry_space,
+                    false => Validator::validate,
                 };
                 let outcomes = versions.into_iter();
-                let outcomes = outcomes.map(|version| check(&mut self.vetter, version, space));
+                let outcomes =
+                    outcomes.map(|version| validate(&mut self.validator, version, space));
                 Event::Verified {
                     job,
                     outcomes: outcomes.collect(),
-                    notes: self.vetter.notes_checked(),
+                    notes_checked: self.validator.take_notes_checked(),
                 }
             }
             Effect::CheckWho {
@@ -297,15 +312,15 @@ impl Host {
                 session,
                 payload,
             } => {
-                let note = shown_note(&payload, &session, NOTES_READ_AT);
-                let shown = note.map(|note| note.root());
-                Event::WhoChecked { peer, shown }
+                let note = verify_who_note(&payload, &session, NOTE_CHECK_TIME);
+                let account = note.map(|note| note.root());
+                Event::WhoChecked { peer, account }
             }
-            Effect::Read { job, wanted } => {
-                self.most_bodies = self.most_bodies.max(wanted.bodies.len());
-                Event::Found {
+            Effect::ReadRows { job, query } => {
+                self.max_bodies_read = self.max_bodies_read.max(query.bodies.len());
+                Event::RowsRead {
                     job,
-                    found: Ok(self.rows.read(&wanted)),
+                    rows: Ok(self.rows.read(&query)),
                 }
             }
             Effect::ReadRuns {
@@ -315,7 +330,7 @@ impl Host {
             } => {
                 self.runs_read += collections.len();
                 let runs = collections.iter().map(|name| self.rows.runs(name, depth));
-                Event::Runs {
+                Event::RunsRead {
                     job,
                     runs: Ok(runs.collect()),
                 }
@@ -329,7 +344,7 @@ impl Host {
                 let items = spans
                     .iter()
                     .map(|span| self.rows.items(&collection, depth, span));
-                Event::Items {
+                Event::ItemsRead {
                     job,
                     items: Ok(items.collect()),
                 }
@@ -339,42 +354,46 @@ impl Host {
                 ids,
                 max_bytes,
                 ..
-            } => Event::Versions {
+            } => Event::VersionsRead {
                 job,
                 versions: Ok(self.rows.versions(&ids, max_bytes)),
             },
-            Effect::ReadBytes { job } => Event::Bytes {
+            Effect::ReadUsage { job } => Event::UsageRead {
                 job,
                 bytes: Ok(self.rows.bytes()),
             },
             Effect::Commit { job, batch } => self.commit(job, &batch),
-            Effect::File(FileEffect::Withheld {
+            Effect::File(FileEffect::ReadWithheld {
                 job,
                 after,
-                most,
+                max,
                 max_bytes,
             }) => {
-                let ids = self.files.withheld(after, most);
+                let ids = self.files.withheld(after, max);
                 let versions = Ok(self.rows.versions(&ids, max_bytes));
-                Event::File(FileEvent::Withheld { job, versions })
+                Event::File(FileEvent::WithheldRead { job, versions })
             }
-            Effect::File(effect) => Event::File(self.files.carry_out(&self.node, effect)),
-            other => panic!("not something to carry out: {other:?}"),
+            Effect::File(effect) => Event::File(self.files.execute(&self.node, effect)),
+            other => panic!("unexpected pending effect: {other:?}"),
         }
     }
 
     fn commit(&mut self, job: JobId, batch: &Arc<engine::rows::Batch>) -> Event {
         self.commits += 1;
-        self.largest_commit = self.largest_commit.max(batch.keep.len());
-        if batch.keep.iter().any(|row| Some(row.id) == self.unfit) {
+        self.largest_commit = self.largest_commit.max(batch.inserts.len());
+        if batch
+            .inserts
+            .iter()
+            .any(|row| Some(row.id) == self.conflicting)
+        {
             return Event::Committed {
                 job,
-                outcome: Err(StoreFailure::DoesNotFit),
+                outcome: Err(StoreFailure::Conflict),
             };
         }
-        if self.failing_commits > 0 || self.by_chance() {
+        if self.failing_commits > 0 || self.fails_randomly() {
             self.failing_commits = self.failing_commits.saturating_sub(1);
-            if self.lands_anyway && self.failure == StoreFailure::Unavailable {
+            if self.persist_on_failure && self.failure == StoreFailure::Unavailable {
                 self.write(batch);
                 self.in_doubt = true;
             }
@@ -391,11 +410,11 @@ impl Host {
     }
 
     fn write(&mut self, batch: &engine::rows::Batch) {
-        self.rows.commit(batch).expect("a batch that fits");
+        self.rows.commit(batch).expect("a consistent batch");
         self.files.commit(batch);
     }
 
-    /// Does everything asked for, letting time go by where only time helps.
+    /// Runs until the engine is idle, advancing time to timers that are due within a minute.
     pub fn settle(&mut self) {
         let mut waited = 0;
         while waited < 100 {
@@ -403,12 +422,12 @@ impl Host {
             if self.engine.is_idle() || self.engine.next_wake().is_none() {
                 return;
             }
-            let wake = self.engine.next_wake().expect("a time");
+            let wake = self.engine.next_wake().expect("a timer is set");
             if wake > self.now + 60_000 {
                 return;
             }
             match wake {
-                0 => self.went_on += 1,
+                0 => self.resumes += 1,
                 _ => waited += 1,
             }
             self.now = self.now.max(wake);
@@ -416,20 +435,22 @@ impl Host {
         }
     }
 
-    /// Starts it again over what is committed; whoever was there is gone.
+    /// Restarts the engine on the committed rows, dropping all peers and pending effects.
     pub fn restart(&mut self, node: Did, config: EngineConfig) {
-        self.restart_on(Terms::default(), node, config);
+        self.restart_with_policy(IngestPolicy::default(), node, config);
     }
 
-    /// The same where the space is held on these terms from then on.
-    pub fn restart_on(&mut self, terms: Terms, node: Did, config: EngineConfig) {
-        self.engine = self.rows.engine_on(terms, node, &self.space, config);
-        self.waiting.clear();
-        self.unheard.clear();
+    /// Like `restart`, with the given ingest policy.
+    pub fn restart_with_policy(&mut self, policy: IngestPolicy, node: Did, config: EngineConfig) {
+        self.engine = self
+            .rows
+            .engine_with_policy(policy, node, &self.space, config);
+        self.pending_effects.clear();
+        self.undelivered.clear();
         self.sent.clear();
-        self.files.watches_room = false;
+        self.files.is_watching_budget = false;
         self.in_doubt = false;
-        // Where a change of it landed unheard, the store knows.
+        // A key change may have been committed without being reported.
         self.read_key = self.rows.read_key;
     }
 
@@ -437,7 +458,7 @@ impl Host {
         self.join_from(peer, peer, did);
     }
 
-    /// Has a peer come from an address, which others may share.
+    /// Connects a peer from an address that other peers may share.
     pub fn join_from(&mut self, address: u64, peer: u64, did: Did) {
         self.event(Event::PeerJoined {
             peer: PeerId(peer),
@@ -446,23 +467,25 @@ impl Host {
         });
     }
 
-    /// Has a peer say something, as it comes over the wire.
-    pub fn hear(&mut self, peer: u64, message: &[u8]) {
+    /// Delivers a raw wire message from a peer.
+    pub fn receive(&mut self, peer: u64, message: &[u8]) {
         self.event(Event::Message {
             peer: PeerId(peer),
-            message: read(message),
+            message: parse_message(message),
             bytes: message.len(),
         });
     }
 
-    /// How often a limit took effect.
-    pub fn limited(&self, limit: &'static str) -> usize {
-        let counts = self.counts.iter();
-        counts.filter(|it| **it == Count::Limited(limit)).count()
+    /// Number of times a limit was hit.
+    pub fn limit_hits(&self, limit: &'static str) -> usize {
+        let metrics = self.metrics.iter();
+        metrics
+            .filter(|metric| **metric == Metric::Limited(limit))
+            .count()
     }
 
-    /// Has a peer say a sync message.
-    pub fn hear_sync(&mut self, peer: u64, message: Message) {
+    /// Delivers a sync message from a peer. It counts as one byte of credit.
+    pub fn receive_sync(&mut self, peer: u64, message: Message) {
         self.event(Event::Message {
             peer: PeerId(peer),
             message: PeerMessage::Sync(message),
@@ -470,46 +493,49 @@ impl Host {
         });
     }
 
-    /// Has a peer push a version that it just wrote.
+    /// Delivers a live push from a peer.
     pub fn push(&mut self, peer: u64, version: &Object) {
         let version = version.clone();
-        self.hear_sync(peer, Message::PushUpdate(PushUpdate { version }));
+        self.receive_sync(peer, Message::PushUpdate(PushUpdate { version }));
     }
 
-    /// Has a peer push versions, in one message.
-    pub fn hear_versions(&mut self, peer: u64, versions: &[Object]) {
+    /// Delivers one unsolicited `versions` message from a peer.
+    pub fn receive_versions(&mut self, peer: u64, versions: &[Object]) {
         let versions = versions.iter().cloned().map(Value::Object).collect();
-        self.hear_sync(
+        self.receive_sync(
             peer,
             Message::Versions(minca_sync::message::Versions { id: None, versions }),
         );
     }
 
-    /// Everything sent to a peer since it was last asked for, and its bytes taken.
+    /// Takes all messages sent to a peer and returns their credit to the engine.
     pub fn take_sent(&mut self, peer: u64) -> Vec<PeerMessage> {
-        let (taken, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sent)
+        let (taken, others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sent)
             .into_iter()
             .partition(|(to, _)| to.0 == peer);
-        self.sent = kept;
+        self.sent = others;
         for (to, message) in &taken {
-            self.event(Event::Room {
+            self.event(Event::Credit {
                 peer: *to,
                 bytes: message.len(),
             });
         }
-        taken.iter().map(|(_, message)| read(message)).collect()
+        taken
+            .iter()
+            .map(|(_, message)| parse_message(message))
+            .collect()
     }
 
-    /// The next of what was sent to a peer, whose bytes alone are taken.
+    /// Takes the next message sent to a peer and returns its credit to the engine.
     pub fn take_next(&mut self, peer: u64) -> Option<PeerMessage> {
-        let at = self.sent.iter().position(|(to, _)| to.0 == peer)?;
-        let (to, message) = self.sent.remove(at);
+        let index = self.sent.iter().position(|(to, _)| to.0 == peer)?;
+        let (to, message) = self.sent.remove(index);
         let bytes = message.len();
-        self.event(Event::Room { peer: to, bytes });
-        Some(read(&message))
+        self.event(Event::Credit { peer: to, bytes });
+        Some(parse_message(&message))
     }
 
-    /// Ids acknowledged to a peer since its messages were last taken.
+    /// Takes all messages sent to a peer and returns the ids that they acknowledge.
     pub fn acknowledged(&mut self, peer: u64) -> Vec<ContentId> {
         let mut ids = Vec::new();
         for message in self.take_sent(peer) {
@@ -521,14 +547,14 @@ impl Host {
     }
 }
 
-/// A message as a worker reads it.
-pub fn read(bytes: &[u8]) -> PeerMessage {
-    let Ok(Some(envelope)) = Envelope::read(Frame::Binary(bytes)) else {
+/// Parses a wire message as a worker does.
+pub fn parse_message(bytes: &[u8]) -> PeerMessage {
+    let Ok(Some(envelope)) = Envelope::parse(Frame::Binary(bytes)) else {
         return PeerMessage::Malformed;
     };
     match envelope.kind {
         Kind::Sync => {
-            Message::read(envelope.payload).map_or(PeerMessage::Ignored, PeerMessage::Sync)
+            Message::from_json(envelope.payload).map_or(PeerMessage::Ignored, PeerMessage::Sync)
         }
         Kind::Who => PeerMessage::Who(envelope.payload),
         Kind::Live => PeerMessage::Live,
@@ -536,54 +562,54 @@ pub fn read(bytes: &[u8]) -> PeerMessage {
     }
 }
 
-/// Lets two hosts that are peers of each other talk until neither has anything to say.
-pub fn talk(a: &mut Host, b: &mut Host) {
+/// Exchanges messages between two connected hosts until both are idle.
+pub fn sync_pair(a: &mut Host, b: &mut Host) {
     for _ in 0..10_000 {
-        let mut any = a.step() | b.step();
-        any |= pass(a, b);
-        any |= pass(b, a);
-        if !any {
+        let mut progressed = a.step() | b.step();
+        progressed |= deliver(a, b);
+        progressed |= deliver(b, a);
+        if !progressed {
             return;
         }
     }
-    panic!("two hosts never came to rest");
+    panic!("the two hosts never became idle");
 }
 
-/// Carries what one host says to the other over. Each is the other's only peer, numbered 1.
-fn pass(from: &mut Host, to: &mut Host) -> bool {
+/// Delivers one host's messages to the other. Each is the other's only peer, with id 1.
+fn deliver(from: &mut Host, to: &mut Host) -> bool {
     let sent = std::mem::take(&mut from.sent);
     for (peer, message) in &sent {
-        from.event(Event::Room {
+        from.event(Event::Credit {
             peer: *peer,
             bytes: message.len(),
         });
         to.event(Event::Message {
             peer: PeerId(1),
-            message: read(message),
+            message: parse_message(message),
             bytes: message.len(),
         });
     }
     !sent.is_empty()
 }
 
-/// Lets hosts that are peers of each other talk until none has anything to say.
-/// To each, another is the peer of its number here.
-pub fn talk_all(hosts: &mut [Host]) {
+/// Exchanges messages between connected hosts until all are idle. A host's peer id is its index in
+/// `hosts`.
+pub fn sync_all(hosts: &mut [Host]) {
     for _ in 0..10_000 {
-        let mut any = false;
+        let mut progressed = false;
         for from in 0..hosts.len() {
-            any |= hosts[from].step();
+            progressed |= hosts[from].step();
             for (peer, message) in std::mem::take(&mut hosts[from].sent) {
-                any = true;
+                progressed = true;
                 let bytes = message.len();
-                hosts[from].event(Event::Room { peer, bytes });
+                hosts[from].event(Event::Credit { peer, bytes });
                 let to = usize::try_from(peer.0).expect("small");
-                hosts[to].hear(from as u64, &message);
+                hosts[to].receive(from as u64, &message);
             }
         }
-        if !any {
+        if !progressed {
             return;
         }
     }
-    panic!("the hosts never came to rest");
+    panic!("the hosts never became idle");
 }

@@ -1,4 +1,4 @@
-//! What the engine's tests share.
+//! Shared fixtures for the engine's tests.
 
 pub mod client;
 pub mod files;
@@ -8,14 +8,14 @@ pub mod rows;
 
 use engine::EngineConfig;
 use host::Host;
-use testkit::pen::{Pen, key, space};
+use testkit::signer::{VersionSigner, key, space};
 
-/// A host with a space, and its founder as peer 1, whose pen is given too.
-pub fn host_and_pen(config: EngineConfig) -> (Host, Pen) {
+/// Returns a host with its space's founder connected as peer 1, and the founder's pen.
+pub fn host_and_pen(config: EngineConfig) -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut host = Host::with(key(900).did(), &space, config);
+    let mut host = Host::with_config(key(900).did(), &space, config);
     host.join(1, founder.did());
     host.take_sent(1);
-    (host, Pen::new(founder, &space))
+    (host, VersionSigner::new(founder, &space))
 }

@@ -1,18 +1,19 @@
-//! A peer with which a host initiates sessions: what it says.
+//! Helpers for acting as the responder in sessions that the host initiates.
 
 use minca_record::did::Did;
-use minca_sync::message::{Hello, Holds, Message, Reconcile, Reconciled, Says};
+use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, Reconciled};
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep, SortedItems};
 use minca_sync::shallow::Depth;
 
-use testkit::pen::key;
+use testkit::signer::key;
 
-/// A DID with which a host named `node` initiates, or doesn't.
+/// Returns a DID that sorts after `node` if `after` is true (so the host initiates), and before it
+/// otherwise.
 pub fn did_after(node: Did, after: bool) -> Did {
     (0..)
         .map(|n| key(2_000 + n).did())
         .find(|did| (*did > node) == after)
-        .expect("one of both sorts")
+        .expect("a DID on either side")
 }
 
 /// A hello of a peer that holds everything.
@@ -28,15 +29,15 @@ pub fn hello(sums: &[(&str, Option<[u8; 16]>)], reply: bool) -> Message {
     })
 }
 
-/// Answers a `reconcile` as one that holds these items.
+/// Answers a `reconcile` as a peer that holds `items`.
 pub fn answer(reconcile: Reconcile, items: &SortedItems) -> Message {
     let message = reconcile.message.expect("a message");
-    let mut answer = Responder::new(message, FrameLimit::SYNC).expect("good");
-    let ResponderStep::Done(says) = answer.step(items) else {
-        panic!("all items are there");
+    let mut responder = Responder::new(message, FrameLimit::SYNC).expect("a valid message");
+    let ResponderStep::Done(response) = responder.step(items) else {
+        panic!("all items are in memory");
     };
     Message::Reconciled(Reconciled {
         id: reconcile.id,
-        says: Says::Message(says),
+        reply: ReconcileReply::Message(response),
     })
 }

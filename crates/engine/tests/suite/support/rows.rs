@@ -1,29 +1,30 @@
-//! A dumb store: rows in maps, every batch checked against what it holds.
+//! An in-memory fake of the store that checks every batch for consistency.
 
 use std::collections::BTreeMap;
 
 use engine::rows::{
-    Batch, Found, HeldVersion, RecordRow, StoredVersion, Terms, VersionRow, WaitingRow, Wanted,
+    Batch, IngestPolicy, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta, VersionRow,
+    WaitingRow,
 };
 use engine::{Engine, EngineConfig, Judge};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Text, Value};
-use minca_record::required::is_access_collection;
+use minca_record::requirement::is_access_collection;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 
-/// What a space's tables hold.
+/// The contents of a space's tables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rows {
     pub versions: BTreeMap<ContentId, VersionRow>,
     pub records: BTreeMap<String, RecordRow>,
     pub waiting: BTreeMap<ContentId, (WaitingRow, Vec<u8>)>,
-    /// What a batch made the read key.
+    /// The read key that a batch last set.
     pub read_key: Option<Did>,
-    /// What the constitution makes it.
+    /// The constitution's read key.
     pub first_read_key: Option<Did>,
 }
 
@@ -31,7 +32,7 @@ impl Rows {
     /// Writes a batch. An error fails the test, so nothing is rolled back.
     ///
     /// # Errors
-    /// What of it does not fit.
+    /// Describes the first inconsistency between the batch and the stored rows.
     pub fn commit(&mut self, batch: &Batch) -> Result<(), String> {
         for (row, version) in &batch.waiting.put {
             let stored = self.waiting.remove(&row.id).map(|(_, version)| version);
@@ -44,18 +45,18 @@ impl Rows {
         for id in &batch.waiting.delete {
             self.waiting.remove(id);
         }
-        for row in &batch.keep {
+        for row in &batch.inserts {
             if self.versions.insert(row.id, row.clone()).is_some() {
-                return Err("keeps a version that is held".to_owned());
+                return Err("inserts a version that is already stored".to_owned());
             }
         }
-        for (id, body) in &batch.fill {
+        for (id, body) in &batch.add_bodies {
             let row = self
                 .versions
                 .get_mut(id)
-                .ok_or("fills a version that is not held")?;
-            if row.is_whole() || batch.keep.iter().any(|kept| kept.id == *id) {
-                return Err("fills a version that is no stub".to_owned());
+                .ok_or("adds a body to an absent version")?;
+            if row.is_whole() || batch.inserts.iter().any(|inserted| inserted.id == *id) {
+                return Err("adds a body to a version that is not a stub".to_owned());
             }
             row.body = Some(body.clone());
         }
@@ -63,14 +64,14 @@ impl Rows {
             let row = self
                 .versions
                 .get_mut(id)
-                .ok_or("drops the body of a version that is not held")?;
+                .ok_or("drops the body of an absent version")?;
             if row.body.take().is_none() {
-                return Err("drops a body that is not there".to_owned());
+                return Err("drops an absent body".to_owned());
             }
         }
         for row in &batch.records {
             if !self.versions.contains_key(&row.current) {
-                return Err("names a current version that is not held".to_owned());
+                return Err("names an absent current version".to_owned());
             }
             self.records.insert(row.key.clone(), row.clone());
         }
@@ -78,11 +79,12 @@ impl Rows {
         self.check(batch)
     }
 
-    /// Nothing is stored before an access change it was judged by, and no read key
-    /// before the change that made it.
+    /// Checks that no version is stored before the access changes it saw, and no read key before
+    /// the change that introduced it.
     fn check(&self, batch: &Batch) -> Result<(), String> {
-        for row in &batch.keep {
-            let envelope = json::read(&row.envelope, json::MESSAGE_DEPTH).expect("an envelope");
+        for row in &batch.inserts {
+            let envelope =
+                json::from_slice(&row.envelope, json::MAX_MESSAGE_DEPTH).expect("an envelope");
             let envelope = envelope.as_object().expect("an envelope");
             let seen = envelope.get("seen").and_then(Value::as_array);
             // The space's id stands for the constitution.
@@ -90,12 +92,12 @@ impl Rows {
                 .unwrap_or_default()
                 .iter()
                 .filter(|id| Some(*id) != envelope.get("space"));
-            let is_held = |id: &Value| {
+            let is_stored = |id: &Value| {
                 let id = id.as_str().and_then(|id| ContentId::parse(id).ok());
                 id.is_some_and(|id| self.versions.contains_key(&id))
             };
-            if !seen.all(is_held) {
-                return Err("keeps a version that saw one that is not held".to_owned());
+            if !seen.all(is_stored) {
+                return Err("inserts a version before a change it saw".to_owned());
             }
         }
         let Some(read_key) = batch.read_key.map(|key| key.to_string()) else {
@@ -105,43 +107,43 @@ impl Rows {
             .versions
             .values()
             .filter(|row| row.collection == "sys.key");
-        let makes_it = |row: &VersionRow| {
+        let introduces_key = |row: &VersionRow| {
             let body = row.body.as_deref().map(String::from_utf8_lossy);
             body.is_some_and(|body| body.contains(&read_key))
         };
         if self.first_read_key.map(|key| key.to_string()) != Some(read_key.clone())
-            && !changes.any(makes_it)
+            && !changes.any(introduces_key)
         {
-            return Err("a read key that no key change held makes".to_owned());
+            return Err("sets a read key without a stored key change".to_owned());
         }
         Ok(())
     }
 
-    pub fn read(&self, wanted: &Wanted) -> Found {
-        let mut found = Found::default();
-        let mut put = |held: HeldVersion| found.versions.insert(held.id, held);
-        for id in &wanted.versions {
+    pub fn read(&self, query: &RowQuery) -> RowSet {
+        let mut rows = RowSet::default();
+        let mut put = |meta: VersionMeta| rows.versions.insert(meta.id, meta);
+        for id in &query.versions {
             if let Some(row) = self.versions.get(id) {
-                put(row.held());
+                put(row.meta());
             }
         }
-        for key in &wanted.records {
+        for key in &query.records {
             if let Some(record) = self.records.get(key) {
-                put(self.versions[&record.current].held());
-                found.records.insert(key.clone(), record.clone());
+                put(self.versions[&record.current].meta());
+                rows.records.insert(key.clone(), record.clone());
             }
         }
-        for id in &wanted.waiting {
+        for id in &query.waiting {
             if let Some((_, version)) = self.waiting.get(id) {
-                found.waiting.insert(*id, version.clone());
+                rows.waiting.insert(*id, version.clone());
             }
         }
-        for id in &wanted.bodies {
+        for id in &query.bodies {
             if let Some(body) = self.versions.get(id).and_then(|row| row.body.clone()) {
-                found.bodies.insert(*id, body);
+                rows.bodies.insert(*id, body);
             }
         }
-        found
+        rows
     }
 
     pub fn items(&self, collection: &str, depth: Depth, span: &Span) -> Vec<Item> {
@@ -157,7 +159,7 @@ impl Rows {
         items
     }
 
-    /// Runs of a few items each, so that there are several.
+    /// Splits a collection into short runs, so that even small tests have several.
     pub fn runs(&self, collection: &str, depth: Depth) -> Vec<Run> {
         let items = self.items(collection, Depth::Full, &Span::ALL);
         let included = self.items(collection, depth, &Span::ALL);
@@ -174,14 +176,14 @@ impl Rows {
 
     pub fn versions(&self, ids: &[ContentId], max_bytes: usize) -> Vec<StoredVersion> {
         let mut bytes = 0;
-        let mut given: Vec<StoredVersion> = Vec::new();
+        let mut versions: Vec<StoredVersion> = Vec::new();
         for row in ids.iter().filter_map(|id| self.versions.get(id)) {
             bytes += usize::try_from(row.stored_bytes()).expect("small");
-            if !given.is_empty() && bytes > max_bytes {
+            if !versions.is_empty() && bytes > max_bytes {
                 break;
             }
             let row = row.clone();
-            given.push(StoredVersion {
+            versions.push(StoredVersion {
                 id: row.id,
                 collection: row.collection,
                 key: row.key,
@@ -190,10 +192,10 @@ impl Rows {
                 body: row.body,
             });
         }
-        given
+        versions
     }
 
-    /// What the space's row says of its bytes.
+    /// The space's storage usage, in bytes.
     pub fn bytes(&self) -> u64 {
         self.versions.values().map(VersionRow::stored_bytes).sum()
     }
@@ -208,39 +210,39 @@ impl Rows {
         sums
     }
 
-    /// An engine over what is held, as after a restart.
+    /// Opens an engine on the stored rows, as after a restart.
     pub fn engine(&self, node: Did, space: &Constitution, config: EngineConfig) -> Engine {
-        self.engine_on(Terms::default(), node, space, config)
+        self.engine_with_policy(IngestPolicy::default(), node, space, config)
     }
 
-    /// The same where the space is held on these terms.
-    pub fn engine_on(
+    /// Like `engine`, with the given ingest policy.
+    pub fn engine_with_policy(
         &self,
-        terms: Terms,
+        policy: IngestPolicy,
         node: Did,
         space: &Constitution,
         config: EngineConfig,
     ) -> Engine {
-        let of_access =
+        let is_access_change =
             |row: &&VersionRow| is_access_collection(&Text::from(row.collection.as_str()));
         let access: Vec<ContentId> = self
             .versions
             .values()
-            .filter(of_access)
+            .filter(is_access_change)
             .map(|row| row.id)
             .collect();
         let access = self.versions(&access, usize::MAX);
-        let judge = Judge::open(space.clone(), &access).expect("what is held reads");
+        let judge = Judge::open(space.clone(), &access).expect("stored changes parse");
         let read_key = self.read_key.or(space.read_key().copied());
         let mut engine = Engine::new(
             node,
             self.sums().into_iter().collect(),
             judge,
             read_key,
-            terms,
+            policy,
             config,
         );
-        engine.restore_waiting(self.waiting.values().map(|(row, _)| row.clone()).collect());
+        engine.load_waiting(self.waiting.values().map(|(row, _)| row.clone()).collect());
         engine
     }
 }

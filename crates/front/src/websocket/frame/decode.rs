@@ -8,7 +8,7 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 /// Maximum frame header size in bytes.
-const MAX_HEAD: usize = 14;
+const MAX_HEADER_LEN: usize = 14;
 
 /// Initial buffer capacity. It grows with the bytes received, not with the announced length.
 const INITIAL_CAPACITY: usize = 4 << 10;
@@ -38,7 +38,7 @@ pub(crate) enum FrameError {
     /// A violation of RFC 6455, including reserved bits and unmasked frames.
     #[error("invalid WebSocket frame")]
     Protocol,
-    /// Text, or a close's reason, that isn't UTF-8.
+    /// A text message or close reason is not valid UTF-8.
     #[error("text message is not valid UTF-8")]
     NotUtf8,
     /// A message over the limit.
@@ -49,11 +49,11 @@ pub(crate) enum FrameError {
 /// Reassembles messages from a client's frames.
 #[derive(Debug)]
 pub(crate) struct Decoder {
-    limit: usize,
+    max_message_size: usize,
     keep_text: bool,
     keep_binary: bool,
-    head: [u8; MAX_HEAD],
-    head_len: usize,
+    header: [u8; MAX_HEADER_LEN],
+    header_len: usize,
     frame: Option<OpenFrame>,
     message: Option<OpenMessage>,
     control: Vec<u8>,
@@ -65,7 +65,7 @@ struct OpenFrame {
     kind: FrameKind,
     is_final: bool,
     mask: [u8; 4],
-    left: usize,
+    remaining: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,20 +79,20 @@ enum FrameKind {
 struct OpenMessage {
     is_text: bool,
     /// The sum of its frames' announced lengths, whether buffered or not.
-    counted: usize,
+    announced_len: usize,
     buffer: Vec<u8>,
-    text: Utf8Validator,
+    utf8: Utf8Validator,
 }
 
 impl Decoder {
     /// Accepts text and binary messages of up to `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
         Self {
-            limit,
+            max_message_size: limit,
             keep_text: true,
             keep_binary: true,
-            head: [0; MAX_HEAD],
-            head_len: 0,
+            header: [0; MAX_HEADER_LEN],
+            header_len: 0,
             frame: None,
             message: None,
             control: Vec::new(),
@@ -100,14 +100,14 @@ impl Decoder {
     }
 
     /// Sets the size limit in bytes, and stops buffering text.
-    pub(crate) fn admitted(&mut self, limit: usize) {
-        self.limit = limit;
+    pub(crate) fn set_admitted(&mut self, limit: usize) {
+        self.max_message_size = limit;
         self.keep_text = false;
     }
 
     /// Stops buffering messages. Control frames are still decoded.
     pub(crate) fn discard(&mut self) {
-        self.limit = usize::MAX;
+        self.max_message_size = usize::MAX;
         self.keep_text = false;
         self.keep_binary = false;
         if let Some(message) = &mut self.message {
@@ -118,12 +118,12 @@ impl Decoder {
 
     /// Whether a frame or message is partially received.
     pub(crate) fn is_partial(&self) -> bool {
-        self.head_len > 0 || self.frame.is_some() || self.message.is_some()
+        self.header_len > 0 || self.frame.is_some() || self.message.is_some()
     }
 
     /// Bytes missing from the current frame.
     pub(crate) fn remaining_frame_bytes(&self) -> usize {
-        self.frame.map_or(0, |frame| frame.left)
+        self.frame.map_or(0, |frame| frame.remaining)
     }
 
     /// Memory used by an incomplete message. For a large one only received bytes count, because
@@ -155,19 +155,19 @@ impl Decoder {
     ) -> Result<Option<Incoming>, FrameError> {
         loop {
             if self.frame.is_none() {
-                self.read_head(&input[*used..], used)?;
+                self.read_header(&input[*used..], used)?;
             }
             let Some(frame) = &mut self.frame else {
                 return Ok(None);
             };
-            let take = frame.left.min(input.len() - *used);
-            let part = &mut input[*used..*used + take];
+            let len = frame.remaining.min(input.len() - *used);
+            let part = &mut input[*used..*used + len];
             unmask(part, &mut frame.mask);
-            frame.left -= take;
-            *used += take;
+            frame.remaining -= len;
+            *used += len;
             let open = *frame;
-            self.keep(open, part)?;
-            if open.left > 0 {
+            self.buffer_payload(open, part)?;
+            if open.remaining > 0 {
                 return Ok(None);
             }
             self.frame = None;
@@ -178,26 +178,26 @@ impl Decoder {
     }
 
     /// Buffers header bytes, and opens the frame once the header is complete.
-    fn read_head(&mut self, input: &[u8], used: &mut usize) -> Result<(), FrameError> {
-        let had = self.head_len;
-        let copied = input.len().min(MAX_HEAD - had);
-        self.head[had..had + copied].copy_from_slice(&input[..copied]);
-        self.head_len += copied;
-        let mut cursor = Cursor::new(&self.head[..self.head_len]);
+    fn read_header(&mut self, input: &[u8], used: &mut usize) -> Result<(), FrameError> {
+        let buffered = self.header_len;
+        let copied = input.len().min(MAX_HEADER_LEN - buffered);
+        self.header[buffered..buffered + copied].copy_from_slice(&input[..copied]);
+        self.header_len += copied;
+        let mut cursor = Cursor::new(&self.header[..self.header_len]);
         let parsed = FrameHeader::parse(&mut cursor).map_err(|_| FrameError::Protocol)?;
         let Some((header, length)) = parsed else {
             *used += copied;
-            return self.refuse_early();
+            return self.validate_partial_header();
         };
-        *used += cursor.position() as usize - had;
-        self.head_len = 0;
+        *used += cursor.position() as usize - buffered;
+        self.header_len = 0;
         self.open_frame(&header, length)
     }
 
     /// Rejects errors that are visible in a partial header.
-    fn refuse_early(&self) -> Result<(), FrameError> {
-        let reserved = self.head_len > 0 && self.head[0] & 0x70 != 0;
-        let unmasked = self.head_len > 1 && self.head[1] & 0x80 == 0;
+    fn validate_partial_header(&self) -> Result<(), FrameError> {
+        let reserved = self.header_len > 0 && self.header[0] & 0x70 != 0;
+        let unmasked = self.header_len > 1 && self.header[1] & 0x80 == 0;
         if reserved || unmasked {
             return Err(FrameError::Protocol);
         }
@@ -209,44 +209,44 @@ impl Decoder {
             return Err(FrameError::Protocol);
         }
         let mask = header.mask.ok_or(FrameError::Protocol)?;
-        let left = usize::try_from(length).map_err(|_| FrameError::TooBig)?;
-        let (kind, counted) = match header.opcode {
-            OpCode::Control(_) if !header.is_final || left > MAX_CONTROL_PAYLOAD => {
+        let remaining = usize::try_from(length).map_err(|_| FrameError::TooBig)?;
+        let (kind, size_check) = match header.opcode {
+            OpCode::Control(_) if !header.is_final || remaining > MAX_CONTROL_PAYLOAD => {
                 return Err(FrameError::Protocol);
             }
             OpCode::Control(kind) => (FrameKind::Control(kind), Ok(())),
-            OpCode::Data(kind) => (FrameKind::Data, self.count(kind, left)),
+            OpCode::Data(kind) => (FrameKind::Data, self.start_data_frame(kind, remaining)),
         };
         self.frame = Some(OpenFrame {
             kind,
             is_final: header.is_final,
             mask,
-            left,
+            remaining,
         });
-        counted
+        size_check
     }
 
     /// Checks a data frame against the message size limit before buffering it.
-    fn count(&mut self, kind: Data, length: usize) -> Result<(), FrameError> {
+    fn start_data_frame(&mut self, kind: Data, length: usize) -> Result<(), FrameError> {
         match (kind, &self.message) {
             (Data::Continue, Some(_)) | (Data::Text | Data::Binary, None) => {}
             _ => return Err(FrameError::Protocol),
         }
         let message = self.message.get_or_insert_with(|| OpenMessage {
             is_text: kind == Data::Text,
-            counted: 0,
+            announced_len: 0,
             buffer: Vec::new(),
-            text: Utf8Validator::default(),
+            utf8: Utf8Validator::default(),
         });
-        let left = self.limit.saturating_sub(message.counted);
-        message.counted = message.counted.saturating_add(length);
-        if length > left {
+        let allowed = self.max_message_size.saturating_sub(message.announced_len);
+        message.announced_len = message.announced_len.saturating_add(length);
+        if length > allowed {
             return Err(FrameError::TooBig);
         }
         Ok(())
     }
 
-    fn keep(&mut self, frame: OpenFrame, part: &[u8]) -> Result<(), FrameError> {
+    fn buffer_payload(&mut self, frame: OpenFrame, part: &[u8]) -> Result<(), FrameError> {
         if let FrameKind::Control(_) = frame.kind {
             self.control.extend_from_slice(part);
             return Ok(());
@@ -254,7 +254,7 @@ impl Decoder {
         let Some(message) = &mut self.message else {
             return Ok(());
         };
-        if message.is_text && !message.text.feed(part) {
+        if message.is_text && !message.utf8.feed(part) {
             return Err(FrameError::NotUtf8);
         }
         let keep = match message.is_text {
@@ -269,16 +269,19 @@ impl Decoder {
             // Double the capacity, so that many small frames do not each reallocate. Stop at the
             // end of the final frame, or at the limit if more frames follow.
             let max_growth = match frame.is_final {
-                true => part.len() + frame.left,
-                false => self.limit.saturating_sub(buffer.len()).max(part.len()),
+                true => part.len() + frame.remaining,
+                false => self
+                    .max_message_size
+                    .saturating_sub(buffer.len())
+                    .max(part.len()),
             };
-            let more = match buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
+            let additional = match buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
                 true => (buffer.len() + 2 * part.len())
                     .max(INITIAL_CAPACITY)
                     .min(FULL_RESERVE_THRESHOLD - buffer.len()),
                 false => max_growth,
             };
-            buffer.reserve_exact(more.min(max_growth));
+            buffer.reserve_exact(additional.min(max_growth));
         }
         buffer.extend_from_slice(part);
         Ok(())
@@ -295,7 +298,7 @@ impl Decoder {
         let Some(message) = self.message.take() else {
             return Ok(None);
         };
-        if message.is_text && !message.text.is_complete() {
+        if message.is_text && !message.utf8.is_complete() {
             return Err(FrameError::NotUtf8);
         }
         let mut buffer = message.buffer;
@@ -313,12 +316,12 @@ fn control_frame(kind: Control, payload: Vec<u8>) -> Result<Incoming, FrameError
     match kind {
         Control::Ping => Ok(Incoming::Ping(payload.into())),
         Control::Pong => Ok(Incoming::Pong),
-        Control::Close => close_code(&payload).map(Incoming::Close),
+        Control::Close => parse_close_code(&payload).map(Incoming::Close),
         Control::Reserved(_) => Err(FrameError::Protocol),
     }
 }
 
-fn close_code(payload: &[u8]) -> Result<Option<u16>, FrameError> {
+fn parse_close_code(payload: &[u8]) -> Result<Option<u16>, FrameError> {
     match payload {
         [] => Ok(None),
         [_] => Err(FrameError::Protocol),
@@ -337,13 +340,13 @@ fn close_code(payload: &[u8]) -> Result<Option<u16>, FrameError> {
 
 /// Unmasks `part` and rotates the mask for the next part.
 fn unmask(part: &mut [u8], mask: &mut [u8; 4]) {
-    let eight = u64::from_ne_bytes([
+    let wide_mask = u64::from_ne_bytes([
         mask[0], mask[1], mask[2], mask[3], mask[0], mask[1], mask[2], mask[3],
     ]);
     let mut chunks = part.chunks_exact_mut(8);
     for chunk in &mut chunks {
         if let Ok(bytes) = <[u8; 8]>::try_from(&*chunk) {
-            chunk.copy_from_slice(&(u64::from_ne_bytes(bytes) ^ eight).to_ne_bytes());
+            chunk.copy_from_slice(&(u64::from_ne_bytes(bytes) ^ wide_mask).to_ne_bytes());
         }
     }
     for (byte, mask) in chunks.into_remainder().iter_mut().zip(mask.iter().cycle()) {

@@ -5,37 +5,37 @@ use bytes::Bytes;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
-fn head(opcode: OpCode, payload: usize, out: &mut Vec<u8>) {
+fn write_header(opcode: OpCode, payload_len: usize, out: &mut Vec<u8>) {
     let header = FrameHeader {
         opcode,
         ..FrameHeader::default()
     };
-    // Writing into memory doesn't fail.
-    let _ = header.format(payload as u64, out);
+    // Writing to a `Vec` cannot fail.
+    let _ = header.format(payload_len as u64, out);
 }
 
-/// The header of an unfragmented message of `payload` bytes.
-pub(crate) fn data_frame_head(kind: Data, payload: usize) -> Bytes {
+/// The header of an unfragmented message of `payload_len` bytes.
+pub(crate) fn data_frame_header(kind: Data, payload_len: usize) -> Bytes {
     let mut out = Vec::with_capacity(10);
-    head(OpCode::Data(kind), payload, &mut out);
+    write_header(OpCode::Data(kind), payload_len, &mut out);
     out.into()
 }
 
-fn control(kind: Control, payload: &[u8]) -> Bytes {
+fn control_frame(kind: Control, payload: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(2 + payload.len());
-    head(OpCode::Control(kind), payload.len(), &mut out);
+    write_header(OpCode::Control(kind), payload.len(), &mut out);
     out.extend_from_slice(payload);
     out.into()
 }
 
 /// An empty ping.
 pub(crate) fn ping_frame() -> Bytes {
-    control(Control::Ping, &[])
+    control_frame(Control::Ping, &[])
 }
 
 /// The reply to a ping with this payload.
 pub(crate) fn pong_frame(payload: &[u8]) -> Bytes {
-    control(Control::Pong, payload)
+    control_frame(Control::Pong, payload)
 }
 
 /// A close frame with an optional code and reason.
@@ -46,5 +46,5 @@ pub(crate) fn close_frame(code: Option<(u16, &str)>) -> Bytes {
         payload.extend_from_slice(reason.as_bytes());
     }
     debug_assert!(payload.len() <= MAX_CONTROL_PAYLOAD);
-    control(Control::Close, &payload)
+    control_frame(Control::Close, &payload)
 }

@@ -11,7 +11,7 @@ mod utf8;
 mod tests;
 
 pub(crate) use decode::{Decoder, FrameError, Incoming};
-pub(crate) use encode::{close_frame, data_frame_head, ping_frame, pong_frame};
+pub(crate) use encode::{close_frame, data_frame_header, ping_frame, pong_frame};
 
 /// The longest payload of a control frame.
 pub(crate) const MAX_CONTROL_PAYLOAD: usize = 125;

@@ -10,33 +10,33 @@ use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
 
 const LIMIT: usize = 2000;
 
-/// One of a client's frames.
+/// A frame sent by a client.
 #[derive(Clone, Debug)]
-struct Sent {
+struct ClientFrame {
     opcode: OpCode,
     is_final: bool,
     payload: Vec<u8>,
 }
 
 /// Valid fragmented messages, interleaved with control frames.
-fn valid_frames() -> impl Strategy<Value = Vec<Sent>> {
+fn valid_frames() -> impl Strategy<Value = Vec<ClientFrame>> {
     let fragments = prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..5);
     let control = prop::option::of((any::<bool>(), prop::collection::vec(any::<u8>(), 0..125)));
     let message = (fragments, control).prop_map(|(fragments, control)| {
         let last = fragments.len() - 1;
         let mut frames = Vec::new();
-        for (permit, payload) in fragments.into_iter().enumerate() {
-            let kind = if permit == 0 {
+        for (index, payload) in fragments.into_iter().enumerate() {
+            let kind = if index == 0 {
                 Data::Binary
             } else {
                 Data::Continue
             };
-            frames.push(Sent {
+            frames.push(ClientFrame {
                 opcode: OpCode::Data(kind),
-                is_final: permit == last,
+                is_final: index == last,
                 payload,
             });
-            if permit == 0
+            if index == 0
                 && let Some((is_ping, payload)) = &control
             {
                 let kind = if *is_ping {
@@ -44,7 +44,7 @@ fn valid_frames() -> impl Strategy<Value = Vec<Sent>> {
                 } else {
                     Control::Pong
                 };
-                frames.push(Sent {
+                frames.push(ClientFrame {
                     opcode: OpCode::Control(kind),
                     is_final: true,
                     payload: payload.clone(),
@@ -56,7 +56,7 @@ fn valid_frames() -> impl Strategy<Value = Vec<Sent>> {
     prop::collection::vec(message, 0..6).prop_map(|messages| messages.concat())
 }
 
-fn written(frames: &[Sent], mask: [u8; 4]) -> Vec<u8> {
+fn encode(frames: &[ClientFrame], mask: [u8; 4]) -> Vec<u8> {
     let mut out = Vec::new();
     for frame in frames {
         let header = FrameHeader {
@@ -72,7 +72,7 @@ fn written(frames: &[Sent], mask: [u8; 4]) -> Vec<u8> {
     out
 }
 
-/// Feeds `bytes` in pieces of these sizes.
+/// Feeds `bytes` to the decoder in chunks whose sizes are given by `pieces`.
 fn decode(
     decoder: &mut Decoder,
     bytes: &[u8],
@@ -97,7 +97,7 @@ fn decode(
     Ok(decoded)
 }
 
-/// Decodes with tungstenite.
+/// Decodes with tungstenite. Returns the messages and whether the input was valid.
 fn reference_decode(bytes: &[u8]) -> (Vec<Incoming>, bool) {
     let stream = std::io::Cursor::new(Vec::new());
     let config = WebSocketConfig::default()
@@ -105,19 +105,19 @@ fn reference_decode(bytes: &[u8]) -> (Vec<Incoming>, bool) {
         .max_frame_size(Some(LIMIT));
     let mut socket =
         WebSocket::from_partially_read(stream, bytes.to_vec(), Role::Server, Some(config));
-    let mut read = Vec::new();
+    let mut decoded = Vec::new();
     loop {
-        read.push(match socket.read() {
+        decoded.push(match socket.read() {
             Ok(Message::Text(text)) => Incoming::Text(Bytes::from(text)),
             Ok(Message::Binary(bytes)) => Incoming::Binary(bytes),
             Ok(Message::Ping(payload)) => Incoming::Ping(payload),
             Ok(Message::Pong(_)) => Incoming::Pong,
-            Ok(Message::Close(_) | Message::Frame(_)) => return (read, true),
+            Ok(Message::Close(_) | Message::Frame(_)) => return (decoded, true),
             // Pongs are written to the input stream.
             Err(tungstenite::Error::Protocol(
                 tungstenite::error::ProtocolError::ResetWithoutClosingHandshake,
-            )) => return (read, true),
-            Err(_) => return (read, false),
+            )) => return (decoded, true),
+            Err(_) => return (decoded, false),
         });
     }
 }
@@ -130,11 +130,11 @@ proptest! {
         pieces in prop::collection::vec(1usize..400, 0..40),
     ) {
         // Omit pings, because tungstenite would write pongs into its own input.
-        let frames: Vec<Sent> = frames
+        let frames: Vec<ClientFrame> = frames
             .into_iter()
             .filter(|frame| frame.opcode != OpCode::Control(Control::Ping))
             .collect();
-        let bytes = written(&frames, mask);
+        let bytes = encode(&frames, mask);
         let mut decoder = Decoder::new(LIMIT);
         let decoded = decode(&mut decoder, &bytes, &pieces).unwrap();
         prop_assert_eq!(reference_decode(&bytes), (decoded, true));
@@ -164,7 +164,7 @@ proptest! {
                 }
             }
         }
-        let bytes = written(&frames, mask);
+        let bytes = encode(&frames, mask);
         let decoded = decode(&mut Decoder::new(LIMIT), &bytes, &pieces).unwrap();
         prop_assert_eq!(decoded, expected);
     }
@@ -180,14 +180,14 @@ proptest! {
     ) {
         let mut decoder = Decoder::new(LIMIT);
         if admitted {
-            decoder.admitted(LIMIT);
+            decoder.set_admitted(LIMIT);
         }
         let whole = decode(&mut decoder, &bytes, &[]);
         prop_assert!(decoder.buffered_bytes() <= LIMIT);
         // The result does not depend on how the input is split.
         let mut decoder = Decoder::new(LIMIT);
         if admitted {
-            decoder.admitted(LIMIT);
+            decoder.set_admitted(LIMIT);
         }
         prop_assert_eq!(decode(&mut decoder, &bytes, &pieces), whole);
     }
@@ -198,10 +198,10 @@ proptest! {
     ) {
         let mut decoder = Decoder::new(LIMIT);
         let mut sum = 0;
-        for (permit, size) in sizes.into_iter().enumerate() {
-            let kind = if permit == 0 { Data::Binary } else { Data::Continue };
-            let frame = Sent { opcode: OpCode::Data(kind), is_final: false, payload: vec![0; size] };
-            let bytes = written(&[frame], [0; 4]);
+        for (index, size) in sizes.into_iter().enumerate() {
+            let kind = if index == 0 { Data::Binary } else { Data::Continue };
+            let frame = ClientFrame { opcode: OpCode::Data(kind), is_final: false, payload: vec![0; size] };
+            let bytes = encode(&[frame], [0; 4]);
             let head = bytes.len() - size;
             sum += size;
             let fed = decode(&mut decoder, &bytes[..head], &[]);
@@ -232,33 +232,33 @@ fn an_announced_length_reserves_nothing() {
 
 #[test]
 fn text_is_kept_before_admission_only() {
-    let frame = Sent {
+    let frame = ClientFrame {
         opcode: OpCode::Data(Data::Text),
         is_final: true,
         payload: b"hello".to_vec(),
     };
-    let bytes = written(&[frame], [7; 4]);
+    let bytes = encode(&[frame], [7; 4]);
     let mut decoder = Decoder::new(LIMIT);
-    let buffer = decode(&mut decoder, &bytes, &[]);
-    assert_eq!(buffer, Ok(vec![Incoming::Text("hello".into())]));
-    decoder.admitted(LIMIT);
-    let dropped = decode(&mut decoder, &bytes, &[]);
-    assert_eq!(dropped, Ok(vec![Incoming::Text(Bytes::new())]));
+    let before_admission = decode(&mut decoder, &bytes, &[]);
+    assert_eq!(before_admission, Ok(vec![Incoming::Text("hello".into())]));
+    decoder.set_admitted(LIMIT);
+    let after_admission = decode(&mut decoder, &bytes, &[]);
+    assert_eq!(after_admission, Ok(vec![Incoming::Text(Bytes::new())]));
 }
 
 #[test]
 fn a_discarding_decoder_skips_an_oversized_message_and_finds_the_close() {
-    let big = Sent {
+    let big = ClientFrame {
         opcode: OpCode::Data(Data::Binary),
         is_final: true,
         payload: vec![0; LIMIT + 1],
     };
-    let close = Sent {
+    let close = ClientFrame {
         opcode: OpCode::Control(Control::Close),
         is_final: true,
         payload: vec![3, 232],
     };
-    let mut bytes = written(&[big, close], [9; 4]);
+    let mut bytes = encode(&[big, close], [9; 4]);
     let mut decoder = Decoder::new(LIMIT);
     let mut used = 0;
     assert_eq!(decoder.feed(&mut bytes, &mut used), Err(FrameError::TooBig));
@@ -279,7 +279,7 @@ fn a_discarding_decoder_skips_an_oversized_message_and_finds_the_close() {
 fn tungstenite_decodes_our_frames() {
     let mut bytes = Vec::new();
     for size in [0, 125, 126, 65_535, 65_536] {
-        bytes.extend_from_slice(&super::data_frame_head(Data::Binary, size));
+        bytes.extend_from_slice(&super::data_frame_header(Data::Binary, size));
         bytes.extend(vec![1; size]);
     }
     bytes.extend_from_slice(&super::pong_frame(b"payload"));
@@ -301,43 +301,43 @@ fn tungstenite_decodes_our_frames() {
 
 #[test]
 fn a_large_buffer_is_not_reallocated() {
-    const LONG: u32 = 16 << 20;
+    const MESSAGE_SIZE: u32 = 16 << 20;
     // Not aligned with any buffer capacity.
-    const PART: u32 = 33_000;
-    let mut decoder = Decoder::new(LONG as usize);
-    let mut head = vec![0x82, 0xff, 0, 0, 0, 0];
-    head.extend_from_slice(&LONG.to_be_bytes());
-    head.extend_from_slice(&[0; 4]);
-    assert!(decode(&mut decoder, &head, &[]).unwrap().is_empty());
-    let mut rooms = std::collections::BTreeSet::new();
-    let mut came_so_far = 0;
-    for _ in 1..LONG / PART {
-        let record_read = decode(&mut decoder, &vec![0; PART as usize], &[]);
-        assert!(record_read.unwrap().is_empty());
-        rooms.insert(decoder.capacity());
+    const CHUNK_SIZE: u32 = 33_000;
+    let mut decoder = Decoder::new(MESSAGE_SIZE as usize);
+    let mut header = vec![0x82, 0xff, 0, 0, 0, 0];
+    header.extend_from_slice(&MESSAGE_SIZE.to_be_bytes());
+    header.extend_from_slice(&[0; 4]);
+    assert!(decode(&mut decoder, &header, &[]).unwrap().is_empty());
+    let mut capacities = std::collections::BTreeSet::new();
+    let mut received = 0;
+    for _ in 1..MESSAGE_SIZE / CHUNK_SIZE {
+        let decoded = decode(&mut decoder, &vec![0; CHUNK_SIZE as usize], &[]);
+        assert!(decoded.unwrap().is_empty());
+        capacities.insert(decoder.capacity());
         // Untouched capacity is not counted.
-        came_so_far += PART as usize;
-        assert!(decoder.buffered_bytes() <= (2 * came_so_far).max(4 << 10));
+        received += CHUNK_SIZE as usize;
+        assert!(decoder.buffered_bytes() <= (2 * received).max(4 << 10));
     }
-    let long: Vec<usize> = rooms
+    let large_capacities: Vec<usize> = capacities
         .into_iter()
         .filter(|capacity| *capacity > 1 << 20)
         .collect();
-    assert_eq!(long, [LONG as usize]);
+    assert_eq!(large_capacities, [MESSAGE_SIZE as usize]);
 }
 
 #[test]
 fn many_small_frames_cause_few_reallocations() {
     let mut decoder = Decoder::new(1 << 20);
-    let mut weighed = std::collections::BTreeSet::new();
+    let mut buffer_sizes = std::collections::BTreeSet::new();
     for number in 0..100_000_u32 {
         let opcode = if number == 0 { 0x02 } else { 0x00 };
         let mut frame = [opcode, 0x81, 0, 0, 0, 0, 7];
         let mut used = 0;
         assert!(decoder.feed(&mut frame, &mut used).unwrap().is_none());
-        weighed.insert(decoder.buffered_bytes());
+        buffer_sizes.insert(decoder.buffered_bytes());
     }
-    assert!(weighed.len() < 20, "{} sizes", weighed.len());
-    let largest = weighed.last().copied().unwrap();
+    assert!(buffer_sizes.len() < 20, "{} sizes", buffer_sizes.len());
+    let largest = buffer_sizes.last().copied().unwrap();
     assert!((100_000..=200_000).contains(&largest), "{largest}");
 }

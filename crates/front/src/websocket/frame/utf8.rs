@@ -3,22 +3,22 @@
 /// Buffers at most the three bytes of a split character.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Utf8Validator {
-    cut: [u8; 4],
-    cut_len: usize,
+    partial: [u8; 4],
+    partial_len: usize,
 }
 
 impl Utf8Validator {
     /// Whether the input so far is a prefix of valid UTF-8.
     pub(crate) fn feed(&mut self, mut part: &[u8]) -> bool {
-        while self.cut_len > 0 {
+        while self.partial_len > 0 {
             let Some((&next, rest)) = part.split_first() else {
                 return true;
             };
-            self.cut[self.cut_len] = next;
-            self.cut_len += 1;
+            self.partial[self.partial_len] = next;
+            self.partial_len += 1;
             part = rest;
-            match std::str::from_utf8(&self.cut[..self.cut_len]) {
-                Ok(_) => self.cut_len = 0,
+            match std::str::from_utf8(&self.partial[..self.partial_len]) {
+                Ok(_) => self.partial_len = 0,
                 // Four bytes are a character or an error, so the array is never overrun.
                 Err(error) if error.error_len().is_none() => {}
                 Err(_) => return false,
@@ -30,15 +30,15 @@ impl Utf8Validator {
         if error.error_len().is_some() {
             return false;
         }
-        let cut = &part[error.valid_up_to()..];
-        self.cut[..cut.len()].copy_from_slice(cut);
-        self.cut_len = cut.len();
+        let partial = &part[error.valid_up_to()..];
+        self.partial[..partial.len()].copy_from_slice(partial);
+        self.partial_len = partial.len();
         true
     }
 
     /// Whether the input ends on a character boundary.
     pub(crate) fn is_complete(&self) -> bool {
-        self.cut_len == 0
+        self.partial_len == 0
     }
 }
 

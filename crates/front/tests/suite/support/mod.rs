@@ -62,7 +62,7 @@ pub enum AdmitReply {
 }
 
 pub struct Behavior {
-    pub admits: AdmitReply,
+    pub admit_reply: AdmitReply,
     /// Whether it returns credit immediately.
     pub returns_credit: bool,
     /// Whether it answers lookups.
@@ -72,7 +72,7 @@ pub struct Behavior {
 impl Default for Behavior {
     fn default() -> Self {
         Self {
-            admits: AdmitReply::Accept,
+            admit_reply: AdmitReply::Accept,
             returns_credit: true,
             answers_lookups: true,
         }
@@ -116,7 +116,7 @@ impl Worker {
                                 .unwrap_or(ReadPolicy::NotHosted),
                         })
                     }
-                    ToWorker::Admit { connection, .. } => match behavior.admits {
+                    ToWorker::Admit { connection, .. } => match behavior.admit_reply {
                         AdmitReply::Accept => Some(ToFront::Admitted {
                             connection: *connection,
                         }),
@@ -159,10 +159,10 @@ impl Worker {
             .unwrap()
     }
 
-    /// Skips messages until `wanted` matches one.
-    pub async fn recv_matching<T>(&mut self, wanted: impl Fn(&ToWorker) -> Option<T>) -> T {
+    /// Skips messages until `matcher` returns a value.
+    pub async fn recv_matching<T>(&mut self, matcher: impl Fn(&ToWorker) -> Option<T>) -> T {
         loop {
-            if let Some(value) = wanted(&self.recv().await) {
+            if let Some(value) = matcher(&self.recv().await) {
                 return value;
             }
         }
@@ -223,7 +223,7 @@ async fn start_front(
     let mut config = FrontConfig::default();
     change(&mut config);
     let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
-    let (listeners, identity) = (vec![tcp(listener)], HostIdentity::of(key(1)));
+    let (listeners, identity) = (vec![tcp(listener)], HostIdentity::new(key(1)));
     let handle = Front::start(listeners, config, identity, directory, metrics.clone());
     (address, handle, metrics)
 }
@@ -291,7 +291,7 @@ impl Host {
             .get()
     }
 
-    pub fn limited(&self, limit: &str) -> u64 {
+    pub fn limit_hits(&self, limit: &str) -> u64 {
         self.metrics.limit_hits.with_label_values(&[limit]).get()
     }
 
@@ -301,7 +301,7 @@ impl Host {
 }
 
 /// Sends `request` and reads the response to EOF.
-pub async fn plain(address: SocketAddr, request: &[u8]) -> String {
+pub async fn http_request(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
     read_to_end(&mut stream).await
@@ -325,7 +325,7 @@ pub fn upgrade_request(target: &str) -> String {
 
 /// A frame as a client sends it.
 pub fn frame(first_byte: u8, payload: &[u8]) -> Vec<u8> {
-    let mut out = frame_head(first_byte, payload.len() as u64);
+    let mut out = frame_header(first_byte, payload.len() as u64);
     out.extend(
         payload
             .iter()
@@ -337,7 +337,7 @@ pub fn frame(first_byte: u8, payload: &[u8]) -> Vec<u8> {
 
 const MASK: [u8; 4] = [0x11, 0xa2, 0x33, 0xf4];
 
-pub fn frame_head(first_byte: u8, length: u64) -> Vec<u8> {
+pub fn frame_header(first_byte: u8, length: u64) -> Vec<u8> {
     let mut out = vec![first_byte];
     match length {
         0..=125 => out.push(0x80 | length as u8),
@@ -388,10 +388,10 @@ impl Client {
     }
 
     async fn request(address: SocketAddr, request: &str) -> Self {
-        Self::over(TcpStream::connect(address).await.unwrap(), request).await
+        Self::upgrade_stream(TcpStream::connect(address).await.unwrap(), request).await
     }
 
-    pub async fn over(mut stream: TcpStream, request: &str) -> Self {
+    pub async fn upgrade_stream(mut stream: TcpStream, request: &str) -> Self {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut client = Self {
             stream,
@@ -446,7 +446,7 @@ impl Client {
     /// The next frame's first byte and payload; `None` at the end of the connection.
     pub async fn read_frame(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
-            if let Some((first, head, length)) = server_head(&self.unread)
+            if let Some((first, head, length)) = parse_server_header(&self.unread)
                 && self.unread.len() >= head + length
             {
                 let rest = self.unread.split_off(head + length);
@@ -463,7 +463,11 @@ impl Client {
     pub async fn read_message(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
             let (first, payload) = self.read_frame().await?;
-            assert_eq!(first & 0xf0, FIN, "hosts don't split, compress or reserve");
+            assert_eq!(
+                first & 0xf0,
+                FIN,
+                "the host must not fragment frames or set reserved bits"
+            );
             match first & 0x0f {
                 PING => self.send(FIN | PONG, &payload).await,
                 PONG => {}
@@ -518,7 +522,7 @@ impl Client {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// Reads the challenge: node and nonce.
+    /// Reads the challenge and returns the host's DID and the nonce.
     pub async fn challenge(&mut self) -> (String, String) {
         let challenge = self.read_text().await;
         assert_eq!(challenge["type"], "challenge");
@@ -545,12 +549,12 @@ impl Client {
     }
 }
 
-/// First byte, length of the head and of the payload.
-fn server_head(bytes: &[u8]) -> Option<(u8, usize, usize)> {
+/// Parses a server frame's header into its first byte, the header length and the payload length.
+fn parse_server_header(bytes: &[u8]) -> Option<(u8, usize, usize)> {
     let [first, second, rest @ ..] = bytes else {
         return None;
     };
-    assert_eq!(second & 0x80, 0, "a host doesn't mask");
+    assert_eq!(second & 0x80, 0, "the host must not mask frames");
     match (second & 0x7f, rest) {
         (126, [a, b, ..]) => Some((*first, 4, u16::from_be_bytes([*a, *b]).into())),
         (127, [a, b, c, d, e, f, g, h, ..]) => {

@@ -1,17 +1,17 @@
-//! Amounts and dates as people write and read them.
+//! Parses and formats the sizes and dates used by `holdfast admin`.
 
 use std::str::FromStr;
 
 use chrono::{DateTime, NaiveDate, NaiveTime};
-use minca_record::json::GREATEST_WHOLE_NUMBER;
+use minca_record::json::MAX_SAFE_INTEGER;
 use unit_prefix::{NumberPrefix, Prefix};
 
-/// What a subscription's spaces may take.
+/// A subscription's storage quota, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quota {
-    /// What those of all others may.
+    /// The host's default quota.
     Default,
-    /// So many bytes.
+    /// A custom quota in bytes.
     Bytes(u64),
 }
 
@@ -22,25 +22,25 @@ impl FromStr for Quota {
         if text == "default" {
             return Ok(Quota::Default);
         }
-        let bytes = bytes(text).map(Quota::Bytes);
+        let bytes = parse_size(text).map(Quota::Bytes);
         bytes.ok_or("expected `default` or a size, such as 500000000, 20GB or 1.5TiB")
     }
 }
 
-fn bytes(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     if let Ok(bytes) = text.parse() {
         return Some(bytes);
     }
     let (number, unit) = match text.parse::<NumberPrefix<f64>>().ok()? {
         NumberPrefix::Standalone(_) => return None,
-        NumberPrefix::Prefixed(prefix, number) => (number, unit(prefix)?),
+        NumberPrefix::Prefixed(prefix, number) => (number, unit_bytes(prefix)?),
     };
     let bytes = (number * unit).round();
-    let is_whole = (0.0..=GREATEST_WHOLE_NUMBER as f64).contains(&bytes);
-    is_whole.then_some(bytes as u64)
+    let is_in_range = (0.0..=MAX_SAFE_INTEGER as f64).contains(&bytes);
+    is_in_range.then_some(bytes as u64)
 }
 
-fn unit(prefix: Prefix) -> Option<f64> {
+fn unit_bytes(prefix: Prefix) -> Option<f64> {
     Some(match prefix {
         Prefix::Kilo => 1e3,
         Prefix::Mega => 1e6,
@@ -54,8 +54,9 @@ fn unit(prefix: Prefix) -> Option<f64> {
     })
 }
 
-/// The second that a date or a time ends with, since 1970. A date is one by UTC, with all of its day.
-pub(super) fn second(text: &str) -> Result<u64, &'static str> {
+/// Parses an RFC 3339 time or a date into Unix seconds. A date means the last second of that day in
+/// UTC.
+pub(super) fn parse_timestamp(text: &str) -> Result<u64, &'static str> {
     let end_of_day = NaiveTime::from_hms_opt(23, 59, 59).unwrap_or_default();
     let day = NaiveDate::from_str(text).map(|day| day.and_time(end_of_day).and_utc());
     let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
@@ -67,22 +68,22 @@ pub(super) fn second(text: &str) -> Result<u64, &'static str> {
     )
 }
 
-/// The day of a second since 1970, by UTC.
-pub(super) fn day(second: u64) -> String {
-    formatted(second, "%Y-%m-%d")
+/// Formats Unix seconds as a UTC date.
+pub(super) fn format_date(timestamp: u64) -> String {
+    format_timestamp(timestamp, "%Y-%m-%d")
 }
 
-/// The same with the time of day.
-pub(super) fn time(second: u64) -> String {
-    formatted(second, "%Y-%m-%d %H:%M:%S UTC")
+/// Formats Unix seconds as a UTC date and time.
+pub(super) fn format_time(timestamp: u64) -> String {
+    format_timestamp(timestamp, "%Y-%m-%d %H:%M:%S UTC")
 }
 
-/// One that no calendar has stays a number.
-fn formatted(second: u64, format: &str) -> String {
-    let seconds = i64::try_from(second).unwrap_or(i64::MAX);
+/// Falls back to the raw number if the timestamp is out of range.
+fn format_timestamp(timestamp: u64, format: &str) -> String {
+    let seconds = i64::try_from(timestamp).unwrap_or(i64::MAX);
     match DateTime::from_timestamp(seconds, 0) {
         Some(time) => time.format(format).to_string(),
-        None => second.to_string(),
+        None => timestamp.to_string(),
     }
 }
 
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_read_as_people_write_them() {
+    fn quotas_parse_with_decimal_and_binary_units() {
         for (text, expected) in [
             ("default", Some(Quota::Default)),
             ("0", Some(Quota::Bytes(0))),
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_meant_with_all_of_it_and_reads_the_same_again() {
+    fn dates_parse_to_the_end_of_the_day_and_round_trip() {
         for (text, expected) in [
             ("1970-01-01", Some(86_399)),
             ("2027-03-31", Some(1_806_537_599)),
@@ -130,10 +131,13 @@ mod tests {
             ("31.3.2027", None),
             ("tomorrow", None),
         ] {
-            assert_eq!(second(text).ok(), expected, "{text}");
+            assert_eq!(parse_timestamp(text).ok(), expected, "{text}");
         }
-        assert_eq!(day(second("2027-03-31").unwrap()), "2027-03-31");
-        assert_eq!(time(0), "1970-01-01 00:00:00 UTC");
-        assert_eq!(day(u64::MAX), u64::MAX.to_string());
+        assert_eq!(
+            format_date(parse_timestamp("2027-03-31").unwrap()),
+            "2027-03-31"
+        );
+        assert_eq!(format_time(0), "1970-01-01 00:00:00 UTC");
+        assert_eq!(format_date(u64::MAX), u64::MAX.to_string());
     }
 }

@@ -6,28 +6,34 @@ use anyhow::{Context, Result, ensure};
 use api::admin::{ClusterView, WorkerView};
 use hyper::Method;
 
-use super::escaped;
-use super::told::Told;
-use crate::carry::client;
+use super::render::Render;
+use super::url_encode;
+use crate::carry::admin_client;
 use crate::config::Config;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The path, below `/admin`, of a worker's draining flag.
 pub(super) fn draining_path(worker: &str) -> String {
-    format!("cluster/draining/{}", escaped(worker))
+    format!("cluster/draining/{}", url_encode(worker))
 }
 
 /// Drains a worker and waits until it holds no lease.
 pub(super) async fn drain(config: &Config, selector: &str) -> Result<WorkerView> {
     let path = format!("/admin/{}", draining_path(selector));
-    let initial: WorkerView = client(config).call(Method::PUT, &path, Vec::new()).await?;
+    let initial: WorkerView = admin_client(config)
+        .call(Method::PUT, &path, Vec::new())
+        .await?;
     loop {
-        let cluster: ClusterView = client(config)
+        let cluster: ClusterView = admin_client(config)
             .call(Method::GET, "/admin/cluster", Vec::new())
             .await
             .context("the drain continues, but its progress is unknown; repeat the command")?;
-        let Some(worker) = cluster.workers.iter().find(|it| it.id == initial.id) else {
+        let Some(worker) = cluster
+            .workers
+            .iter()
+            .find(|worker| worker.id == initial.id)
+        else {
             // The worker exited, or its heartbeat expired along with its leases.
             return Ok(WorkerView {
                 shards: Vec::new(),
@@ -57,14 +63,14 @@ fn state(worker: &WorkerView) -> &'static str {
     }
 }
 
-impl Told for WorkerView {
-    fn told(&self) -> String {
+impl Render for WorkerView {
+    fn render(&self) -> String {
         format!("Worker {:.8} ({}) is {}.", self.id, self.name, state(self))
     }
 }
 
-impl Told for ClusterView {
-    fn told(&self) -> String {
+impl Render for ClusterView {
+    fn render(&self) -> String {
         let header = "ID NAME ADDRESS VERSION STATE SHARDS SPACES CONNECTIONS COMMITTED";
         let mut rows = vec![header.split(' ').map(str::to_owned).collect()];
         rows.extend(self.workers.iter().map(|worker| {

@@ -2,7 +2,7 @@
 
 mod amounts;
 mod cluster;
-mod told;
+mod render;
 
 use std::io::Write;
 
@@ -17,11 +17,11 @@ use super::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
     SubscriptionView, SuspendedView, WorkerView,
 };
-use crate::carry::client;
+use crate::carry::admin_client;
 use crate::config::{Config, ConfigArgs};
 use amounts::Quota;
 use api::hosting::SweepReport;
-use told::Told;
+use render::Render;
 
 /// Arguments of `holdfast admin`.
 #[derive(Args)]
@@ -78,8 +78,8 @@ enum AdminCommand {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
         /// The last paid day in UTC, such as 2027-03-31, or a time such as 2027-03-31T12:00:00Z
-        #[arg(value_name = "DATE", value_parser = amounts::second)]
-        at: u64,
+        #[arg(value_name = "DATE", value_parser = amounts::parse_timestamp)]
+        paid_until: u64,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -87,7 +87,7 @@ enum AdminCommand {
     Suspend {
         /// An account or subscription DID, a space id or an IP address
         #[arg(value_name = "TARGET")]
-        whom: String,
+        target: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -95,7 +95,7 @@ enum AdminCommand {
     Resume {
         /// An account or subscription DID, a space id or an IP address
         #[arg(value_name = "TARGET")]
-        whom: String,
+        target: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -113,148 +113,162 @@ enum AdminCommand {
     },
 }
 
-/// Asks the running host, and writes what it answers.
+/// Runs the command against the admin API and writes the response to `out`.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The request failed, or `out` cannot be written.
 pub async fn run(args: &AdminArgs, config: &Config, out: &mut impl Write) -> Result<()> {
-    let mut asking = Asking {
+    let mut runner = CommandRunner {
         config,
         as_json: args.json,
         out,
     };
     match &args.command {
         AdminCommand::Cluster(_) => {
-            let call = Call::new(Method::GET, "cluster".to_owned());
-            asking.one::<ClusterView>(call).await
+            let request = AdminRequest::new(Method::GET, "cluster".to_owned());
+            runner.print_one::<ClusterView>(request).await
         }
         AdminCommand::Drain { worker, undo, .. } if *undo => {
-            let call = Call::new(Method::DELETE, cluster::draining_path(worker));
-            asking.one::<WorkerView>(call).await
+            let request = AdminRequest::new(Method::DELETE, cluster::draining_path(worker));
+            runner.print_one::<WorkerView>(request).await
         }
-        AdminCommand::Drain { worker, .. } => asking.tell(&cluster::drain(config, worker).await?),
+        AdminCommand::Drain { worker, .. } => runner.print(&cluster::drain(config, worker).await?),
         AdminCommand::Subscriptions(_) => {
-            let after = |last: &SubscriptionView| format!("after={}", escaped(&last.id));
-            asking.all("subscriptions", after, usize::MAX).await
+            let after = |last: &SubscriptionView| format!("after={}", url_encode(&last.id));
+            runner.print_list("subscriptions", after, usize::MAX).await
         }
         AdminCommand::Subscription { id, .. } => {
-            let call = Call::new(Method::GET, format!("subscriptions/{}", escaped(id)));
-            asking.one::<SubscriptionDetails>(call).await
+            let request =
+                AdminRequest::new(Method::GET, format!("subscriptions/{}", url_encode(id)));
+            runner.print_one::<SubscriptionDetails>(request).await
         }
         AdminCommand::Space { id, .. } => {
-            let call = Call::new(Method::GET, format!("spaces/{}", escaped(id)));
-            asking.one::<SpaceView>(call).await
+            let request = AdminRequest::new(Method::GET, format!("spaces/{}", url_encode(id)));
+            runner.print_one::<SpaceView>(request).await
         }
         AdminCommand::Quota { id, quota, .. } => {
-            let path = format!("subscriptions/{}/quota", escaped(id));
-            let call = match *quota {
-                Quota::Default => Call::new(Method::DELETE, path),
-                Quota::Bytes(bytes) => Call::put(path, &QuotaRequest { bytes })?,
+            let path = format!("subscriptions/{}/quota", url_encode(id));
+            let request = match *quota {
+                Quota::Default => AdminRequest::new(Method::DELETE, path),
+                Quota::Bytes(bytes) => AdminRequest::put(path, &QuotaRequest { bytes })?,
             };
-            asking.one::<SubscriptionView>(call).await
+            runner.print_one::<SubscriptionView>(request).await
         }
-        AdminCommand::PaidUntil { id, at, .. } => {
-            let path = format!("subscriptions/{}/paid-until", escaped(id));
-            let call = Call::put(path, &PaidUntilRequest { paid_until: *at })?;
-            asking.one::<SubscriptionView>(call).await
+        AdminCommand::PaidUntil { id, paid_until, .. } => {
+            let path = format!("subscriptions/{}/paid-until", url_encode(id));
+            let request = AdminRequest::put(
+                path,
+                &PaidUntilRequest {
+                    paid_until: *paid_until,
+                },
+            )?;
+            runner.print_one::<SubscriptionView>(request).await
         }
-        AdminCommand::Suspend { whom, .. } => {
-            let call = Call::new(Method::PUT, format!("suspensions/{}", escaped(whom)));
-            asking.one::<SuspendedView>(call).await
+        AdminCommand::Suspend { target, .. } => {
+            let request =
+                AdminRequest::new(Method::PUT, format!("suspensions/{}", url_encode(target)));
+            runner.print_one::<SuspendedView>(request).await
         }
-        AdminCommand::Resume { whom, .. } => {
-            let call = Call::new(Method::DELETE, format!("suspensions/{}", escaped(whom)));
-            asking.one::<SuspendedView>(call).await
+        AdminCommand::Resume { target, .. } => {
+            let request = AdminRequest::new(
+                Method::DELETE,
+                format!("suspensions/{}", url_encode(target)),
+            );
+            runner.print_one::<SuspendedView>(request).await
         }
         AdminCommand::Suspended(_) => {
-            let after = |last: &SuspendedView| format!("after={}", escaped(&last.id));
-            asking.all("suspensions", after, usize::MAX).await
+            let after = |last: &SuspendedView| format!("after={}", url_encode(&last.id));
+            runner.print_list("suspensions", after, usize::MAX).await
         }
         AdminCommand::Sweep(_) => {
-            let call = Call::new(Method::POST, "sweep".to_owned());
-            asking.one::<SweepReport>(call).await
+            let request = AdminRequest::new(Method::POST, "sweep".to_owned());
+            runner.print_one::<SweepReport>(request).await
         }
         AdminCommand::Audit { last, .. } => {
             let before = |last: &AuditView| format!("before={}", last.id);
-            asking.all("audit", before, *last).await
+            runner.print_list("audit", before, *last).await
         }
     }
 }
 
-/// One call of the host's.
-struct Call {
+/// A request to the admin API.
+struct AdminRequest {
     method: Method,
     path: String,
     body: Vec<u8>,
 }
 
-impl Call {
-    /// A call without a body, at a path below `/admin`.
-    fn new(method: Method, path: String) -> Call {
-        Call {
+impl AdminRequest {
+    /// A request without a body. `path` is relative to `/admin`.
+    fn new(method: Method, path: String) -> AdminRequest {
+        AdminRequest {
             method,
             path: format!("/admin/{path}"),
             body: Vec::new(),
         }
     }
 
-    fn put(path: String, body: &impl Serialize) -> Result<Call> {
-        Ok(Call {
+    fn put(path: String, body: &impl Serialize) -> Result<AdminRequest> {
+        Ok(AdminRequest {
             body: serde_json::to_vec(body)?,
-            ..Call::new(Method::PUT, path)
+            ..AdminRequest::new(Method::PUT, path)
         })
     }
 }
 
-/// As a part of a path, or a value in a query.
-fn escaped(text: &str) -> String {
+/// Percent-encodes a path segment or a query value.
+fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-/// Asks, and tells the answers.
-struct Asking<'a, W> {
+/// Sends admin requests and prints the responses as text or JSON.
+struct CommandRunner<'a, W> {
     config: &'a Config,
     as_json: bool,
     out: &'a mut W,
 }
 
-impl<W: Write> Asking<'_, W> {
-    /// Makes a call that is answered with one thing.
-    async fn one<T: DeserializeOwned + Serialize + Told>(&mut self, call: Call) -> Result<()> {
-        let asked = client(self.config).call::<T>(call.method, &call.path, call.body);
-        let answer = asked.await?;
-        self.tell(&answer)
+impl<W: Write> CommandRunner<'_, W> {
+    /// Sends a request and prints its response.
+    async fn print_one<T: DeserializeOwned + Serialize + Render>(
+        &mut self,
+        request: AdminRequest,
+    ) -> Result<()> {
+        let pending =
+            admin_client(self.config).call::<T>(request.method, &request.path, request.body);
+        let response = pending.await?;
+        self.print(&response)
     }
 
-    /// Reads a list page by page, each from where `next` says that the last one ended: at most
-    /// `most` things.
-    async fn all<T: DeserializeOwned + Serialize + Told>(
+    /// Prints up to `limit` items of a paginated list. `cursor` builds the next page's query from
+    /// the last item of the current one.
+    async fn print_list<T: DeserializeOwned + Serialize + Render>(
         &mut self,
         list: &str,
-        next: impl Fn(&T) -> String,
-        most: usize,
+        cursor: impl Fn(&T) -> String,
+        limit: usize,
     ) -> Result<()> {
         let mut path = format!("/admin/{list}");
-        let mut left = most;
+        let mut remaining = limit;
         loop {
-            let asked = client(self.config).call::<Vec<T>>(Method::GET, &path, Vec::new());
-            let page = asked.await?;
-            for one in page.iter().take(left) {
-                self.tell(one)?;
+            let pending = admin_client(self.config).call::<Vec<T>>(Method::GET, &path, Vec::new());
+            let page = pending.await?;
+            for item in page.iter().take(remaining) {
+                self.print(item)?;
             }
-            left = left.saturating_sub(page.len());
+            remaining = remaining.saturating_sub(page.len());
             match page.last() {
-                Some(last) if left > 0 => path = format!("/admin/{list}?{}", next(last)),
+                Some(last) if remaining > 0 => path = format!("/admin/{list}?{}", cursor(last)),
                 _ => return Ok(()),
             }
         }
     }
 
-    fn tell(&mut self, answer: &(impl Serialize + Told)) -> Result<()> {
-        let told = match self.as_json {
-            true => serde_json::to_string(answer)?,
-            false => answer.told(),
+    fn print(&mut self, response: &(impl Serialize + Render)) -> Result<()> {
+        let text = match self.as_json {
+            true => serde_json::to_string(response)?,
+            false => response.render(),
         };
-        writeln!(self.out, "{told}").context("cannot write to standard output")
+        writeln!(self.out, "{text}").context("cannot write to standard output")
     }
 }

@@ -1,12 +1,12 @@
-//! A space in a host's database, whether the host runs or not.
+//! Reads a space from a host's database. The host may be running.
 
-use engine::rows::{FilesToFetch, StoredVersion, Takes, WaitingRow, Wanted};
+use engine::rows::{IngestMode, PendingFiles, RowQuery, StoredVersion, WaitingRow};
 use hosting::policy::Policy;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
 use minca_record::version::join;
-use store::{StoreError, room_left};
+use store::{StoreError, remaining_quota};
 
 use crate::config::{Config, HostingConfigError};
 use crate::database::{Database, DatabaseError};
@@ -15,110 +15,115 @@ use crate::explain::stall::StallReport;
 /// A space in a host's database.
 pub struct HostSource {
     database: Database,
-    /// On what terms there are subscriptions, where there are.
+    /// The subscription policy. `None` if hosting is disabled.
     policy: Option<Policy>,
     space: ContentId,
 }
 
-/// What a host has and lacks of a space's files.
-pub struct HeldFiles {
-    /// Those that are to be fetched, wanted last first, and the bytes of those it has.
-    pub to_fetch: FilesToFetch,
-    /// Versions whose files aren't to be fetched, since they don't stand.
+/// The database's view of a space's files.
+pub struct SpaceFiles {
+    /// The pending files, most recently wanted first, and the bytes already stored.
+    pub to_fetch: PendingFiles,
+    /// Versions that do not stand, so their files are not fetched.
     pub withheld: Vec<ContentId>,
-    /// What is taken in of the space.
-    pub takes: Takes,
-    /// How many bytes it may take beyond those it has, by who has it carried; `None` for any.
-    pub room: Option<u64>,
+    /// The space's ingest mode.
+    pub ingest_mode: IngestMode,
+    /// The remaining quota of the space's subscriptions in bytes. `None` if unlimited.
+    pub remaining_quota: Option<u64>,
 }
 
-/// Why a host's database doesn't give a space.
+/// Why a space cannot be read from a host's database.
 #[derive(Debug, thiserror::Error)]
-pub enum HostError {
-    /// The database can't be opened.
+pub enum HostSourceError {
+    /// The database cannot be opened.
     #[error(transparent)]
     Database(#[from] DatabaseError),
-    /// The settings say no terms of subscriptions.
+    /// The hosting settings are invalid.
     #[error(transparent)]
-    Terms(#[from] HostingConfigError),
-    /// It can't be read.
+    Hosting(#[from] HostingConfigError),
+    /// A query failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The space isn't held.
+    /// The space is not hosted.
     #[error("the space is not hosted here")]
-    NotHeld,
-    /// What is stored isn't what a host stores.
+    NotHosted,
+    /// A stored version or the constitution is not valid JSON.
     #[error("a stored version or the constitution is not valid JSON: {0}; run `holdfast verify`")]
-    NoJson(#[from] json::ReadError),
-    /// The constitution that is stored is none.
+    InvalidJson(#[from] json::JsonError),
+    /// The stored constitution is invalid.
     #[error("the stored constitution is invalid: {0}; run `holdfast verify`")]
     Constitution(#[from] ConstitutionError),
 }
 
 impl HostSource {
-    /// Opens the database that the settings name, beside whoever has it open.
+    /// Opens the configured database without locking it.
     ///
     /// # Errors
-    /// [`HostError::Database`], [`HostError::Terms`].
-    pub async fn open(config: &Config, space: ContentId) -> Result<HostSource, HostError> {
+    /// [`HostSourceError::Database`] or [`HostSourceError::Hosting`].
+    pub async fn open(config: &Config, space: ContentId) -> Result<HostSource, HostSourceError> {
         Ok(HostSource {
-            database: Database::open_beside(config).await?,
+            database: Database::open_unlocked(config).await?,
             policy: config.hosting()?,
             space,
         })
     }
 
-    pub(super) async fn access(&self) -> Result<(Constitution, Vec<Value>), HostError> {
-        let opened = self.database.store().open(&self.space).await?;
-        let opened = opened.ok_or(HostError::NotHeld)?;
-        let stored = json::read(&opened.constitution, json::MESSAGE_DEPTH)?;
-        let mut handed_around = stored.into_object().unwrap_or_default();
-        handed_around.insert("id", self.space.to_string());
-        let constitution = Constitution::check(handed_around.into())?;
-        Ok((constitution, values(&opened.access)?))
+    pub(super) async fn access_versions(
+        &self,
+    ) -> Result<(Constitution, Vec<Value>), HostSourceError> {
+        let opened = self.database.store().open_space(&self.space).await?;
+        let opened = opened.ok_or(HostSourceError::NotHosted)?;
+        let stored = json::from_slice(&opened.constitution, json::MAX_MESSAGE_DEPTH)?;
+        let mut with_id = stored.into_object().unwrap_or_default();
+        with_id.insert("id", self.space.to_string());
+        let constitution = Constitution::check(with_id.into())?;
+        Ok((constitution, parse_versions(&opened.access)?))
     }
 
-    pub(super) async fn files(&self, limit: usize) -> Result<HeldFiles, HostError> {
+    pub(super) async fn files(&self, limit: usize) -> Result<SpaceFiles, HostSourceError> {
         let (space, store) = (&self.space, self.database.store());
         let hosting = &**self.database.hosting();
-        let held = hosting.held_as(&[*space]).await?.pop().flatten();
-        Ok(HeldFiles {
+        let state = hosting.hosting_states(&[*space]).await?.pop().flatten();
+        Ok(SpaceFiles {
             to_fetch: store.files_to_fetch(space, None, limit).await?,
-            withheld: store.withheld(space, None, limit).await?,
-            takes: held.ok_or(HostError::NotHeld)?.terms.takes,
-            room: match &self.policy {
-                Some(policy) => room_left(hosting, policy, space).await?,
+            withheld: store.withheld_versions(space, None, limit).await?,
+            ingest_mode: state.ok_or(HostSourceError::NotHosted)?.policy.mode,
+            remaining_quota: match &self.policy {
+                Some(policy) => remaining_quota(hosting, policy, space).await?,
                 None => None,
             },
         })
     }
 
-    pub(super) async fn stall(&self) -> Result<StallReport, HostError> {
+    pub(super) async fn stall(&self) -> Result<StallReport, HostSourceError> {
         let store = self.database.store();
-        let opened = store.open(&self.space).await?.ok_or(HostError::NotHeld)?;
-        let mut wanted = Wanted {
+        let opened = store
+            .open_space(&self.space)
+            .await?
+            .ok_or(HostSourceError::NotHosted)?;
+        let mut wanted = RowQuery {
             versions: WaitingRow::outside_dependencies(&opened.waiting),
-            ..Wanted::default()
+            ..RowQuery::default()
         };
         let stored = store.read(&self.space, &wanted).await?.versions;
         wanted.versions.retain(|id| !stored.contains_key(id));
         Ok(StallReport::new(opened.waiting, wanted.versions))
     }
 
-    pub(super) async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, HostError> {
+    pub(super) async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, HostSourceError> {
         let store = self.database.store();
-        values(&store.versions(&self.space, ids, usize::MAX).await?)
+        parse_versions(&store.versions(&self.space, ids, usize::MAX).await?)
     }
 }
 
-fn values(stored: &[StoredVersion]) -> Result<Vec<Value>, HostError> {
+fn parse_versions(stored: &[StoredVersion]) -> Result<Vec<Value>, HostSourceError> {
     let values = stored.iter().map(|version| {
-        let written = join(
+        let bytes = join(
             &version.envelope,
             version.proof.as_deref(),
             version.body.as_deref(),
         );
-        Ok(json::read(&written, json::MESSAGE_DEPTH)?)
+        Ok(json::from_slice(&bytes, json::MAX_MESSAGE_DEPTH)?)
     });
     values.collect()
 }

@@ -1,10 +1,10 @@
-//! Where a space's versions come from: a host's database, or files.
+//! Sources of a space's versions: a host's database or segment files.
 
 mod bundle;
 mod host;
 
 pub use bundle::{Bundle, BundleError};
-pub use host::{HeldFiles, HostError, HostSource};
+pub use host::{HostSource, HostSourceError, SpaceFiles};
 
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -12,43 +12,45 @@ use minca_record::json::Value;
 
 use super::stall::StallReport;
 
-/// A space as it is somewhere.
+/// The place from which a space's versions are read.
 pub enum Source {
-    /// At a host.
+    /// A host's database.
     Host(HostSource),
-    /// In files.
+    /// A constitution file and segment files.
     Bundle(Box<Bundle>),
 }
 
-/// Why a space can't be read.
+/// Why a space cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// From a host's database.
+    /// Reading the host's database failed.
     #[error(transparent)]
-    Host(#[from] HostError),
-    /// From files.
+    Host(#[from] HostSourceError),
+    /// Reading the files failed.
     #[error(transparent)]
     Bundle(#[from] BundleError),
 }
 
 impl Source {
-    /// The constitution, and copies of the access versions, not yet judged.
+    /// Returns the constitution and unverified copies of the access versions.
     ///
     /// # Errors
     /// [`SourceError`].
-    pub async fn access(&self) -> Result<(Constitution, Vec<Value>), SourceError> {
+    pub async fn access_versions(&self) -> Result<(Constitution, Vec<Value>), SourceError> {
         match self {
-            Source::Host(host) => Ok(host.access().await?),
-            Source::Bundle(bundle) => Ok((bundle.constitution().clone(), bundle.access()?)),
+            Source::Host(host) => Ok(host.access_versions().await?),
+            Source::Bundle(bundle) => {
+                Ok((bundle.constitution().clone(), bundle.access_versions()?))
+            }
         }
     }
 
-    /// Files that are to be fetched, and versions whose files aren't, at most `limit` of each. `None`
-    /// where that isn't known, as from segments.
+    /// Returns up to `limit` pending files and withheld versions each. `None` for a bundle, which
+    /// does not record them.
     ///
     /// # Errors
     /// [`SourceError`].
-    pub async fn files(&self, limit: usize) -> Result<Option<HeldFiles>, SourceError> {
+    pub async fn files(&self, limit: usize) -> Result<Option<SpaceFiles>, SourceError> {
         match self {
             Source::Host(host) => Ok(Some(host.files(limit).await?)),
             Source::Bundle(_) => Ok(None),
@@ -66,7 +68,7 @@ impl Source {
         }
     }
 
-    /// Copies of versions, not yet judged; none of what isn't there.
+    /// Returns unverified copies of the given versions. Unknown ids are omitted.
     ///
     /// # Errors
     /// [`SourceError`].

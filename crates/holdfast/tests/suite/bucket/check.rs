@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::load;
 use testkit::s3_server::{OWNER, READER, S3Server};
 
-fn on_server(server: &S3Server, (key_id, secret): (&str, &str)) -> Config {
+fn server_config(server: &S3Server, (key_id, secret): (&str, &str)) -> Config {
     let flags = [
         "--bucket-url=s3://backup/hosts/one".to_owned(),
         format!("--bucket-endpoint={}", server.endpoint()),
@@ -25,58 +25,58 @@ fn on_server(server: &S3Server, (key_id, secret): (&str, &str)) -> Config {
 
 async fn check(config: &Config, as_json: bool) -> (bool, String) {
     let mut out = Vec::new();
-    let is_good = run(config, as_json, &mut out).await.unwrap();
-    (is_good, String::from_utf8(out).unwrap())
+    let all_passed = run(config, as_json, &mut out).await.unwrap();
+    (all_passed, String::from_utf8(out).unwrap())
 }
 
 #[tokio::test]
-async fn a_folder_passes_beside_its_host_and_nothing_is_left_in_it() {
+async fn a_folder_bucket_passes_and_is_left_empty() {
     let data = tempfile::tempdir().unwrap();
     let flag = format!("--data={}", data.path().display());
     let config = load(&[&flag], &[]).unwrap().config;
-    let (is_good, told) = check(&config, false).await;
-    assert!(is_good, "{told}");
-    assert_eq!(told.lines().count(), Check::ALL.len(), "{told}");
+    let (all_passed, output) = check(&config, false).await;
+    assert!(all_passed, "{output}");
+    assert_eq!(output.lines().count(), Check::ALL.len(), "{output}");
     assert!(
-        told.lines().all(|line| line.starts_with("passed  ")),
-        "{told}"
+        output.lines().all(|line| line.starts_with("passed  ")),
+        "{output}"
     );
-    let left = std::fs::read_dir(data.path().join("bucket")).unwrap();
-    assert_eq!(left.count(), 0);
+    let remaining = std::fs::read_dir(data.path().join("bucket")).unwrap();
+    assert_eq!(remaining.count(), 0);
     assert!(!Path::new(&data.path().join("bucket-writer")).exists());
 }
 
 #[tokio::test]
-async fn a_server_passes_and_each_outcome_is_an_object_for_programs() {
+async fn an_s3_bucket_passes_with_one_json_object_per_check() {
     let server = S3Server::start().await;
-    let (is_good, told) = check(&on_server(&server, OWNER), true).await;
-    assert!(is_good, "{told}");
-    let told: Vec<Value> = told
+    let (all_passed, output) = check(&server_config(&server, OWNER), true).await;
+    assert!(all_passed, "{output}");
+    let output: Vec<Value> = output
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    let names: Vec<_> = told
+    let names: Vec<_> = output
         .iter()
         .map(|line| line["check"].as_str().unwrap())
         .collect();
     assert_eq!(names, Check::ALL.map(Check::name));
-    assert!(told.iter().all(|line| line["passed"] == true));
+    assert!(output.iter().all(|line| line["passed"] == true));
 }
 
 #[tokio::test]
-async fn what_fails_is_told_in_the_vendors_words_and_the_rest_is_still_tried() {
+async fn failures_quote_the_provider_and_later_checks_still_run() {
     let server = S3Server::start().await;
-    let config = on_server(&server, READER);
-    let (is_good, told) = check(&config, false).await;
-    assert!(!is_good, "{told}");
-    assert!(told.starts_with("FAILED  start-up probe"), "{told}");
-    assert!(told.contains("AccessDenied: Access Denied"), "{told}");
+    let config = server_config(&server, READER);
+    let (all_passed, output) = check(&config, false).await;
+    assert!(!all_passed, "{output}");
+    assert!(output.starts_with("FAILED  start-up probe"), "{output}");
+    assert!(output.contains("AccessDenied: Access Denied"), "{output}");
     assert!(
-        told.ends_with("passed  all test objects are removed\n"),
-        "{told}"
+        output.ends_with("passed  all test objects are removed\n"),
+        "{output}"
     );
-    let (_, told) = check(&config, true).await;
-    let first: Value = serde_json::from_str(told.lines().next().unwrap()).unwrap();
+    let (_, output) = check(&config, true).await;
+    let first: Value = serde_json::from_str(output.lines().next().unwrap()).unwrap();
     assert_eq!(first["passed"], false);
     assert!(
         first["error"].as_str().unwrap().contains("AccessDenied"),

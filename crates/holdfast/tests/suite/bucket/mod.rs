@@ -1,4 +1,4 @@
-//! The bucket as an operator sets it, and tries it out.
+//! Tests of the bucket settings and of `holdfast bucket check`.
 
 mod check;
 mod settings;

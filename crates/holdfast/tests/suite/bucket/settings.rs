@@ -1,7 +1,7 @@
-//! Settings that name a bucket, and those that don't go together.
+//! Valid and conflicting bucket settings.
 
 use bucket::RemoteBucket;
-use bucket::remote::{Access, Addressing, Secret};
+use bucket::remote::{Addressing, ProviderConfig, Secret};
 
 use super::load;
 
@@ -13,18 +13,18 @@ fn remote(flags: &[&str], variables: &[(&str, &str)]) -> Result<Option<RemoteBuc
 }
 
 #[test]
-fn a_bucket_is_the_folder_unless_a_vendors_is_named() {
+fn the_bucket_is_a_folder_unless_a_url_is_set() {
     assert!(remote(&[], &[]).unwrap().is_none());
-    let named = remote(&["--bucket-url=s3://backup/hosts/one"], &[]).unwrap();
-    let named = named.unwrap();
+    let bucket = remote(&["--bucket-url=s3://backup/hosts/one"], &[]).unwrap();
+    let bucket = bucket.unwrap();
     assert_eq!(
-        (named.name.as_str(), named.prefix.as_str()),
+        (bucket.name.as_str(), bucket.prefix.as_str()),
         ("backup", "hosts/one")
     );
-    assert!(named.endpoint.is_none() && !named.allow_http);
+    assert!(bucket.endpoint.is_none() && !bucket.allow_http);
     assert!(matches!(
-        named.access,
-        Access::S3 {
+        bucket.provider,
+        ProviderConfig::S3 {
             region: None,
             addressing: Addressing::Path,
             key: None
@@ -33,7 +33,7 @@ fn a_bucket_is_the_folder_unless_a_vendors_is_named() {
 }
 
 #[test]
-fn each_vendor_is_given_what_it_asks_for() {
+fn each_provider_gets_its_credentials() {
     let flags = [
         "--bucket-url=s3://backup",
         "--bucket-region=eu-central-1",
@@ -41,11 +41,12 @@ fn each_vendor_is_given_what_it_asks_for() {
         "--bucket-key-id=host",
     ];
     let Some(RemoteBucket {
-        access: Access::S3 {
-            region,
-            addressing,
-            key,
-        },
+        provider:
+            ProviderConfig::S3 {
+                region,
+                addressing,
+                key,
+            },
         ..
     }) = remote(&flags, &[SECRET]).unwrap()
     else {
@@ -62,8 +63,8 @@ fn each_vendor_is_given_what_it_asks_for() {
         .unwrap()
         .unwrap();
     assert!(matches!(
-        google.access,
-        Access::Google {
+        google.provider,
+        ProviderConfig::Google {
             service_account: Some(_)
         }
     ));
@@ -71,8 +72,8 @@ fn each_vendor_is_given_what_it_asks_for() {
     let flags = ["--bucket-url=az://backup", "--bucket-key-id=account"];
     let azure = remote(&flags, &[]).unwrap().unwrap();
     assert!(matches!(
-        azure.access,
-        Access::Azure {
+        azure.provider,
+        ProviderConfig::Azure {
             account: Some(_),
             key: None
         }
@@ -80,7 +81,7 @@ fn each_vendor_is_given_what_it_asks_for() {
 }
 
 #[test]
-fn settings_that_do_not_go_together_are_errors_that_name_them() {
+fn conflicting_settings_are_named_in_the_error() {
     let s3 = "--bucket-url=s3://backup";
     for (flags, variables, expected) in [
         (
@@ -191,7 +192,9 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
     std::fs::write(&id, "host").unwrap();
     let id_file = format!("--bucket-key-id-file={}", id.display());
     let from_file = load(&[flags[0], &id_file, &file], &[]).unwrap();
-    let Access::S3 { key, .. } = from_file.config.remote_bucket().unwrap().unwrap().access else {
+    let ProviderConfig::S3 { key, .. } =
+        from_file.config.remote_bucket().unwrap().unwrap().provider
+    else {
         panic!("expected S3");
     };
     let expected = [id, secret].map(|path| Secret::from_file(path).unwrap());
@@ -199,7 +202,7 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
 }
 
 #[test]
-fn what_the_check_of_settings_prints_names_the_same_bucket_when_it_is_read() {
+fn config_check_output_loads_to_the_same_bucket() {
     let loaded = load(
         &["--bucket-url=s3://backup", "--bucket-allow-http=true"],
         &[],
@@ -208,8 +211,8 @@ fn what_the_check_of_settings_prints_names_the_same_bucket_when_it_is_read() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("holdfast.toml");
     std::fs::write(&file, loaded.describe()).unwrap();
-    let again = load(&["--config", file.to_str().unwrap()], &[]).unwrap();
-    let remote = again.config.remote_bucket().unwrap().unwrap();
+    let reloaded = load(&["--config", file.to_str().unwrap()], &[]).unwrap();
+    let remote = reloaded.config.remote_bucket().unwrap().unwrap();
     assert_eq!(remote.name, "backup");
     assert!(remote.allow_http);
 }

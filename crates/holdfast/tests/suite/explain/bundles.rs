@@ -1,4 +1,4 @@
-//! A space in files.
+//! `holdfast explain` on a constitution file and segment files.
 
 use std::path::{Path, PathBuf};
 
@@ -6,10 +6,10 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use holdfast::config::{Environment, Loaded};
 use holdfast::explain::{ExplainArgs, run};
 use minca_record::content_id::ContentId;
-use minca_record::json::{MESSAGE_DEPTH, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::segment::{SegmentName, SegmentWriter};
 
-use super::story::{ALICE, BOB, Story, note};
+use super::scenario::{ALICE, BOB, Scenario, note};
 
 #[derive(Parser)]
 struct Flags {
@@ -17,14 +17,14 @@ struct Flags {
     explain: ExplainArgs,
 }
 
-/// What the command says on standard output and beside it.
+/// Runs the command and returns its output and warning.
 async fn explain(arguments: &[&str]) -> anyhow::Result<(String, Option<String>)> {
     let command = Flags::command().no_binary_name(true);
     let matches = command.try_get_matches_from(arguments)?;
     let args = Flags::from_arg_matches(&matches)?.explain;
     let config = Loaded::load(&matches, &Environment::default())?.config;
-    let said = run(&args, &config).await?;
-    Ok((said.told, said.note))
+    let output = run(&args, &config).await?;
+    Ok((output.text, output.warning))
 }
 
 fn write_segment(folder: &Path, counter: u64, versions: &[Value]) -> PathBuf {
@@ -34,36 +34,36 @@ fn write_segment(folder: &Path, counter: u64, versions: &[Value]) -> PathBuf {
     }
     let bytes = segment.finish();
     std::fs::create_dir_all(folder).unwrap();
-    let path = folder.join(SegmentName::of(counter, &bytes).to_string());
+    let path = folder.join(SegmentName::new(counter, &bytes).to_string());
     std::fs::write(&path, bytes).unwrap();
     path
 }
 
-struct Files {
+struct BundleFixture {
     folder: tempfile::TempDir,
     constitution: String,
     record: ContentId,
     removal: ContentId,
 }
 
-/// A space in two segments, the first in folders as a bucket has them.
-fn files() -> Files {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "editor");
-    let record = story.write(BOB, &[bob], note());
-    let removal = story.remove(ALICE, &[bob], BOB);
+/// Writes a space's segments into nested folders, as in a bucket.
+fn bundle_fixture() -> BundleFixture {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "editor");
+    let record = scenario.write(BOB, &[bob], note());
+    let removal = scenario.remove(ALICE, &[bob], BOB);
     let folder = tempfile::tempdir().unwrap();
     let constitution = folder.path().join("space.json");
-    let handed_around = story.space.as_handed_around().canonical();
-    std::fs::write(&constitution, handed_around).unwrap();
-    let versions = story.versions.clone();
+    let json = scenario.space.constitution_json().canonical();
+    std::fs::write(&constitution, json).unwrap();
+    let versions = scenario.versions.clone();
     write_segment(&folder.path().join("bundle/one"), 1, &versions[..1]);
-    story.strip(record);
+    scenario.replace_with_stub(record);
     // A stub of the record comes before the whole version.
-    let stub = vec![story.versions[1].clone(), Value::Null];
+    let stub = vec![scenario.versions[1].clone(), Value::Null];
     write_segment(&folder.path().join("bundle/two"), 1, &stub);
     write_segment(&folder.path().join("bundle/two"), 2, &versions[1..]);
-    Files {
+    BundleFixture {
         constitution: constitution.to_str().unwrap().to_owned(),
         folder,
         record,
@@ -71,7 +71,7 @@ fn files() -> Files {
     }
 }
 
-impl Files {
+impl BundleFixture {
     fn bundle(&self) -> String {
         self.folder
             .path()
@@ -81,64 +81,77 @@ impl Files {
             .to_owned()
     }
 
-    async fn explain(&self, more: &[&str]) -> anyhow::Result<(String, Option<String>)> {
+    async fn explain(&self, extra_arguments: &[&str]) -> anyhow::Result<(String, Option<String>)> {
         let mut arguments = vec!["--constitution", &*self.constitution];
-        arguments.extend(more);
+        arguments.extend(extra_arguments);
         explain(&arguments).await
     }
 }
 
 #[tokio::test]
 async fn a_folder_of_segments_is_explained_like_a_host() {
-    let files = files();
-    let bundle = files.bundle();
-    let (overview, note) = files.explain(&[&bundle, "--json"]).await.unwrap();
-    assert_eq!(note, None);
-    let overview = read(overview.as_bytes(), MESSAGE_DEPTH).unwrap();
+    let fixture = bundle_fixture();
+    let bundle = fixture.bundle();
+    let (overview, warning) = fixture.explain(&[&bundle, "--json"]).await.unwrap();
+    assert_eq!(warning, None);
+    let overview = from_slice(overview.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
     let heads = overview.as_object().unwrap().get("heads").unwrap();
-    assert_eq!(heads, &Value::from(vec![files.removal.to_string().into()]));
+    assert_eq!(
+        heads,
+        &Value::from(vec![fixture.removal.to_string().into()])
+    );
 
-    let id = files.record.to_string();
-    let (told, _) = files
+    let id = fixture.record.to_string();
+    let (explanation, _) = fixture
         .explain(&[&bundle, "--id", &id, "--json"])
         .await
         .unwrap();
-    let told = read(told.as_bytes(), MESSAGE_DEPTH).unwrap();
-    let told = told.as_object().unwrap();
-    assert_eq!(told.get("verdict"), Some(&"withdrawn".into()));
-    let record = told.get("record").and_then(Value::as_object).unwrap();
+    let explanation = from_slice(explanation.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+    let explanation = explanation.as_object().unwrap();
+    assert_eq!(explanation.get("verdict"), Some(&"withdrawn".into()));
+    let record = explanation
+        .get("record")
+        .and_then(Value::as_object)
+        .unwrap();
     assert_eq!(
         record.get("body"),
         Some(&"readable".into()),
-        "the whole copy is taken"
+        "the whole copy is preferred"
     );
-    let (text, _) = files.explain(&[&bundle, "--id", &id]).await.unwrap();
+    let (text, _) = fixture.explain(&[&bundle, "--id", &id]).await.unwrap();
     assert!(
         text.contains("withdrawn (access-removed), by 03 §5.1.4"),
         "{text}"
     );
-    assert!(text.contains(&files.removal.to_string()), "{text}");
+    assert!(text.contains(&fixture.removal.to_string()), "{text}");
 }
 
 #[tokio::test]
-async fn segments_their_names_do_not_vouch_for_are_passed_over_in_folders_and_refused_by_name() {
-    let files = files();
-    let path = files
+async fn corrupt_segments_are_skipped_in_folders_and_rejected_as_arguments() {
+    let fixture = bundle_fixture();
+    let path = fixture
         .folder
         .path()
         .join("bundle/000009-0000000000000000.seg");
     std::fs::write(&path, b"{\"v\":8,\"versions\":[]}").unwrap();
-    std::fs::write(files.folder.path().join("bundle/notes.txt"), b"no segment").unwrap();
-    let (_, note) = files.explain(&[&files.bundle()]).await.unwrap();
-    assert!(note.unwrap().starts_with("skipped 1 segment:"));
-    let error = files.explain(&[path.to_str().unwrap()]).await.unwrap_err();
+    std::fs::write(
+        fixture.folder.path().join("bundle/notes.txt"),
+        b"no segment",
+    )
+    .unwrap();
+    let (_, warning) = fixture.explain(&[&fixture.bundle()]).await.unwrap();
+    assert!(warning.unwrap().starts_with("skipped 1 segment:"));
+    let error = fixture
+        .explain(&[path.to_str().unwrap()])
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("not a valid segment"), "{error}");
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_an_error_that_says_what_was_expected() {
-    let files = files();
-    let bundle = files.bundle();
+async fn missing_input_gives_a_specific_error() {
+    let fixture = bundle_fixture();
+    let bundle = fixture.bundle();
     let unknown = ContentId::of(b"unknown").to_string();
     for (arguments, expected) in [
         (&[&*bundle, "--id", &unknown][..], "no version with this id"),
@@ -146,10 +159,10 @@ async fn what_is_not_there_is_an_error_that_says_what_was_expected() {
         (&[], "needs segment files"),
         (&["/nowhere/000001-10773071eecc244b.seg"], "/nowhere"),
     ] {
-        let error = files.explain(arguments).await.unwrap_err();
+        let error = fixture.explain(arguments).await.unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");
     }
-    let nowhere = files
+    let missing_path = fixture
         .folder
         .path()
         .join("nowhere")
@@ -159,14 +172,20 @@ async fn what_is_not_there_is_an_error_that_says_what_was_expected() {
     for (arguments, expected) in [
         (&[][..], "--space"),
         (&["--space", "x"], "--space"),
-        (&["--space", &unknown, "--data", &nowhere], "data folder"),
         (
-            &["--constitution", &nowhere, &bundle],
+            &["--space", &unknown, "--data", &missing_path],
+            "data folder",
+        ),
+        (
+            &["--constitution", &missing_path, &bundle],
             "cannot read the space file",
         ),
     ] {
         let error = explain(arguments).await.unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");
     }
-    assert!(!Path::new(&nowhere).exists(), "who only asks makes nothing");
+    assert!(
+        !Path::new(&missing_path).exists(),
+        "explain must not create files"
+    );
 }

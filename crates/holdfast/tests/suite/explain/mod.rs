@@ -1,6 +1,6 @@
-//! What `holdfast explain` tells, on small histories.
+//! Tests of `holdfast explain` on small histories.
 
 mod bundles;
 mod changes;
 mod records;
-mod story;
+mod scenario;

@@ -1,6 +1,6 @@
-//! Every verdict on an ordinary version, by the step that gives it.
+//! Explanations of every verdict on a version outside the access collections, by protocol step.
 
-use holdfast::explain::{BodyFacts, DefinitionFacts, RecordFacts, Told};
+use holdfast::explain::{BodyFacts, DefinitionFacts, Explanation, RecordFacts};
 use member::access;
 use member::replica::Write;
 use minca_record::content_id::ContentId;
@@ -11,167 +11,181 @@ use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::record_key::owned_key;
 use minca_record::topics::{TagKey, Topic, tags};
 
-use super::story::{ALICE, AMY, BOB, CAROL, DAN, Story, assert_ruled, note, record, value};
+use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, Scenario, assert_ruling, note, record, value};
 
-fn facts(told: &Told) -> &RecordFacts {
-    told.record.as_ref().unwrap()
+fn facts(explanation: &Explanation) -> &RecordFacts {
+    explanation.record.as_ref().unwrap()
 }
 
-fn withdrawn_by(told: &Told) -> ContentId {
-    facts(told).withdrawn_by.as_ref().unwrap().id
+fn withdrawn_by(explanation: &Explanation) -> ContentId {
+    facts(explanation).withdrawn_by.as_ref().unwrap().id
 }
 
 #[test]
-fn one_that_stands_is_told_with_its_author_s_roles() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "editor");
-    let id = story.write(BOB, &[bob], note());
-    let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    let facts = facts(&told);
+fn a_standing_version_reports_its_authors_roles() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "editor");
+    let id = scenario.write(BOB, &[bob], note());
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    let facts = facts(&explanation);
     assert_eq!(facts.command, Some("/record/write"));
     assert_eq!(facts.by_creator, Some(true));
-    assert_eq!(facts.body, BodyFacts::Read);
-    assert_eq!(facts.author_as_seen.as_ref().unwrap().roles[0].by, bob);
+    assert_eq!(facts.body, BodyFacts::Readable);
+    assert_eq!(
+        facts.author_as_seen.as_ref().unwrap().roles[0].assigned_by,
+        bob
+    );
     assert_eq!(facts.definition, Some(DefinitionFacts::None));
-    let version = told.version.as_ref().unwrap();
+    let version = explanation.version.as_ref().unwrap();
     assert_eq!(version.seen[0].id, bob);
     assert_eq!(version.seen[0].status, "applied");
-    assert_eq!(version.account, Some(story.account(BOB)));
+    assert_eq!(version.account, Some(scenario.account(BOB)));
 }
 
 #[test]
-fn one_whose_seen_is_not_held_is_not_judged_yet() {
-    let mut story = Story::public();
+fn a_version_with_a_missing_dependency_is_not_judged_yet() {
+    let mut scenario = Scenario::public();
     let missing = ContentId::of(b"missing");
-    let id = story.write(ALICE, &[missing], note());
-    let told = story.tell(id);
-    assert_ruled(&told, "not-yet", "03 §5.2.5", Some("seen-missing"));
-    assert_eq!(facts(&told).missing[0].id, missing);
-    assert_eq!(facts(&told).author_as_seen, None);
-    assert_eq!(facts(&told).definition, None);
+    let id = scenario.write(ALICE, &[missing], note());
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "not-yet", "03 §5.2.5", Some("seen-missing"));
+    assert_eq!(facts(&explanation).missing[0].id, missing);
+    assert_eq!(facts(&explanation).author_as_seen, None);
+    assert_eq!(facts(&explanation).definition, None);
 }
 
 #[test]
-fn one_its_author_might_not_write_is_refused() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "noter");
-    let stranger = story.write(DAN, &[bob], note());
-    assert_ruled(
-        &story.tell(stranger),
+fn a_version_without_permission_is_refused() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "noter");
+    let stranger = scenario.write(DAN, &[bob], note());
+    assert_ruling(
+        &scenario.explain(stranger),
         "refused",
         "03 §5.2.7",
         Some("not-allowed"),
     );
-    let other = story.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
-    assert_ruled(
-        &story.tell(other),
+    let other = scenario.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
+    assert_ruling(
+        &scenario.explain(other),
         "refused",
         "03 §5.2.7",
         Some("not-allowed"),
     );
-    let good = story.write(BOB, &[bob], note());
-    assert_ruled(&story.tell(good), "stands", "03 §5.1.6", None);
+    let good = scenario.write(BOB, &[bob], note());
+    assert_ruling(&scenario.explain(good), "stands", "03 §5.1.6", None);
 }
 
 #[test]
-fn a_stub_that_a_policy_reads_the_body_of_is_not_judged_yet() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "noter");
-    let id = story.write(BOB, &[bob], note());
-    story.strip(id);
-    let told = story.tell(id);
-    assert_ruled(&told, "not-yet", "03 §5.2.8", Some("stub"));
-    assert_eq!(facts(&told).body, BodyFacts::Missing);
+fn a_stub_is_not_judged_yet_if_a_policy_reads_the_body() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "noter");
+    let id = scenario.write(BOB, &[bob], note());
+    scenario.replace_with_stub(id);
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "not-yet", "03 §5.2.8", Some("stub"));
+    assert_eq!(facts(&explanation).body, BodyFacts::Missing);
 }
 
 #[test]
-fn a_sealed_body_is_taken_on_trust() {
-    let mut story = Story::private();
-    let bob = story.assign(ALICE, &[], BOB, "noter");
-    let id = story.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
-    let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    assert_eq!(facts(&told).body, BodyFacts::Sealed);
-    story.strip(id);
-    assert_ruled(&story.tell(id), "stands", "03 §5.1.6", None);
+fn policies_on_a_sealed_body_are_assumed_to_hold() {
+    let mut scenario = Scenario::private();
+    let bob = scenario.assign(ALICE, &[], BOB, "noter");
+    let id = scenario.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_eq!(facts(&explanation).body, BodyFacts::Sealed);
+    scenario.replace_with_stub(id);
+    assert_ruling(&scenario.explain(id), "stands", "03 §5.1.6", None);
 }
 
 #[test]
-fn one_signed_with_a_revoked_key_is_withdrawn_by_the_revoke() {
-    let mut story = Story::public();
-    let id = story.write_by_device(ALICE, &[], note());
-    let device = story.device(ALICE);
+fn a_version_signed_with_a_revoked_key_is_withdrawn_by_the_revoke() {
+    let mut scenario = Scenario::public();
+    let id = scenario.write_by_device(ALICE, &[], note());
+    let device = scenario.device(ALICE);
     let write = access::revoke(&device.did(), &device.account().did(), Object::new());
-    let revoke = story.write(ALICE, &[], write);
-    let told = story.tell(id);
-    assert_ruled(&told, "withdrawn", "03 §5.1.2", Some("key-revoked"));
-    assert_eq!(withdrawn_by(&told), revoke);
+    let revoke = scenario.write(ALICE, &[], write);
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "withdrawn", "03 §5.1.2", Some("key-revoked"));
+    assert_eq!(withdrawn_by(&explanation), revoke);
     assert_eq!(
-        facts(&told).withdrawn_by.as_ref().unwrap().kind,
+        facts(&explanation).withdrawn_by.as_ref().unwrap().kind,
         Some("revoke")
     );
 }
 
 #[test]
-fn one_on_a_forked_line_is_withdrawn_by_the_proof() {
-    let mut story = Story::public();
-    let first = story.write(BOB, &[], note());
-    let again = story.draft((BOB, 0), &[], note());
+fn a_version_on_a_forked_line_is_withdrawn_by_the_proof() {
+    let mut scenario = Scenario::public();
+    let first = scenario.write(BOB, &[], note());
+    let again = scenario.draft((BOB, 0), &[], note());
     let again = again.set("log", Object::from([("n", Value::from(0u32))]));
-    let second = story.keep((BOB, 0), again);
+    let second = scenario.sign_and_store((BOB, 0), again);
     let mut ids = [first, second];
     ids.sort();
-    let [a, b] = ids.map(|id| story.without_body(id));
-    let bob = story.assign(ALICE, &[], BOB, "editor");
-    let after = story.write(BOB, &[bob], note());
-    let write = access::fork(&story.device(BOB).account().did(), a, b);
-    let proof = story.write(ALICE, &[], write);
-    let told = story.tell(after);
-    assert_ruled(&told, "withdrawn", "03 §5.1.2", Some("line-forked"));
-    assert_eq!(withdrawn_by(&told), proof);
+    let [a, b] = ids.map(|id| scenario.without_body(id));
+    let bob = scenario.assign(ALICE, &[], BOB, "editor");
+    let after = scenario.write(BOB, &[bob], note());
+    let write = access::fork(&scenario.device(BOB).account().did(), a, b);
+    let proof = scenario.write(ALICE, &[], write);
+    let explanation = scenario.explain(after);
+    assert_ruling(&explanation, "withdrawn", "03 §5.1.2", Some("line-forked"));
+    assert_eq!(withdrawn_by(&explanation), proof);
 }
 
 #[test]
-fn one_of_an_account_removed_unseen_is_withdrawn_by_the_removal() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "editor");
-    let id = story.write(BOB, &[bob], note());
-    let removal = story.remove(ALICE, &[bob], BOB);
-    let told = story.tell(id);
-    assert_ruled(&told, "withdrawn", "03 §5.1.4", Some("access-removed"));
-    assert_eq!(withdrawn_by(&told), removal);
+fn a_version_is_withdrawn_by_a_concurrent_removal_of_its_author() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "editor");
+    let id = scenario.write(BOB, &[bob], note());
+    let removal = scenario.remove(ALICE, &[bob], BOB);
+    let explanation = scenario.explain(id);
+    assert_ruling(
+        &explanation,
+        "withdrawn",
+        "03 §5.1.4",
+        Some("access-removed"),
+    );
+    assert_eq!(withdrawn_by(&explanation), removal);
     assert!(
-        told.as_text()
-            .contains(&format!("{removal}  remove by {}", story.account(ALICE)))
+        explanation
+            .to_text()
+            .contains(&format!("{removal}  remove by {}", scenario.account(ALICE)))
     );
 }
 
 #[test]
-fn one_that_rests_on_a_struck_change_is_withdrawn_and_told_with_it() {
-    let mut story = Story::public();
-    let carol = story.assign(ALICE, &[], CAROL, "mod");
-    let bob = story.assign(CAROL, &[carol], BOB, "editor");
-    story.remove(ALICE, &[carol], CAROL);
-    let id = story.write(BOB, &[bob], note());
-    let told = story.tell(id);
-    assert_ruled(&told, "withdrawn", "03 §5.1.5", Some("rests-on-struck"));
-    let facts = facts(&told);
-    assert_eq!(facts.struck_of_seen[0].id, bob);
+fn a_version_that_depends_on_a_struck_change_is_withdrawn_and_reports_it() {
+    let mut scenario = Scenario::public();
+    let carol = scenario.assign(ALICE, &[], CAROL, "mod");
+    let bob = scenario.assign(CAROL, &[carol], BOB, "editor");
+    scenario.remove(ALICE, &[carol], CAROL);
+    let id = scenario.write(BOB, &[bob], note());
+    let explanation = scenario.explain(id);
+    assert_ruling(
+        &explanation,
+        "withdrawn",
+        "03 §5.1.5",
+        Some("rests-on-struck"),
+    );
+    let facts = facts(&explanation);
+    assert_eq!(facts.seen_but_struck[0].id, bob);
     assert_eq!(facts.withdrawn_by, None);
     assert!(!facts.author_as_seen.as_ref().unwrap().roles.is_empty());
-    assert!(facts.author_at.as_ref().unwrap().roles.is_empty());
+    assert!(facts.author_among_valid.as_ref().unwrap().roles.is_empty());
 }
 
 #[test]
-fn a_later_version_in_a_final_collection_is_refused_withdrawn_or_not() {
-    let mut story = Story::public();
-    let defined = story.define(ALICE, &[], r#","rules":{"final":true}"#);
-    let bob = story.assign(ALICE, &[defined], BOB, "editor");
-    let first = story.draft((BOB, 0), &[bob], note());
-    let first = story.keep((BOB, 0), first);
-    assert_ruled(&story.tell(first), "stands", "03 §5.1.6", None);
-    let key = story
+fn an_update_in_a_final_collection_is_refused_even_if_withdrawn() {
+    let mut scenario = Scenario::public();
+    let defined = scenario.define(ALICE, &[], r#","rules":{"final":true}"#);
+    let bob = scenario.assign(ALICE, &[defined], BOB, "editor");
+    let first = scenario.draft((BOB, 0), &[bob], note());
+    let first = scenario.sign_and_store((BOB, 0), first);
+    assert_ruling(&scenario.explain(first), "stands", "03 §5.1.6", None);
+    let key = scenario
         .versions
         .last()
         .unwrap()
@@ -179,7 +193,7 @@ fn a_later_version_in_a_final_collection_is_refused_withdrawn_or_not() {
         .unwrap()
         .get("key");
     let key = key.unwrap().as_str().unwrap().to_owned();
-    let second = story.write(
+    let second = scenario.write(
         BOB,
         &[bob],
         Write {
@@ -187,17 +201,22 @@ fn a_later_version_in_a_final_collection_is_refused_withdrawn_or_not() {
             ..note()
         },
     );
-    let told = story.tell(second);
-    assert_ruled(&told, "refused", "03 §5.2.9", Some("final"));
-    let Some(DefinitionFacts::InForce { event, rules }) = &facts(&told).definition else {
+    let explanation = scenario.explain(second);
+    assert_ruling(&explanation, "refused", "03 §5.2.9", Some("final"));
+    let Some(DefinitionFacts::InForce { event, rules }) = &facts(&explanation).definition else {
         panic!("a definition is in force");
     };
     assert_eq!(event.id, defined);
     assert_eq!(rules.as_deref(), Some(&["final"][..]));
-    story.remove(ALICE, &[bob], BOB);
-    assert_ruled(&story.tell(second), "refused", "03 §5.2.9", Some("final"));
-    assert_ruled(
-        &story.tell(first),
+    scenario.remove(ALICE, &[bob], BOB);
+    assert_ruling(
+        &scenario.explain(second),
+        "refused",
+        "03 §5.2.9",
+        Some("final"),
+    );
+    assert_ruling(
+        &scenario.explain(first),
         "withdrawn",
         "03 §5.1.4",
         Some("access-removed"),
@@ -205,113 +224,126 @@ fn a_later_version_in_a_final_collection_is_refused_withdrawn_or_not() {
 }
 
 #[test]
-fn tags_other_than_the_topics_give_are_refused() {
-    let mut story = Story::public();
-    let defined = story.define(ALICE, &[], r#","topics":["kind"]"#);
-    let without = story.write(ALICE, &[defined], note());
-    assert_ruled(&story.tell(without), "refused", "03 §5.2.11", Some("tags"));
+fn tags_that_do_not_match_the_topics_are_refused() {
+    let mut scenario = Scenario::public();
+    let defined = scenario.define(ALICE, &[], r#","topics":["kind"]"#);
+    let without = scenario.write(ALICE, &[defined], note());
+    assert_ruling(
+        &scenario.explain(without),
+        "refused",
+        "03 §5.2.11",
+        Some("tags"),
+    );
     let body = note().body.unwrap();
     let topics = [Topic::parse("kind").unwrap()];
-    let key = TagKey::of_public_space(story.id());
-    let due = tags(&key, "app.note", &topics, &body, &[]);
-    let due: Vec<Value> = due.into_iter().map(Value::from).collect();
-    let draft = story.draft((ALICE, 0), &[defined], note()).set("tags", due);
-    let with = story.keep((ALICE, 0), draft);
-    assert_ruled(&story.tell(with), "stands", "03 §5.1.6", None);
-    story.strip(with);
-    let told = story.tell(with);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    assert_eq!(facts(&told).unchecked, ["tags"]);
+    let key = TagKey::for_public_space(scenario.id());
+    let expected_tags = tags(&key, "app.note", &topics, &body, &[]);
+    let expected_tags: Vec<Value> = expected_tags.into_iter().map(Value::from).collect();
+    let draft = scenario
+        .draft((ALICE, 0), &[defined], note())
+        .set("tags", expected_tags);
+    let with = scenario.sign_and_store((ALICE, 0), draft);
+    assert_ruling(&scenario.explain(with), "stands", "03 §5.1.6", None);
+    scenario.replace_with_stub(with);
+    let explanation = scenario.explain(with);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_eq!(facts(&explanation).unchecked, ["tags"]);
 }
 
 #[test]
-fn first_versions_under_one_per_are_retained_and_at_the_derived_key() {
-    let mut story = Story::public();
-    let defined = story.define(ALICE, &[], r#","rules":{"onePer":["@author","kind"]}"#);
-    let loose = story.write(ALICE, &[defined], note());
-    assert_ruled(
-        &story.tell(loose),
+fn one_per_requires_a_retained_first_version_at_the_derived_key() {
+    let mut scenario = Scenario::public();
+    let defined = scenario.define(ALICE, &[], r#","rules":{"onePer":["@author","kind"]}"#);
+    let unretained = scenario.write(ALICE, &[defined], note());
+    assert_ruling(
+        &scenario.explain(unretained),
         "refused",
         "03 §5.2.11",
         Some("not-retained"),
     );
-    let kept = Write {
+    let retained = Write {
         retain: true,
         ..note()
     };
-    let elsewhere = story.write(ALICE, &[defined], kept.clone());
-    assert_ruled(
-        &story.tell(elsewhere),
+    let wrong_key = scenario.write(ALICE, &[defined], retained.clone());
+    assert_ruling(
+        &scenario.explain(wrong_key),
         "refused",
         "03 §5.2.11",
         Some("one-per"),
     );
     let parts = [KeyPart::Author, KeyPart::Field("kind".into())];
     let body = note().body.unwrap();
-    let root = story.account(ALICE);
+    let root = scenario.account(ALICE);
     let key = derived_key(
-        &OnePerKey::of_public_space(story.space.id()),
+        &OnePerKey::for_public_space(scenario.space.id()),
         "app.note",
         &parts,
         &root,
         &body,
         &[],
     );
-    let mut undefined = Story::public();
-    let write = Write { key, ..kept };
+    let mut undefined = Scenario::public();
+    let write = Write { key, ..retained };
     let id = undefined.write(ALICE, &[], write.clone());
-    assert_ruled(
-        &undefined.tell(id),
+    assert_ruling(
+        &undefined.explain(id),
         "refused",
         "02 §4.1",
         Some("one-per-key"),
     );
-    let there = story.write(ALICE, &[defined], write);
-    assert_ruled(&story.tell(there), "stands", "03 §5.1.6", None);
+    let derived = scenario.write(ALICE, &[defined], write);
+    assert_ruling(&scenario.explain(derived), "stands", "03 §5.1.6", None);
 }
 
 #[test]
-fn a_field_that_is_fixed_keeps_its_value() {
-    let mut story = Story::public();
-    let defined = story.define(ALICE, &[], r#","rules":{"fixed":["kind"]}"#);
-    let key = owned_key(&story.account(ALICE), "fixed");
-    let at = |write: Write| Write {
+fn changing_a_fixed_field_is_refused() {
+    let mut scenario = Scenario::public();
+    let defined = scenario.define(ALICE, &[], r#","rules":{"fixed":["kind"]}"#);
+    let key = owned_key(&scenario.account(ALICE), "fixed");
+    let with_key = |write: Write| Write {
         key: Some(key.clone()),
         retain: true,
         ..write
     };
-    let first = story.write(ALICE, &[defined], at(note()));
-    let changed = story.write(ALICE, &[defined], at(record(r#"{"kind":"essay"}"#)));
-    assert_ruled(&story.tell(first), "stands", "03 §5.1.6", None);
-    let told = story.tell(changed);
-    assert_ruled(&told, "refused", "03 §5.2.11", Some("fixed"));
-    assert_eq!(facts(&told).unchecked, Vec::<&str>::new());
-    story.forget(first);
-    let told = story.tell(changed);
-    assert_ruled(&told, "not-yet", "02 §9 step 7", Some("prev-missing"));
-    assert_eq!(facts(&told).missing[0].id, first);
-    assert_eq!(facts(&told).by_creator, None);
+    let first = scenario.write(ALICE, &[defined], with_key(note()));
+    let changed = scenario.write(ALICE, &[defined], with_key(record(r#"{"kind":"essay"}"#)));
+    assert_ruling(&scenario.explain(first), "stands", "03 §5.1.6", None);
+    let explanation = scenario.explain(changed);
+    assert_ruling(&explanation, "refused", "03 §5.2.11", Some("fixed"));
+    assert_eq!(facts(&explanation).unchecked, Vec::<&str>::new());
+    scenario.drop_version(first);
+    let explanation = scenario.explain(changed);
+    assert_ruling(
+        &explanation,
+        "not-yet",
+        "02 §9 step 7",
+        Some("prev-missing"),
+    );
+    assert_eq!(facts(&explanation).missing[0].id, first);
+    assert_eq!(facts(&explanation).by_creator, None);
 }
 
 #[test]
-fn a_definition_nobody_here_can_read_gives_no_rules_and_says_so() {
-    let mut story = Story::private();
-    let defined = story.define(ALICE, &[], r#","rules":{"final":true}"#);
-    let id = story.write(ALICE, &[defined], note());
-    let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    let Some(DefinitionFacts::InForce { event, rules: None }) = &facts(&told).definition else {
-        panic!("a sealed definition is in force and unread");
+fn a_sealed_definition_is_reported_without_rules() {
+    let mut scenario = Scenario::private();
+    let defined = scenario.define(ALICE, &[], r#","rules":{"final":true}"#);
+    let id = scenario.write(ALICE, &[defined], note());
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    let Some(DefinitionFacts::InForce { event, rules: None }) = &facts(&explanation).definition
+    else {
+        panic!("expected a sealed definition in force");
     };
     assert_eq!(event.id, defined);
-    assert!(told.as_text().contains("the body is encrypted"));
+    assert!(explanation.to_text().contains("the body is encrypted"));
 }
 
 #[test]
 fn a_contested_definition_refuses_writes_and_names_its_rivals() {
-    let mut story = Story::public();
-    let one = story.define(ALICE, &[], r#","rules":{"final":true}"#);
-    let other = story.draft(
+    let mut scenario = Scenario::public();
+    let one = scenario.define(ALICE, &[], r#","rules":{"final":true}"#);
+    let other = scenario.draft(
         (AMY, 0),
         &[],
         access::define_collection(
@@ -321,14 +353,14 @@ fn a_contested_definition_refuses_writes_and_names_its_rivals() {
         ),
     );
     let other = other.set("seq", 0u32).without("prev").without("genesis");
-    let other = story.keep((AMY, 0), other);
-    let id = story.write(ALICE, &[one, other], note());
-    let told = story.tell(id);
-    assert_ruled(&told, "refused", "02 §6.3", Some("contested"));
-    let Some(DefinitionFacts::Contested(rivals)) = &facts(&told).definition else {
+    let other = scenario.sign_and_store((AMY, 0), other);
+    let id = scenario.write(ALICE, &[one, other], note());
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "refused", "02 §6.3", Some("contested"));
+    let Some(DefinitionFacts::Contested(rivals)) = &facts(&explanation).definition else {
         panic!("the definition is contested");
     };
-    let mut rivals: Vec<ContentId> = rivals.iter().map(|it| it.id).collect();
+    let mut rivals: Vec<ContentId> = rivals.iter().map(|rival| rival.id).collect();
     rivals.sort();
     let mut expected = [one, other];
     expected.sort();
@@ -336,23 +368,26 @@ fn a_contested_definition_refuses_writes_and_names_its_rivals() {
 }
 
 #[test]
-fn records_of_the_protocol_ask_for_membership_alone() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "mod");
-    let profile = |story: &Story| Write {
+fn system_records_require_only_membership() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "mod");
+    let profile = |scenario: &Scenario| Write {
         collection: "sys.profile".to_owned(),
-        key: Some(format!("profile:{}", hex40(&story.account(BOB)))),
+        key: Some(format!("profile:{}", hex40(&scenario.account(BOB)))),
         ..note()
     };
-    let write = profile(&story);
-    let id = story.write(BOB, &[bob], write.clone());
-    let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    assert_eq!(facts(&told).command, None);
-    assert_eq!(facts(&told).definition, Some(DefinitionFacts::NotAsked));
-    let early = story.write(BOB, &[], write);
-    assert_ruled(
-        &story.tell(early),
+    let write = profile(&scenario);
+    let id = scenario.write(BOB, &[bob], write.clone());
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_eq!(facts(&explanation).command, None);
+    assert_eq!(
+        facts(&explanation).definition,
+        Some(DefinitionFacts::NotApplicable)
+    );
+    let early = scenario.write(BOB, &[], write);
+    assert_ruling(
+        &scenario.explain(early),
         "refused",
         "03 §5.2.7",
         Some("not-allowed"),
@@ -360,33 +395,33 @@ fn records_of_the_protocol_ask_for_membership_alone() {
 }
 
 #[test]
-fn a_delete_asks_for_deleting_and_by_creator_says_whose_record_it_is() {
-    let mut story = Story::public();
-    let bob = story.assign(ALICE, &[], BOB, "editor");
-    let key = owned_key(&story.account(ALICE), "shared");
-    let at = |body: Option<Value>| Write {
+fn a_delete_reports_its_command_and_whether_the_author_created_the_record() {
+    let mut scenario = Scenario::public();
+    let bob = scenario.assign(ALICE, &[], BOB, "editor");
+    let key = owned_key(&scenario.account(ALICE), "shared");
+    let with_key = |body: Option<Value>| Write {
         key: Some(key.clone()),
         body,
         ..note()
     };
-    story.write(ALICE, &[bob], at(note().body));
-    let id = story.write(BOB, &[bob], at(None));
-    let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
-    assert_eq!(facts(&told).command, Some("/record/delete"));
-    assert_eq!(facts(&told).by_creator, Some(false));
-    assert_eq!(facts(&told).body, BodyFacts::None);
-    assert!(told.version.as_ref().unwrap().deletes);
+    scenario.write(ALICE, &[bob], with_key(note().body));
+    let id = scenario.write(BOB, &[bob], with_key(None));
+    let explanation = scenario.explain(id);
+    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_eq!(facts(&explanation).command, Some("/record/delete"));
+    assert_eq!(facts(&explanation).by_creator, Some(false));
+    assert_eq!(facts(&explanation).body, BodyFacts::None);
+    assert!(explanation.version.as_ref().unwrap().is_delete);
 }
 
 #[test]
-fn what_fails_the_first_six_steps_is_told_by_their_numbers() {
-    let mut story = Story::public();
-    let id = story.write_by_device(ALICE, &[], note());
-    let good = story.versions[0].clone();
-    let changed = |name: &str, to: Value| {
+fn failures_in_steps_one_to_six_report_the_step_number() {
+    let mut scenario = Scenario::public();
+    let id = scenario.write_by_device(ALICE, &[], note());
+    let good = scenario.versions[0].clone();
+    let changed = |name: &str, value: Value| {
         let mut object = good.as_object().unwrap().clone();
-        object.insert(name, to);
+        object.insert(name, value);
         Value::from(object)
     };
     for (copy, step, reason) in [
@@ -403,19 +438,19 @@ fn what_fails_the_first_six_steps_is_told_by_their_numbers() {
             "body-mismatch",
         ),
     ] {
-        story.versions = vec![copy];
-        assert_ruled(&story.tell(id), "refused", step, Some(reason));
+        scenario.versions = vec![copy];
+        assert_ruling(&scenario.explain(id), "refused", step, Some(reason));
     }
-    let draft = story.draft((ALICE, 1), &[], note());
-    let id = story.keep((ALICE, 1), draft.set("proof", Object::new()));
-    assert_ruled(
-        &story.tell(id),
+    let draft = scenario.draft((ALICE, 1), &[], note());
+    let id = scenario.sign_and_store((ALICE, 1), draft.set("proof", Object::new()));
+    assert_ruling(
+        &scenario.explain(id),
         "refused",
         "02 §9 step 5",
         Some("note-shape"),
     );
-    let key = owned_key(&story.account(BOB), "theirs");
-    let id = story.write(
+    let key = owned_key(&scenario.account(BOB), "theirs");
+    let id = scenario.write(
         ALICE,
         &[],
         Write {
@@ -423,8 +458,8 @@ fn what_fails_the_first_six_steps_is_told_by_their_numbers() {
             ..note()
         },
     );
-    assert_ruled(
-        &story.tell(id),
+    assert_ruling(
+        &scenario.explain(id),
         "refused",
         "02 §9 step 6",
         Some("key-owner"),

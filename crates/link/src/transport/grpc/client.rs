@@ -28,8 +28,8 @@ use crate::{
 const BUFFERED_FRAMES: usize = 32;
 /// Senders wait while this many messages are queued. The front-end's budget bounds their bytes.
 const MAX_QUEUED_MESSAGES: usize = 1 << 16;
-/// That budget stops covering a connection when it closes. If the queue is longer than this, the
-/// connection's unsent, and therefore unacknowledged, messages are dropped.
+/// The front-end's budget stops covering a connection once it closes. If the queue then exceeds
+/// this many bytes, the connection's unsent (and therefore unacknowledged) messages are dropped.
 const MAX_BYTES_AFTER_CLOSE: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// A session could not be opened.
@@ -39,7 +39,7 @@ const MAX_BYTES_AFTER_CLOSE: usize = 2 * MAX_MESSAGE_BYTES;
 )]
 pub struct ConnectError(String);
 
-fn failed(error: impl Error) -> ConnectError {
+fn connect_error(error: impl Error) -> ConnectError {
     ConnectError(root_cause(&error))
 }
 
@@ -60,13 +60,13 @@ pub async fn connect(
     set_worker(worker_id, request.metadata_mut());
     let open = Box::pin(async {
         let mut client = dial(address, credentials).await?;
-        let response = client.session(request).await.map_err(failed)?;
-        negotiate(response.metadata()).map_err(failed)?;
+        let response = client.session(request).await.map_err(connect_error)?;
+        negotiate(response.metadata()).map_err(connect_error)?;
         Ok((client, response.into_inner()))
     });
     let (client, responses) = tokio::time::timeout(CONNECT_TIMEOUT, open)
         .await
-        .map_err(failed)??;
+        .map_err(connect_error)??;
 
     let (sender, messages) = mpsc::channel(LINK_QUEUE);
     let (to_front, frames) = stream_channel(BUFFERED_FRAMES);
@@ -114,7 +114,7 @@ pub(super) async fn dial(
         .connect_with_connector(connector)
         .await
         .map(LinkClient::new)
-        .map_err(failed)
+        .map_err(connect_error)
 }
 
 async fn read(

@@ -28,7 +28,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Long enough to outlast CPU throttling and several TCP retransmissions.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Bytes in flight, which an urgent message can no longer overtake.
+/// HTTP/2 stream window in bytes. An urgent message cannot overtake data that is already in flight.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// `h2` treats many unread small frames as an attack, with a threshold proportional to this
 /// window. This size allows for a stream window full of the smallest messages.

@@ -25,7 +25,8 @@ use crate::proto::pb;
 use crate::proto::pb::link_server::{Link, LinkServer};
 use crate::{Credentials, Multiplexer};
 
-/// Beyond this, the oldest handshake is dropped, so idle callers cannot lock out a front-end.
+/// Maximum concurrent TLS handshakes. Beyond it the oldest is dropped, so that idle callers cannot
+/// lock out a front-end.
 pub(super) const MAX_HANDSHAKES: usize = 64;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

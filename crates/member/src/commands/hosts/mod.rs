@@ -1,24 +1,24 @@
-//! Having hosts carry the account's spaces (08 §4).
+//! `holdfast member host`: manages the account's subscriptions to hosts (08 §4).
 
-mod carrying;
-mod keeping;
-mod leaving;
-mod standing;
-mod using;
+mod carry;
+mod keep_space;
+mod leave;
+mod status;
+mod subscribe;
 
 use std::io::Write;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
-use hosting::device::{DescribedHost, origin, peer_address};
+use hosting::device::{ParsedDescription, origin, peer_address};
 use minca_record::url::NodeUrl;
 
-use super::{WhichSpace, plain, told};
+use super::{SpaceSelector, escape_control, format_error};
 use crate::folder::MemberFolder;
-use crate::hosts::call::{CallError, HostClient};
-use crate::hosts::registry::UsedHost;
+use crate::hosts::api::{CallError, HostClient};
+use crate::hosts::registry::RegisteredHost;
 
-pub(super) use carrying::{keep_carried, uses_hosts};
+pub(super) use carry::{update_hosts, uses_hosts};
 
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]
@@ -76,7 +76,7 @@ pub struct KeepSpaceArgs {
     pub url: String,
     /// The space to use.
     #[command(flatten)]
-    pub which: WhichSpace,
+    pub selector: SpaceSelector,
 }
 
 pub(super) async fn run(
@@ -85,58 +85,66 @@ pub(super) async fn run(
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     match command {
-        HostCommand::Use(args) => using::use_host(folder, args, out).await,
-        HostCommand::Status(args) => standing::status(folder, args, out).await,
-        HostCommand::Leave(args) => leaving::leave(folder, args, out).await,
-        HostCommand::KeepSpace(args) => keeping::keep_space(folder, args, out).await,
+        HostCommand::Use(args) => subscribe::use_host(folder, args, out).await,
+        HostCommand::Status(args) => status::status(folder, args, out).await,
+        HostCommand::Leave(args) => leave::leave(folder, args, out).await,
+        HostCommand::KeepSpace(args) => keep_space::keep_space(folder, args, out).await,
     }
 }
 
-/// A host's address as a person gives it.
-fn typed_origin(url: &str) -> anyhow::Result<String> {
-    let form = "https://host.example, or http:// for localhost";
-    origin(url).with_context(|| format!("invalid host URL {url:?} (use {form})"))
+/// Parses a host URL argument into its origin.
+fn parse_origin(url: &str) -> anyhow::Result<String> {
+    let expected = "https://host.example, or http:// for localhost";
+    origin(url).with_context(|| format!("invalid host URL {url:?} (use {expected})"))
 }
 
-/// What a host says of itself, and where it takes devices.
+/// Fetches the host's description and resolves its sync endpoint.
 async fn describe(
     client: &HostClient,
     origin: &str,
     folder: &MemberFolder,
-) -> anyhow::Result<(DescribedHost, NodeUrl)> {
-    let described = client.describe().await;
-    let described = described.map_err(|error| with_advice(error, folder, None))?;
-    let peer = described.peer.as_deref();
+) -> anyhow::Result<(ParsedDescription, NodeUrl)> {
+    let description = client.describe().await;
+    let description = description.map_err(|error| with_advice(error, folder, None))?;
+    let peer = description.peer.as_deref();
     let peer = peer.and_then(|peer| peer_address(origin, peer));
     let peer = peer.context("the host does not advertise a sync endpoint")?;
-    Ok((described, peer))
+    Ok((description, peer))
 }
 
-/// An error of a host with what helps. `host` is what is kept of it, once something is.
-fn with_advice(error: CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> anyhow::Error {
+/// Adds a hint to a host API error. `host` is the registry entry, if one exists yet.
+fn with_advice(
+    error: CallError,
+    folder: &MemberFolder,
+    host: Option<&RegisteredHost>,
+) -> anyhow::Error {
     let advice = advice(&error, folder, host);
-    let words = plain(&told(&error.into()));
+    let message = escape_control(&format_error(&error.into()));
     match advice {
-        Some(advice) => anyhow!("{words}. {advice}"),
-        None => anyhow!(words),
+        Some(advice) => anyhow!("{message}. {advice}"),
+        None => anyhow!(message),
     }
 }
 
-fn advice(error: &CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> Option<String> {
+fn advice(
+    error: &CallError,
+    folder: &MemberFolder,
+    host: Option<&RegisteredHost>,
+) -> Option<String> {
     let (status, retry_after) = match error {
-        CallError::Refused {
+        CallError::Rejected {
             status,
             retry_after,
             ..
         } => (*status, *retry_after),
-        CallError::NoHost(_) => {
+        CallError::InvalidDescription(_) => {
             return Some(
                 "Check that the URL is that of a host that accepts subscriptions".to_owned(),
             );
         }
         _ => return None,
     };
-    let later = match retry_after {
+    let when = match retry_after {
         Some(seconds) => format!("in {seconds} s"),
         None => "later".to_owned(),
     };
@@ -144,7 +152,7 @@ fn advice(error: &CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> 
         300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
         401 => "Check this device's clock: it must be within 5 minutes of the host's".to_owned(),
         402 => {
-            let subscription = host.map(|host| host.key().did().to_string());
+            let subscription = host.map(|host| host.subscription_key().did().to_string());
             format!(
                 "Pay for the subscription {} and run this command again",
                 subscription.unwrap_or_default()
@@ -155,8 +163,8 @@ fn advice(error: &CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> 
             folder.account().did()
         ),
         404 => "Check that the URL is that of a host that accepts subscriptions".to_owned(),
-        429 => format!("Rate limited: try again {later}"),
-        500.. => format!("The host has a server error: try again {later}"),
+        429 => format!("Rate limited: try again {when}"),
+        500.. => format!("The host has a server error: try again {when}"),
         _ => return None,
     };
     Some(advice)

@@ -1,70 +1,70 @@
-//! Files between devices (05 §16.6): serving them, and fetching them.
+//! File transfer in the sync state machine (05 §16.6): downloads, uploads and probes.
 
-mod fetching;
-mod looking;
-mod serving;
+mod download;
+mod probe;
+mod upload;
 
 use std::io;
 
 use minca_record::did::Did;
 use minca_record::files::FileId;
 
-pub(super) use fetching::Fetches;
-pub use fetching::NotFetched;
-pub(super) use looking::Looking;
-pub use serving::ServesFiles;
-pub(super) use serving::Serving;
+pub(super) use download::Downloads;
+pub use download::TransferError;
+pub(super) use probe::Probes;
+pub use upload::ServeMode;
+pub(super) use upload::Uploads;
 
-use super::Sync;
+use super::SyncMachine;
 use crate::files::FileStore;
-use crate::holdings::Holdings;
+use crate::local_store::LocalStore;
 
-impl Sync {
-    /// The files of the space this device has.
+impl SyncMachine {
+    /// Returns the file store.
     pub fn files(&self) -> &dyn FileStore {
         &*self.files
     }
 
-    /// The files of the space this device has, to add to or read from.
+    /// Returns the file store mutably.
     pub fn files_mut(&mut self) -> &mut dyn FileStore {
         &mut *self.files
     }
 
-    /// Has files there from now on.
-    pub fn keep_files_in(&mut self, files: Box<dyn FileStore>) {
+    /// Replaces the file store.
+    pub fn set_file_store(&mut self, files: Box<dyn FileStore>) {
         self.files = files;
     }
 
-    /// Removes the files that no version kept whole names: what one that died left.
+    /// Removes the files that no whole version references, such as those left by a crash.
     ///
     /// # Errors
-    /// A file couldn't be removed.
-    pub fn drop_unnamed_files(&mut self, holdings: &Holdings) -> io::Result<()> {
-        for file in self.files.files()? {
-            if !holdings.names_file(&file) {
+    /// Fails if a file cannot be removed.
+    pub fn remove_unreferenced_files(&mut self, store: &LocalStore) -> io::Result<()> {
+        for file in self.files.file_ids()? {
+            if !store.references_file(&file) {
                 self.files.remove(&file)?;
             }
         }
         Ok(())
     }
 
-    /// Drops the files that went with the bodies that named them.
-    pub(crate) fn drop_freed_files(&mut self, holdings: &mut Holdings) {
-        for file in holdings.take_freed_files() {
-            if holdings.names_file(&file) {
+    /// Removes the files whose last referencing body was dropped, and cancels their downloads.
+    pub(crate) fn remove_freed_files(&mut self, store: &mut LocalStore) {
+        for file in store.take_freed_files() {
+            if store.references_file(&file) {
                 continue;
             }
-            // What can't be removed now is when the device starts again.
+            // If this fails, the file is removed at the next start.
             let _ = self.files.remove(&file);
             for peer in self.peers.keys().copied().collect::<Vec<Did>>() {
-                self.end_fetch(peer, &file, Err(NotFetched::Unnamed));
+                self.finish_download(peer, &file, Err(TransferError::Unreferenced));
             }
         }
     }
 
-    /// Whether a file is being fetched from a peer.
+    /// Returns whether a file is being fetched from a peer.
     pub fn is_fetching(&self, from: &Did, file: &FileId) -> bool {
         let peer = self.peers.get(from);
-        peer.is_some_and(|peer| peer.fetches.is_fetching(file))
+        peer.is_some_and(|peer| peer.downloads.is_fetching(file))
     }
 }

@@ -1,4 +1,4 @@
-//! Two machines, or more, back to back in memory.
+//! Tests of two sync state machines connected in memory.
 
 mod collections;
 mod files;
@@ -6,12 +6,12 @@ mod files;
 use std::collections::VecDeque;
 
 use super::*;
-use crate::clock::UnixTime;
 use crate::identity::{Account, Device};
-use crate::randomness::FixedRandomness;
+use crate::randomness::SeededRandomness;
 use crate::replica::{Replica, Write};
-use crate::space::{Opened, Space, Visibility};
-use minca_record::json::{MESSAGE_DEPTH, Object, read};
+use crate::space::{OpenedBody, Space, Visibility};
+use clock::UnixTime;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
 use proptest::prelude::*;
 
 const NOTES: &str = "app.note";
@@ -31,7 +31,7 @@ fn space(visibility: Visibility) -> Space {
         visibility,
         &founder,
         at(0),
-        &mut FixedRandomness::new(1),
+        &mut SeededRandomness::new(1),
     )
     .unwrap()
 }
@@ -39,7 +39,7 @@ fn space(visibility: Visibility) -> Space {
 /// Two devices of one account in one space; the first's DID sorts first.
 fn two_devices(visibility: Visibility) -> [Replica; 2] {
     let space = space(visibility);
-    let mut randomness = FixedRandomness::new(2);
+    let mut randomness = SeededRandomness::new(2);
     let mut devices: Vec<Device> = (0..2)
         .map(|_| account().new_device(&mut randomness).unwrap())
         .collect();
@@ -47,8 +47,8 @@ fn two_devices(visibility: Visibility) -> [Replica; 2] {
     let mut number = 10;
     let mut replica = |device: Device| {
         number += 1;
-        let randomness = Box::new(FixedRandomness::new(number));
-        Replica::new(space.clone(), device, Holdings::in_memory(), randomness)
+        let randomness = Box::new(SeededRandomness::new(number));
+        Replica::new(space.clone(), device, LocalStore::in_memory(), randomness)
     };
     let second = devices.pop().unwrap();
     [replica(devices.pop().unwrap()), replica(second)]
@@ -58,48 +58,49 @@ fn text(text: impl Into<String>) -> Value {
     Object::from([("text", Value::from(text.into()))]).into()
 }
 
-/// The wires between two replicas, each way in order.
-struct Wires {
-    to: [VecDeque<Vec<u8>>; 2],
+/// An ordered, bidirectional in-memory link between two replicas.
+struct TestLink {
+    inbox: [VecDeque<Vec<u8>>; 2],
     events: Vec<Event>,
-    carried: Vec<(usize, String)>,
+    delivered: Vec<(usize, String)>,
 }
 
-impl Wires {
-    fn connect(pair: &mut [Replica; 2]) -> Wires {
-        let mut wires = Wires {
-            to: Default::default(),
+impl TestLink {
+    fn connect(pair: &mut [Replica; 2]) -> TestLink {
+        let mut link = TestLink {
+            inbox: Default::default(),
             events: Vec::new(),
-            carried: Vec::new(),
+            delivered: Vec::new(),
         };
         let dids = [pair[0].device().did(), pair[1].device().did()];
         for side in 0..2 {
-            let effects = pair[side].connected(dids[1 - side]);
-            wires.carry_out(side, effects);
+            let effects = pair[side].on_connected(dids[1 - side]);
+            link.apply_effects(side, effects);
         }
-        wires
+        link
     }
 
-    fn carry_out(&mut self, from: usize, effects: Vec<Effect>) {
+    fn apply_effects(&mut self, from: usize, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                Effect::Send { payload, .. } => self.to[1 - from].push_back(payload),
+                Effect::Send { payload, .. } => self.inbox[1 - from].push_back(payload),
                 Effect::Event(event) => self.events.push(event),
             }
         }
     }
 
-    /// Delivers the next message to `side`, if there is one; of files where there is no other.
+    /// Delivers the next message to `side`, falling back to file data. Returns whether there was
+    /// one.
     fn deliver(&mut self, pair: &mut [Replica; 2], side: usize) -> bool {
-        if self.to[side].is_empty() {
+        if self.inbox[side].is_empty() {
             let to = pair[side].device().did();
-            self.to[side].extend(pair[1 - side].next_file_message(to));
+            self.inbox[side].extend(pair[1 - side].next_file_message(to));
         }
-        let Some(payload) = self.to[side].pop_front() else {
+        let Some(payload) = self.inbox[side].pop_front() else {
             return false;
         };
         let from = pair[1 - side].device().did();
-        let payload = read(&payload, MESSAGE_DEPTH).unwrap();
+        let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
         let kind = payload
             .as_object()
             .unwrap()
@@ -108,9 +109,9 @@ impl Wires {
             .as_str()
             .unwrap()
             .to_owned();
-        self.carried.push((side, kind));
-        let effects = pair[side].received(from, payload).unwrap();
-        self.carry_out(side, effects);
+        self.delivered.push((side, kind));
+        let effects = pair[side].on_message(from, payload).unwrap();
+        self.apply_effects(side, effects);
         true
     }
 
@@ -124,42 +125,40 @@ impl Wires {
     }
 
     fn count(&self, kind: &str) -> usize {
-        self.carried
+        self.delivered
             .iter()
-            .filter(|(_, carried)| carried == kind)
+            .filter(|(_, delivered)| delivered == kind)
             .count()
     }
 }
 
 fn sums(replica: &Replica) -> Vec<(String, [u8; 16])> {
     replica
-        .holdings()
+        .store()
         .sums()
         .map(|(name, sum)| (name.to_owned(), sum.fingerprint()))
         .collect()
 }
 
-fn standing(pair: &[Replica; 2], side: usize) -> Standing {
-    pair[side].sync().standing(&pair[1 - side].device().did())
+fn sync_status(pair: &[Replica; 2], side: usize) -> SyncStatus {
+    pair[side].sync().status(&pair[1 - side].device().did())
 }
 
-/// Everything is the same on both sides, and both know it.
+/// Asserts that both replicas have the same data and know it.
 fn assert_level(pair: &[Replica; 2]) {
     assert_eq!(sums(&pair[0]), sums(&pair[1]));
     assert_eq!(pair[0].records(None), pair[1].records(None));
     for side in 0..2 {
-        assert_eq!(standing(pair, side), Standing::Level);
+        assert_eq!(sync_status(pair, side), SyncStatus::Level);
         assert_eq!(
-            pair[side]
-                .holdings()
-                .unconfirmed(&pair[side].device().did()),
+            pair[side].store().unconfirmed(&pair[side].device().did()),
             []
         );
     }
 }
 
-/// 500 records, a third of them edited, a tenth deleted.
-fn write_much(writer: &mut Replica) {
+/// Writes 500 records, then edits a third and deletes a tenth of them.
+fn populate(writer: &mut Replica) {
     let keys: Vec<String> = (0..500)
         .map(|number| {
             let version = writer.create(NOTES, text(format!("note {number}")), at(number / 7));
@@ -175,21 +174,21 @@ fn write_much(writer: &mut Replica) {
 }
 
 #[test]
-fn a_late_joiner_gets_everything_whichever_did_sorts_first() {
+fn late_joiner_receives_everything_in_either_did_order() {
     for visibility in [Visibility::Public, Visibility::Private] {
         for writer in 0..2 {
             let mut pair = two_devices(visibility);
-            write_much(&mut pair[writer]);
-            let mut wires = Wires::connect(&mut pair);
-            wires.run(&mut pair);
+            populate(&mut pair[writer]);
+            let mut link = TestLink::connect(&mut pair);
+            link.run(&mut pair);
             assert_level(&pair);
             let joiner = &pair[1 - writer];
             assert_eq!(joiner.records(Some(NOTES)).len(), 450);
-            assert_eq!(joiner.holdings().len(), 500 + 167 + 50);
-            let unread = |record: &crate::replica::Record| !matches!(&record.body, Opened::Body(body) if body.as_object().is_some());
-            assert!(!joiner.records(None).iter().any(unread));
+            assert_eq!(joiner.store().len(), 500 + 167 + 50);
+            let is_unreadable = |record: &crate::replica::Record| !matches!(&record.body, OpenedBody::Body(body) if body.as_object().is_some());
+            assert!(!joiner.records(None).iter().any(is_unreadable));
             assert!(
-                !wires
+                !link
                     .events
                     .iter()
                     .any(|event| matches!(event, Event::Refused { .. }))
@@ -199,63 +198,62 @@ fn a_late_joiner_gets_everything_whichever_did_sorts_first() {
 }
 
 #[test]
-fn the_side_whose_did_sorts_first_initiates_and_the_other_never() {
+fn only_the_lower_did_initiates() {
     for writer in 0..2 {
         let mut pair = two_devices(Visibility::Public);
-        write_much(&mut pair[writer]);
-        let mut wires = Wires::connect(&mut pair);
-        wires.run(&mut pair);
-        let to = |side, kind: &str| {
-            wires
-                .carried
+        populate(&mut pair[writer]);
+        let mut link = TestLink::connect(&mut pair);
+        link.run(&mut pair);
+        let delivered_to = |side, kind: &str| {
+            link.delivered
                 .iter()
                 .filter(|(s, k)| *s == side && k == kind)
                 .count()
         };
-        assert!(to(1, "reconcile") > 0);
-        assert_eq!(to(0, "reconcile"), 0);
-        assert_eq!(to(0, "reconciled"), to(1, "reconcile"));
+        assert!(delivered_to(1, "reconcile") > 0);
+        assert_eq!(delivered_to(0, "reconcile"), 0);
+        assert_eq!(delivered_to(0, "reconciled"), delivered_to(1, "reconcile"));
     }
 }
 
 #[test]
-fn changes_made_apart_come_together() {
+fn concurrent_changes_converge() {
     let mut pair = two_devices(Visibility::Public);
-    write_much(&mut pair[0]);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    populate(&mut pair[0]);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     let keys: Vec<String> = pair[0]
         .records(None)
         .into_iter()
         .map(|record| record.key)
         .collect();
-    for (place, key) in keys.iter().enumerate().take(60) {
-        let side = place % 2;
+    for (index, key) in keys.iter().enumerate().take(60) {
+        let side = index % 2;
         pair[side]
             .edit(key, text("from one side"), at(200))
             .unwrap();
-        if place % 5 == 0 {
+        if index % 5 == 0 {
             pair[1 - side].delete(key, at(201)).unwrap();
         }
     }
     pair[1]
         .create("app.other", text("a new collection"), at(202))
         .unwrap();
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     assert_level(&pair);
     assert_eq!(pair[0].records(Some("app.other")).len(), 1);
 }
 
 #[test]
-fn level_peers_say_hello_and_nothing_more() {
+fn level_peers_exchange_only_hellos() {
     let mut pair = two_devices(Visibility::Public);
-    write_much(&mut pair[0]);
-    Wires::connect(&mut pair).run(&mut pair);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
-    let kinds: Vec<&str> = wires
-        .carried
+    populate(&mut pair[0]);
+    TestLink::connect(&mut pair).run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
+    let kinds: Vec<&str> = link
+        .delivered
         .iter()
         .map(|(_, kind)| kind.as_str())
         .collect();
@@ -264,162 +262,164 @@ fn level_peers_say_hello_and_nothing_more() {
 }
 
 #[test]
-fn a_write_is_pushed_and_acknowledged_at_once() {
+fn write_is_pushed_and_acknowledged_immediately() {
     let mut pair = two_devices(Visibility::Private);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     let version = pair[0].create(NOTES, text("hello"), at(1)).unwrap();
     let effects = pair[0].push(&version);
-    wires.carry_out(0, effects);
-    assert_eq!(standing(&pair, 0), Standing::Unacknowledged(1));
-    wires.run(&mut pair);
-    assert_eq!((wires.count("push-update"), wires.count("stored")), (1, 1));
+    link.apply_effects(0, effects);
+    assert_eq!(sync_status(&pair, 0), SyncStatus::Unacknowledged(1));
+    link.run(&mut pair);
+    assert_eq!((link.count("push-update"), link.count("stored")), (1, 1));
     assert!(
         pair[0]
-            .holdings()
+            .store()
             .is_stored_by(&version.id(), &pair[1].device().did())
     );
     assert_level(&pair);
 }
 
 #[test]
-fn an_edit_that_overtakes_its_first_version_waits_and_is_acknowledged_once_it_goes_in() {
+fn out_of_order_edit_is_pending_until_its_first_version_arrives() {
     let mut pair = two_devices(Visibility::Public);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     let first = pair[0].create(NOTES, text("one"), at(1)).unwrap();
     let second = pair[0].edit(first.key(), text("two"), at(2)).unwrap();
     let effects = pair[0].push(&second);
-    wires.carry_out(0, effects);
-    assert!(wires.deliver(&mut pair, 1));
-    assert_eq!(pair[1].sync().waiting(), 1);
-    assert!(!pair[1].holdings().holds(&second.id()));
-    // The first version is asked for at once, and the second goes in with it.
-    wires.run(&mut pair);
-    assert_eq!((wires.count("want"), pair[1].sync().waiting()), (1, 0));
+    link.apply_effects(0, effects);
+    assert!(link.deliver(&mut pair, 1));
+    assert_eq!(pair[1].sync().pending_count(), 1);
+    assert!(!pair[1].store().contains(&second.id()));
+    // The first version is requested immediately, and unblocks the second.
+    link.run(&mut pair);
+    assert_eq!((link.count("want"), pair[1].sync().pending_count()), (1, 0));
     assert_level(&pair);
 }
 
 #[test]
-fn a_mangled_copy_is_refused_and_the_good_one_is_still_taken() {
+fn tampered_copy_is_refused_and_the_original_is_still_accepted() {
     let mut pair = two_devices(Visibility::Public);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     let version = pair[0].create(NOTES, text("true"), at(1)).unwrap();
-    let mut mangled = version.object().clone();
-    mangled.insert("body", text("false"));
+    let mut tampered = version.object().clone();
+    tampered.insert("body", text("false"));
     let mut payload = Vec::new();
-    write_push_update(&mut payload, &mangled.canonical());
-    wires.to[1].push_back(payload);
-    wires.deliver(&mut pair, 1);
+    write_push_update(&mut payload, &tampered.canonical());
+    link.inbox[1].push_back(payload);
+    link.deliver(&mut pair, 1);
     assert!(
-        matches!(wires.events.last(), Some(Event::Refused { id: Some(id), .. }) if *id == version.id())
+        matches!(link.events.last(), Some(Event::Refused { id: Some(id), .. }) if *id == version.id())
     );
-    assert!(!pair[1].holdings().holds(&version.id()));
+    assert!(!pair[1].store().contains(&version.id()));
 
     let effects = pair[0].push(&version);
-    wires.carry_out(0, effects);
-    wires.run(&mut pair);
+    link.apply_effects(0, effects);
+    link.run(&mut pair);
     assert_level(&pair);
 }
 
 #[test]
 fn a_version_of_another_space_is_refused() {
     let mut pair = two_devices(Visibility::Public);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
-    let mut elsewhere = two_devices(Visibility::Private);
-    let version = elsewhere[0]
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
+    let mut other_space = two_devices(Visibility::Private);
+    let version = other_space[0]
         .create(NOTES, text("elsewhere"), at(1))
         .unwrap();
     let mut payload = Vec::new();
     write_push_update(&mut payload, &version.canonical());
-    wires.to[1].push_back(payload);
-    wires.run(&mut pair);
-    assert_eq!(wires.count("stored"), 0);
-    assert!(pair[1].holdings().is_empty());
+    link.inbox[1].push_back(payload);
+    link.run(&mut pair);
+    assert_eq!(link.count("stored"), 0);
+    assert!(pair[1].store().is_empty());
 }
 
 #[test]
-fn an_unanswered_session_and_an_unanswered_want_are_given_up() {
+fn unanswered_session_times_out() {
     let mut pair = two_devices(Visibility::Public);
-    write_much(&mut pair[1]);
-    let mut wires = Wires::connect(&mut pair);
+    populate(&mut pair[1]);
+    let mut link = TestLink::connect(&mut pair);
     // The initiator's first round is lost.
-    while !wires.to[1]
+    while !link.inbox[1]
         .iter()
         .any(|payload| payload.windows(11).any(|w| w == b"\"reconcile\""))
     {
-        assert!(wires.deliver(&mut pair, 0));
+        assert!(link.deliver(&mut pair, 0));
     }
-    wires.to[1].clear();
+    link.inbox[1].clear();
     pair[0].tick(29_999);
-    assert_eq!(standing(&pair, 0), Standing::Working);
+    assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
     let effects = pair[0].tick(30_000);
     assert!(
         effects
             .iter()
-            .any(|e| matches!(e, Effect::Event(Event::GaveUp { .. })))
+            .any(|e| matches!(e, Effect::Event(Event::Aborted { .. })))
     );
-    // The next hello begins anew.
+    // The next hello restarts the session.
     let from = pair[0].device().did();
-    let effects = pair[1].say_hello(from);
-    wires.carry_out(1, effects);
-    wires.run(&mut pair);
+    let effects = pair[1].send_hello(from);
+    link.apply_effects(1, effects);
+    link.run(&mut pair);
     assert_level(&pair);
 }
 
 #[test]
-fn a_device_that_holds_some_collections_gets_those_and_the_spaces_own() {
-    let [whole, _] = two_devices(Visibility::Public);
-    let device = account().new_device(&mut FixedRandomness::new(77)).unwrap();
+fn partial_replica_syncs_its_collections_and_system_collections() {
+    let [full, _] = two_devices(Visibility::Public);
+    let device = account()
+        .new_device(&mut SeededRandomness::new(77))
+        .unwrap();
     let holds = Holds::Only([Box::from("app.held")].into());
-    let randomness = Box::new(FixedRandomness::new(78));
-    let space = whole.space().clone();
-    let part = Replica::holding(space, device, Holdings::in_memory(), randomness, holds);
-    let mut pair = [whole, part];
+    let randomness = Box::new(SeededRandomness::new(78));
+    let space = full.space().clone();
+    let partial = Replica::with_holds(space, device, LocalStore::in_memory(), randomness, holds);
+    let mut pair = [full, partial];
     for collection in ["app.held", "app.other", "sys.profile"] {
         pair[0].create(collection, text(collection), at(1)).unwrap();
     }
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
-    let held: Vec<String> = sums(&pair[1]).into_iter().map(|(name, _)| name).collect();
-    assert_eq!(held, ["app.held", "sys.profile"]);
-    // A write elsewhere isn't pushed to it.
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
+    let synced: Vec<String> = sums(&pair[1]).into_iter().map(|(name, _)| name).collect();
+    assert_eq!(synced, ["app.held", "sys.profile"]);
+    // Writes to other collections are not pushed to it.
     let version = pair[0].create("app.other", text("more"), at(2)).unwrap();
     assert_eq!(pair[0].push(&version), []);
 }
 
 #[test]
-fn a_device_restored_from_a_copy_must_take_a_fresh_key() {
+fn device_restored_from_a_backup_must_rotate_its_key() {
     let mut pair = two_devices(Visibility::Public);
-    let mut wires = Wires::connect(&mut pair);
-    wires.run(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
     let version = pair[0]
         .create(NOTES, text("before the copy was put back"), at(1))
         .unwrap();
     let effects = pair[0].push(&version);
-    wires.carry_out(0, effects);
-    wires.run(&mut pair);
+    link.apply_effects(0, effects);
+    link.run(&mut pair);
 
-    // The same key, with what it held before.
+    // Restore the device with the same key and its earlier, empty store.
     let (space, device) = (pair[0].space().clone(), pair[0].device().clone());
-    let randomness = Box::new(FixedRandomness::new(90));
-    pair[0] = Replica::new(space, device, Holdings::in_memory(), randomness);
-    Wires::connect(&mut pair).run(&mut pair);
-    assert!(pair[0].needs_fresh_key());
-    // Started again, it still knows.
+    let randomness = Box::new(SeededRandomness::new(90));
+    pair[0] = Replica::new(space, device, LocalStore::in_memory(), randomness);
+    TestLink::connect(&mut pair).run(&mut pair);
+    assert!(pair[0].needs_key_rotation());
+    // The condition is still detected after a restart.
     let (space, device) = (pair[0].space().clone(), pair[0].device().clone());
-    let mut holdings = Holdings::in_memory();
-    for version in pair[0].holdings().current_versions() {
-        holdings.stage((**version).clone());
+    let mut store = LocalStore::in_memory();
+    for version in pair[0].store().current_versions() {
+        store.stage((**version).clone());
     }
-    let randomness = Box::new(FixedRandomness::new(91));
-    pair[0] = Replica::new(space, device, holdings, randomness);
-    assert!(pair[0].needs_fresh_key());
+    let randomness = Box::new(SeededRandomness::new(91));
+    pair[0] = Replica::new(space, device, store, randomness);
+    assert!(pair[0].needs_key_rotation());
     assert!(pair[0].create(NOTES, text("would fork"), at(2)).is_err());
     let old = pair[0].device().did();
-    pair[0].use_fresh_key().unwrap();
+    pair[0].rotate_device_key().unwrap();
     let version = pair[0]
         .create(NOTES, text("under a fresh key"), at(2))
         .unwrap();
@@ -459,25 +459,27 @@ fn definitions_access_records_and_history_are_written_with_retain() {
 }
 
 #[test]
-fn after_a_failed_write_nothing_is_written_taken_in_or_served() {
-    let [whole, _] = two_devices(Visibility::Public);
+fn failed_disk_write_stops_writing_ingesting_and_serving() {
+    let [full, _] = two_devices(Visibility::Public);
     let folder = tempfile::tempdir().unwrap();
-    let mut holdings = Holdings::open(&folder.path().join("versions.jsonl")).unwrap();
-    holdings.fail();
-    let device = account().new_device(&mut FixedRandomness::new(77)).unwrap();
-    let (space, peer) = (whole.space().clone(), whole.device().did());
-    let randomness = Box::new(FixedRandomness::new(78));
-    let mut broken = Replica::new(space, device, holdings, randomness);
-    broken.connected(peer);
+    let mut store = LocalStore::open(&folder.path().join("versions.jsonl")).unwrap();
+    store.poison();
+    let device = account()
+        .new_device(&mut SeededRandomness::new(77))
+        .unwrap();
+    let (space, peer) = (full.space().clone(), full.device().did());
+    let randomness = Box::new(SeededRandomness::new(78));
+    let mut broken = Replica::new(space, device, store, randomness);
+    broken.on_connected(peer);
     assert!(broken.create(NOTES, text("lost"), at(1)).is_err());
     let id = broken.records(None)[0].id;
     let want = format!(r#"{{"v":8,"type":"want","id":1,"ids":["{id}"]}}"#);
-    let want = read(want.as_bytes(), MESSAGE_DEPTH).unwrap();
-    assert!(broken.received(peer, want).is_err());
+    let want = from_slice(want.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+    assert!(broken.on_message(peer, want).is_err());
 }
 
 #[test]
-fn what_a_writer_saw_is_named_and_an_empty_list_left_out() {
+fn seen_lists_the_heads_and_is_omitted_when_empty() {
     let [mut writer, _] = two_devices(Visibility::Public);
     let head = ContentId::of(b"head");
     let mut seen = |seen| {
@@ -489,7 +491,7 @@ fn what_a_writer_saw_is_named_and_an_empty_list_left_out() {
         };
         let seen = writer.draft(write, at(1)).unwrap();
         let version = seen.sign(account().root_key());
-        let version = Version::shape(version.into()).unwrap();
+        let version = Version::from_json(version.into()).unwrap();
         (version.seen().to_vec(), version.member("seen").is_some())
     };
     assert_eq!(seen(Some(vec![head])), (vec![head], true));
@@ -498,7 +500,7 @@ fn what_a_writer_saw_is_named_and_an_empty_list_left_out() {
     assert_eq!(seen(None), (vec![space], true));
 }
 
-/// One step of a run of two devices.
+/// One step of a randomized two-device scenario.
 #[derive(Clone, Debug)]
 enum Step {
     Create(usize),
@@ -526,9 +528,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn whatever_is_written_delivered_and_lost_in_the_end_both_hold_the_same(steps in steps()) {
+    fn replicas_converge_after_any_writes_and_message_loss(steps in steps()) {
         let mut pair = two_devices(Visibility::Private);
-        let mut wires = Wires::connect(&mut pair);
+        let mut link = TestLink::connect(&mut pair);
         let mut second = 0;
         for step in steps {
             second += 1;
@@ -551,33 +553,33 @@ proptest! {
                 }
                 Step::Deliver(side, count) => {
                     for _ in 0..count {
-                        wires.deliver(&mut pair, side);
+                        link.deliver(&mut pair, side);
                     }
                 }
-                Step::Reconnect => wires = Wires::connect(&mut pair),
+                Step::Reconnect => link = TestLink::connect(&mut pair),
                 Step::Hello(side) => {
                     let peer = pair[1 - side].device().did();
-                    let effects = pair[side].say_hello(peer);
-                    wires.carry_out(side, effects);
+                    let effects = pair[side].send_hello(peer);
+                    link.apply_effects(side, effects);
                 }
             }
             if let Some((side, version)) = written {
                 let effects = pair[side].push(&version);
-                wires.carry_out(side, effects);
+                link.apply_effects(side, effects);
             }
         }
-        wires.run(&mut pair);
-        let mut wires = Wires::connect(&mut pair);
-        wires.run(&mut pair);
+        link.run(&mut pair);
+        let mut link = TestLink::connect(&mut pair);
+        link.run(&mut pair);
         assert_level(&pair);
         let was_refused = |event: &Event| matches!(event, Event::Refused { .. });
-        prop_assert!(!wires.events.iter().any(was_refused));
+        prop_assert!(!link.events.iter().any(was_refused));
     }
 }
 
 #[test]
-fn a_device_does_not_start_a_record_at_a_key_it_does_not_own() {
+fn device_cannot_create_a_record_at_an_unowned_key() {
     let [mut writer, _] = two_devices(Visibility::Public);
-    let written = writer.settle("app.note", "unowned", Some(text("a")), at(1));
+    let written = writer.write_if_changed("app.note", "unowned", Some(text("a")), at(1));
     assert!(matches!(written, Err(crate::replica::WriteError::Key(_))));
 }

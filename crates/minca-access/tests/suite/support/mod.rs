@@ -1,17 +1,17 @@
-//! What the tests share: the vectors, and versions made without a signature.
+//! Shared test helpers: the test vectors and unsigned versions.
 
 pub mod cases;
 pub mod histories;
 pub mod model;
-pub mod tale;
+pub mod scenario;
 
-use minca_access::{Event, Kind, NoEvent, event_of};
+use minca_access::{Event, EventError, Kind, parse_event};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value};
-use minca_record::version::{Checked, Version};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value};
+use minca_record::version::{VerifiedVersion, Version};
 
-/// The whole vector file of part 03.
+/// Loads the test vectors of part 03.
 pub(crate) fn vectors() -> serde_json::Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -21,38 +21,38 @@ pub(crate) fn vectors() -> serde_json::Value {
     serde_json::from_slice(&text).expect("a JSON file")
 }
 
-/// A vector's JSON value as the crate reads it.
-pub(crate) fn read(value: &serde_json::Value) -> Value {
+/// Converts a vector's value to the protocol's JSON type.
+pub(crate) fn to_value(value: &serde_json::Value) -> Value {
     let text = serde_json::to_vec(value).expect("a JSON text");
-    minca_record::json::read(&text, MESSAGE_DEPTH).expect("a JSON value")
+    minca_record::json::from_slice(&text, MAX_MESSAGE_DEPTH).expect("a JSON value")
 }
 
-/// One of the vectors' spaces.
+/// The id of a space in the vectors.
 pub(crate) fn space(vectors: &serde_json::Value, name: &str) -> ContentId {
     let space = &vectors["spaces"][name];
     let id = space["id"].as_str().expect("an id");
     ContentId::parse(id).expect("a space id")
 }
 
-/// An account for versions nobody signed.
+/// The author of unsigned test versions.
 pub(crate) fn account() -> Did {
     Did::parse("did:key:zDnaepvP6YSjYyaBgu3v9VSziUgdmpk4t5a4Xw9VVA1e1BEd9").expect("a key")
 }
 
-/// A space for versions nobody signed.
-pub(crate) fn some_space() -> ContentId {
+/// The space of unsigned test versions.
+pub(crate) fn test_space() -> ContentId {
     ContentId::of(b"some space")
 }
 
-/// A retained version as if it had passed 02 §9, steps 1 to 6, in
-/// [`some_space`], by [`account`] itself.
-pub(crate) fn checked(collection: &str, key: &str, body: Value) -> Checked {
+/// An unsigned, retained version by [`account`] in [`test_space`], treated as having passed 02 §9
+/// steps 1 to 6.
+pub(crate) fn checked(collection: &str, key: &str, body: Value) -> VerifiedVersion {
     let id = ContentId::of(b"some version").to_string();
     let author = account();
     let version = Object::from([
         ("author", Value::from(&*author.to_string())),
         ("collection", collection.into()),
-        ("space", (&*some_space().to_string()).into()),
+        ("space", (&*test_space().to_string()).into()),
         ("createdAt", "2026-01-02T03:04:05.000Z".into()),
         ("key", key.into()),
         ("seq", 0u32.into()),
@@ -66,23 +66,27 @@ pub(crate) fn checked(collection: &str, key: &str, body: Value) -> Checked {
         ("id", (&*id).into()),
         ("signature", (&*"A".repeat(86)).into()),
     ]);
-    Checked {
-        version: Version::shape(version.into()).expect("a well-formed version"),
+    VerifiedVersion {
+        version: Version::from_json(version.into()).expect("a well-formed version"),
         author,
         root: author,
     }
 }
 
-/// What a body says in a collection, at a key.
-pub(crate) fn says(collection: &str, key: &str, body: impl Into<Value>) -> Result<Kind, NoEvent> {
-    let event = event_of(&checked(collection, key, body.into()), some_space())?;
+/// Parses `body` as a change in `collection` at record key `key`.
+pub(crate) fn parse_kind(
+    collection: &str,
+    key: &str,
+    body: impl Into<Value>,
+) -> Result<Kind, EventError> {
+    let event = parse_event(&checked(collection, key, body.into()), test_space())?;
     Ok(event.kind)
 }
 
-/// The event as the vectors write it.
-pub(crate) fn as_written(event: &Event) -> Value {
+/// Serializes an event in the format of the vectors.
+pub(crate) fn event_to_json(event: &Event) -> Value {
     let strings = |list: Vec<String>| -> Value {
-        let list: Vec<Value> = list.iter().map(|it| Value::from(&**it)).collect();
+        let list: Vec<Value> = list.iter().map(|text| Value::from(&**text)).collect();
         list.into()
     };
     let mut cutoff = Object::new();
@@ -109,7 +113,10 @@ pub(crate) fn as_written(event: &Event) -> Value {
             let grants: Vec<Value> = role
                 .grants
                 .iter()
-                .map(|it| minca_record::json::read(&it.canonical, MESSAGE_DEPTH).expect("JSON"))
+                .map(|grant| {
+                    minca_record::json::from_slice(&grant.canonical, MAX_MESSAGE_DEPTH)
+                        .expect("JSON")
+                })
                 .collect();
             out.insert("grants", grants);
             let nests = role.nests.iter().map(ToString::to_string).collect();
@@ -158,15 +165,16 @@ pub(crate) fn as_written(event: &Event) -> Value {
         Kind::Keepers { keepers, copies } => {
             let keepers: Vec<Value> = keepers
                 .iter()
-                .map(|it| {
-                    let did = Value::String(it.did.clone());
-                    Object::from([("did", did), ("name", Value::String(it.name.clone()))]).into()
+                .map(|keeper| {
+                    let did = Value::String(keeper.did.clone());
+                    Object::from([("did", did), ("name", Value::String(keeper.name.clone()))])
+                        .into()
                 })
                 .collect();
             out.insert("keepers", keepers);
             out.insert(
                 "copies",
-                copies.map_or(Value::Null, |it| u32::from(it).into()),
+                copies.map_or(Value::Null, |copies| u32::from(copies).into()),
             );
         }
         Kind::Fork {

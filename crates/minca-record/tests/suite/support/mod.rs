@@ -1,4 +1,4 @@
-//! What the vector tests share.
+//! Helpers for loading test vectors.
 
 use serde_json::Value;
 
@@ -21,37 +21,38 @@ pub(crate) fn vectors(file: &str) -> Value {
 
 /// A member that is a list.
 #[allow(dead_code, reason = "not every test binary uses it")]
-pub(crate) fn list<'a>(of: &'a Value, name: &str) -> &'a [Value] {
-    of[name]
+pub(crate) fn list<'a>(case: &'a Value, name: &str) -> &'a [Value] {
+    case[name]
         .as_array()
-        .unwrap_or_else(|| panic!("{name} is no list in {of}"))
+        .unwrap_or_else(|| panic!("{name} is not a list in {case}"))
 }
 
 /// A member that is a string.
 #[allow(dead_code, reason = "not every test binary uses it")]
-pub(crate) fn string<'a>(of: &'a Value, name: &str) -> &'a str {
-    of[name]
+pub(crate) fn string<'a>(case: &'a Value, name: &str) -> &'a str {
+    case[name]
         .as_str()
-        .unwrap_or_else(|| panic!("{name} is no string in {of}"))
+        .unwrap_or_else(|| panic!("{name} is not a string in {case}"))
 }
 
-/// A vector's JSON value as this crate reads it.
+/// Converts a vector's JSON value to this crate's value type.
 #[allow(dead_code, reason = "not every test binary uses it")]
-pub(crate) fn read(value: &Value) -> minca_record::json::Value {
+pub(crate) fn to_value(value: &Value) -> minca_record::json::Value {
     let text = serde_json::to_vec(value).expect("a JSON text");
-    minca_record::json::read(&text, minca_record::json::MESSAGE_DEPTH).expect("a JSON value")
+    minca_record::json::from_slice(&text, minca_record::json::MAX_MESSAGE_DEPTH)
+        .expect("a JSON value")
 }
 
 /// A member that is a content id.
 #[allow(dead_code, reason = "not every test binary uses it")]
-pub(crate) fn id(of: &Value, name: &str) -> minca_record::content_id::ContentId {
-    string(of, name).parse().expect("a content id")
+pub(crate) fn id(case: &Value, name: &str) -> minca_record::content_id::ContentId {
+    string(case, name).parse().expect("a content id")
 }
 
-/// A vector's JSON object as this crate reads it.
+/// Converts a vector's JSON object to this crate's object type.
 #[allow(dead_code, reason = "not every test binary uses it")]
-pub(crate) fn our_object(value: &Value) -> minca_record::json::Object {
-    read(value)
+pub(crate) fn to_object(value: &Value) -> minca_record::json::Object {
+    to_value(value)
         .into_object()
-        .unwrap_or_else(|| panic!("no object: {value}"))
+        .unwrap_or_else(|| panic!("not an object: {value}"))
 }

@@ -1,11 +1,11 @@
-//! A set of items in runs, of which only what somebody needs is loaded.
+//! [`ItemRuns`], an item set that is divided into runs and loads their items lazily.
 //!
-//! Every run's count and sum are in memory, so that a range's sum is whole runs and two
-//! edges. The items of a run are [asked for](ItemRuns::ask) when somebody comes to them,
-//! [loaded](ItemRuns::load), and [given back](ItemRuns::give_back). The runs needn't be
-//! the store's: from when they are read on, they gain items and are cut on their own.
+//! Every run's count and sum stay in memory, so the sum of a range needs the items of at most two
+//! partial runs. A run's items are [requested](ItemRuns::request) on demand, then
+//! [loaded](ItemRuns::load), and later [evicted](ItemRuns::evict). The runs are initialized from
+//! the store's, but then grow and split independently of them.
 
-mod held;
+mod cached_run;
 mod set;
 mod sums;
 
@@ -13,50 +13,50 @@ use std::{cell::Cell, ops::Range};
 
 use crate::{
     item::Item,
-    run::{RUN_ITEMS, Run, Span, cut},
+    run::{MAX_RUN_ITEMS, Run, Span, split_into_runs},
     sum::Sum,
 };
-use held::{HeldRun, Items};
+use cached_run::{CachedRun, LoadState};
 use sums::RunSums;
 
-/// A run whose items aren't loaded can't be cut. Longer than this, it is time to take the
-/// runs from the store anew.
-const OUTGROWN: usize = 4_096;
+/// An unloaded run cannot be split. Once one exceeds this many items, the runs should be reloaded
+/// from the store.
+const MAX_UNLOADED_RUN_ITEMS: usize = 4_096;
 
-/// Items in order, in runs with their sums, whose items may be loaded or not.
+/// A sorted item set that keeps per-run sums in memory and loads items on demand.
 #[derive(Debug, Clone, Default)]
 pub struct ItemRuns {
-    /// In order; none is empty.
-    runs: Vec<HeldRun>,
+    /// Sorted. No run is empty.
+    runs: Vec<CachedRun>,
     sums: RunSums,
     generation: u64,
-    /// Items loaded.
-    loaded: usize,
+    /// Number of items in memory.
+    loaded_items: usize,
     now: u64,
-    is_outgrown: bool,
+    needs_reload: bool,
 }
 
 impl ItemRuns {
-    /// A set of no items.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A set by its runs, which are in order. No item is loaded.
+    /// Creates a set from sorted run summaries, with no items loaded.
     pub fn from_runs(runs: Vec<Run>) -> Self {
         let runs = runs.into_iter().filter(|run| run.sum.count() > 0);
         let mut set = Self {
             runs: runs
-                .map(|run| HeldRun {
+                .map(|run| CachedRun {
                     first: run.first,
                     sum: run.sum,
-                    items: Items::Summed,
-                    used: Cell::new(0),
+                    items: LoadState::Unloaded,
+                    last_used: Cell::new(0),
                 })
                 .collect(),
             ..Self::default()
         };
-        set.sums.add_up(&set.runs, 0);
+        set.sums.rebuild(&set.runs, 0);
         set
     }
 
@@ -73,141 +73,142 @@ impl ItemRuns {
         self.sums.total()
     }
 
-    /// Bytes it takes in memory, about.
-    pub fn bytes(&self) -> usize {
-        self.loaded * size_of::<Item>() + self.runs.len() * size_of::<HeldRun>()
+    /// Approximate memory use in bytes.
+    pub fn memory_usage(&self) -> usize {
+        self.loaded_items * size_of::<Item>() + self.runs.len() * size_of::<CachedRun>()
     }
 
-    /// Whether a run that isn't loaded gained so many items that the runs had better be
-    /// taken from the store anew.
-    pub fn is_outgrown(&self) -> bool {
-        self.is_outgrown
+    /// Whether an unloaded run has grown so large that the set should be rebuilt from the store.
+    pub fn needs_reload(&self) -> bool {
+        self.needs_reload
     }
 
-    /// From now on what is used is marked with this, for [`give_back`](Self::give_back).
+    /// Sets the logical time that later accesses record for [`evict`](Self::evict).
     pub fn set_now(&mut self, now: u64) {
         self.now = now;
     }
 
-    /// Adds an item; `false` where it is known to be there already. Where its run isn't
-    /// loaded it must be new.
+    /// Adds an item. Returns `false` if it is a known duplicate. Duplicates cannot be detected in
+    /// an unloaded run, so there the caller must guarantee that the item is new.
     pub fn insert(&mut self, item: Item) -> bool {
         if self.runs.is_empty() {
-            self.put(0..0, &[item]);
+            self.replace_runs(0..0, &[item]);
             self.generation += 1;
             return true;
         }
-        let place = self.run_of(&item);
-        let next = self.runs.get(place + 1).map(|next| next.first);
-        let run = &mut self.runs[place];
+        let index = self.find_run(&item);
+        let next = self.runs.get(index + 1).map(|next| next.first);
+        let run = &mut self.runs[index];
         if !run.insert(item, next) {
             return false;
         }
-        self.sums.add(place, &item.id);
+        self.sums.add(index, &item.id);
         self.generation += 1;
         match &run.items {
-            Items::Loaded(loaded) => {
-                self.loaded += 1;
-                if run.len() > RUN_ITEMS {
+            LoadState::Loaded(loaded) => {
+                self.loaded_items += 1;
+                if run.len() > MAX_RUN_ITEMS {
                     let items = loaded.as_slice().to_vec();
-                    self.put(place..place + 1, &items);
+                    self.replace_runs(index..index + 1, &items);
                 }
             }
-            Items::Summed | Items::Asked(_) => self.is_outgrown |= run.len() > OUTGROWN,
+            LoadState::Unloaded | LoadState::Loading(_) => {
+                self.needs_reload |= run.len() > MAX_UNLOADED_RUN_ITEMS
+            }
         }
         true
     }
 
-    /// What must be read for the items in `ranges` of indices to be loaded, besides what
-    /// was asked for already. All of them are marked used.
-    pub fn ask(&mut self, ranges: &[Range<usize>]) -> Vec<Span> {
+    /// Returns the spans to read from the store in order to load the index `ranges`, excluding
+    /// spans that are loaded or already in flight. Marks all runs in `ranges` as used.
+    pub fn request(&mut self, ranges: &[Range<usize>]) -> Vec<Span> {
         let mut spans = Vec::new();
         for range in ranges {
-            let (mut place, before) = self.sums.find(&self.runs, range.start);
+            let (mut index, before) = self.sums.find(&self.runs, range.start);
             let mut start = before.count() as usize;
             while start < range.end
-                && let Some(run) = self.runs.get_mut(place)
+                && let Some(run) = self.runs.get_mut(index)
             {
-                run.used.set(self.now);
+                run.last_used.set(self.now);
                 start += run.len();
-                if matches!(run.items, Items::Summed) {
-                    run.items = Items::Asked(Vec::new());
-                    spans.push(self.span(place));
+                if matches!(run.items, LoadState::Unloaded) {
+                    run.items = LoadState::Loading(Vec::new());
+                    spans.push(self.span(index));
                 }
-                place += 1;
+                index += 1;
             }
         }
         spans
     }
 
-    /// Takes in what was read of a span that was [asked for](Self::ask): all of its items
-    /// there were at some moment since then.
+    /// Completes a [`request`](Self::request). `items` must be all of the span's stored items at
+    /// some moment after the request.
     ///
-    /// What was inserted meanwhile need not be among them. What is on its way to being
-    /// inserted may be, and isn't taken in: `is_coming` says which. Where the rest isn't
-    /// what the run's sum says, the items read are right.
-    pub fn load(&mut self, span: &Span, mut items: Vec<Item>, is_coming: impl Fn(&Item) -> bool) {
-        let place = span.from.map_or(0, |from| self.run_of(&from));
-        let Some(run) = self.runs.get_mut(place) else {
+    /// Items inserted since the request may be absent. Items that are stored but not yet inserted
+    /// may be present; `is_pending` must identify them, and they are skipped. If the result
+    /// disagrees with the run's sum, the items take precedence.
+    pub fn load(&mut self, span: &Span, mut items: Vec<Item>, is_pending: impl Fn(&Item) -> bool) {
+        let index = span.from.map_or(0, |from| self.find_run(&from));
+        let Some(run) = self.runs.get_mut(index) else {
             return;
         };
-        let Items::Asked(since) = &mut run.items else {
+        let LoadState::Loading(inserted) = &mut run.items else {
             return;
         };
-        items.retain(|item| !is_coming(item));
-        items.append(since);
+        items.retain(|item| !is_pending(item));
+        items.append(inserted);
         items.sort_unstable();
         items.dedup();
-        match HeldRun::loaded(&items, self.now) {
-            Some(loaded) if loaded.sum == run.sum && items.len() <= RUN_ITEMS => {
-                self.loaded += items.len();
+        match CachedRun::loaded(&items, self.now) {
+            Some(loaded) if loaded.sum == run.sum && items.len() <= MAX_RUN_ITEMS => {
+                self.loaded_items += items.len();
                 *run = loaded;
             }
             _ => {
                 let total = self.total();
-                self.put(place..place + 1, &items);
+                self.replace_runs(index..index + 1, &items);
                 self.generation += u64::from(self.total() != total);
             }
         }
     }
 
-    /// When runs that are loaded were last used, and the bytes each would give back.
-    pub fn uses(&self) -> impl Iterator<Item = (u64, usize)> + '_ {
+    /// The last access time and evictable bytes of each loaded run.
+    pub fn loaded_runs(&self) -> impl Iterator<Item = (u64, usize)> + '_ {
         let loaded = self.runs.iter().filter(|run| run.is_loaded());
-        loaded.map(|run| (run.used.get(), run.len() * size_of::<Item>()))
+        loaded.map(|run| (run.last_used.get(), run.len() * size_of::<Item>()))
     }
 
-    /// Gives back the items of all runs that weren't used at `since` or later.
-    pub fn give_back(&mut self, since: u64) {
+    /// Evicts the items of every run that was last used before `cutoff`.
+    pub fn evict(&mut self, cutoff: u64) {
         for run in &mut self.runs {
-            if run.is_loaded() && run.used.get() < since {
-                self.loaded -= run.len();
-                run.items = Items::Summed;
+            if run.is_loaded() && run.last_used.get() < cutoff {
+                self.loaded_items -= run.len();
+                run.items = LoadState::Unloaded;
             }
         }
     }
 
-    /// Puts runs of `items`, which are in order and loaded, in the place of others.
-    fn put(&mut self, place: Range<usize>, items: &[Item]) {
-        let gone = self.runs[place.clone()].iter();
-        self.loaded -= gone
+    /// Replaces the runs in `range` with loaded runs built from the sorted `items`.
+    fn replace_runs(&mut self, range: Range<usize>, items: &[Item]) {
+        let replaced = self.runs[range.clone()].iter();
+        self.loaded_items -= replaced
             .filter(|run| run.is_loaded())
-            .map(HeldRun::len)
+            .map(CachedRun::len)
             .sum::<usize>();
-        self.loaded += items.len();
-        let from = place.start;
-        let runs = cut(items).filter_map(|piece| HeldRun::loaded(piece, self.now));
-        drop(self.runs.splice(place, runs));
-        self.sums.add_up(&self.runs, from);
+        self.loaded_items += items.len();
+        let from = range.start;
+        let runs = split_into_runs(items).filter_map(|piece| CachedRun::loaded(piece, self.now));
+        drop(self.runs.splice(range, runs));
+        self.sums.rebuild(&self.runs, from);
     }
 
-    /// The run an item belongs to.
-    fn run_of(&self, item: &Item) -> usize {
+    /// The index of the run that `item` belongs to.
+    fn find_run(&self, item: &Item) -> usize {
         let after = self.runs.partition_point(|run| run.first <= *item);
         after.saturating_sub(1)
     }
 
-    /// What belongs to a run.
+    /// The span that a run covers.
     fn span(&self, run: usize) -> Span {
         Span {
             from: (run > 0).then(|| self.runs[run].first),

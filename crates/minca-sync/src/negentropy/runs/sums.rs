@@ -1,22 +1,22 @@
-//! Sums over runs: a tree of two levels above them.
+//! A two-level index of sums over runs, for prefix sums and lookup by item index.
 
 use std::cell::Cell;
 
-use super::held::HeldRun;
+use super::cached_run::CachedRun;
 use crate::sum::Sum;
 
-/// Runs in a group, and groups in a block.
-const WIDTH: usize = 16;
+/// Fan-out of both levels: runs per group and groups per block.
+const FANOUT: usize = 16;
 
-/// The sums of groups of runs, and of blocks of groups. An item that comes changes one of
-/// each; what is before a run is a few of each.
+/// The sums of groups of runs and of blocks of groups. An insert updates one sum per level; a
+/// prefix sum adds a few from each level.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RunSums {
     groups: Vec<Sum>,
     blocks: Vec<Sum>,
     total: Sum,
-    /// What was found last: most often the next is in the same run.
-    last: Cell<Option<(usize, Sum)>>,
+    /// The last result of `find`. Consecutive lookups usually hit the same run.
+    last_lookup: Cell<Option<(usize, Sum)>>,
 }
 
 impl RunSums {
@@ -24,71 +24,77 @@ impl RunSums {
         self.total
     }
 
-    /// An item came into a run.
+    /// Accounts for an id inserted into `run`.
     pub(super) fn add(&mut self, run: usize, id: &[u8; 32]) {
-        self.groups[run / WIDTH].add(id);
-        self.blocks[run / WIDTH / WIDTH].add(id);
+        self.groups[run / FANOUT].add(id);
+        self.blocks[run / FANOUT / FANOUT].add(id);
         self.total.add(id);
-        self.last.set(None);
+        self.last_lookup.set(None);
     }
 
-    /// Brings the sums in line with runs that changed from that one on.
-    pub(super) fn add_up(&mut self, runs: &[HeldRun], from: usize) {
+    /// Recomputes the sums after the runs from index `from` onwards have changed.
+    pub(super) fn rebuild(&mut self, runs: &[CachedRun], from: usize) {
         let sum = |sums: &[Sum]| {
             let mut sum = Sum::EMPTY;
-            sums.iter().for_each(|each| sum.merge(each));
+            sums.iter().for_each(|part| sum.merge(part));
             sum
         };
-        self.last.set(None);
-        let group = from / WIDTH;
+        self.last_lookup.set(None);
+        let group = from / FANOUT;
         self.groups.truncate(group);
-        for runs in runs[group * WIDTH..].chunks(WIDTH) {
+        for runs in runs[group * FANOUT..].chunks(FANOUT) {
             let mut sum = Sum::EMPTY;
             runs.iter().for_each(|run| sum.merge(&run.sum));
             self.groups.push(sum);
         }
-        let block = group / WIDTH;
+        let block = group / FANOUT;
         self.blocks.truncate(block);
-        let groups = self.groups[block * WIDTH..].chunks(WIDTH);
+        let groups = self.groups[block * FANOUT..].chunks(FANOUT);
         self.blocks.extend(groups.map(sum));
         self.total = sum(&self.blocks);
     }
 
-    /// The run that holds the item at `index`, and the sum of all runs before it; the place
-    /// behind the last where there is none.
-    pub(super) fn find(&self, runs: &[HeldRun], index: usize) -> (usize, Sum) {
-        if let Some((run, before)) = self.last.get()
+    /// Returns the run that contains the item at `index`, and the sum of all earlier runs. If
+    /// `index` is out of range, the returned run index is past the last run.
+    pub(super) fn find(&self, runs: &[CachedRun], index: usize) -> (usize, Sum) {
+        if let Some((run, before)) = self.last_lookup.get()
             && let Some(index) = (index as u64).checked_sub(before.count())
             && runs.get(run).is_some_and(|run| index < run.sum.count())
         {
             return (run, before);
         }
         let mut before = Sum::EMPTY;
-        let mut passes = |sum: &Sum| {
+        let mut skip_if_before = |sum: &Sum| {
             let is_before = before.count() + sum.count() <= index as u64;
             if is_before {
                 before.merge(sum);
             }
             is_before
         };
-        let blocks = self.blocks.iter().take_while(|sum| passes(sum)).count();
-        let groups = self.groups.iter().skip(blocks * WIDTH);
-        let groups = blocks * WIDTH + groups.take_while(|sum| passes(sum)).count();
-        let rest = runs.iter().skip(groups * WIDTH);
-        let run = groups * WIDTH + rest.take_while(|run| passes(&run.sum)).count();
-        self.last.set(Some((run, before)));
+        let blocks = self
+            .blocks
+            .iter()
+            .take_while(|sum| skip_if_before(sum))
+            .count();
+        let groups = self.groups.iter().skip(blocks * FANOUT);
+        let groups = blocks * FANOUT + groups.take_while(|sum| skip_if_before(sum)).count();
+        let rest = runs.iter().skip(groups * FANOUT);
+        let run = groups * FANOUT + rest.take_while(|run| skip_if_before(&run.sum)).count();
+        self.last_lookup.set(Some((run, before)));
         (run, before)
     }
 
-    /// The sum of all runs before one.
-    pub(super) fn before(&self, runs: &[HeldRun], run: usize) -> Sum {
-        let (group, block) = (run / WIDTH, run / WIDTH / WIDTH);
+    /// The sum of all runs before `run`.
+    pub(super) fn prefix_sum(&self, runs: &[CachedRun], run: usize) -> Sum {
+        let (group, block) = (run / FANOUT, run / FANOUT / FANOUT);
         let mut sum = Sum::EMPTY;
-        self.blocks[..block].iter().for_each(|it| sum.merge(it));
-        let groups = self.groups[block * WIDTH..group].iter();
-        groups.for_each(|it| sum.merge(it));
-        let runs = runs[group * WIDTH..run].iter();
-        runs.for_each(|it| sum.merge(&it.sum));
+        self.blocks[..block]
+            .iter()
+            .for_each(|block_sum| sum.merge(block_sum));
+        let groups = self.groups[block * FANOUT..group].iter();
+        groups.for_each(|group_sum| sum.merge(group_sum));
+        let runs = runs[group * FANOUT..run].iter();
+        runs.for_each(|earlier| sum.merge(&earlier.sum));
         sum
     }
 }

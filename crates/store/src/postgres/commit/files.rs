@@ -1,33 +1,33 @@
-//! Which files the versions of a group of batches come to name, and which go with the bodies
-//! that they drop.
+//! Reads and writes the file references that a group commit adds and removes.
 
 use std::collections::HashMap;
 
 use engine::rows::Batch;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use super::super::lease::LockedSpace;
-use super::look::{Known, column, decoding};
+use super::lookup::{StoredState, column, decode_error};
 use crate::codec::{named_file, to_integer};
 use crate::files::{ChangedFiles, FileRow, Stage, TouchedFile};
 
-/// What batches have to do with files, each with its space's number.
+/// The file references that batches change, keyed by space number.
 #[derive(Default)]
-pub(super) struct Asked {
+pub(super) struct FileLookup {
     /// Versions whose bodies are dropped.
     dropped: Vec<(i64, i64)>,
-    /// Files that versions come to name.
-    named: Vec<(i64, NamedFile)>,
+    /// Newly referenced files.
+    referenced: Vec<(i64, FileRef)>,
 }
 
-impl Asked {
-    /// Adds what a batch names, and what it drops where anything of the space names files.
-    pub(super) fn add(&mut self, space: &LockedSpace, batch: &Batch, known: &Known) {
-        let named = known.naming(space.space, batch);
-        let named = named.flat_map(|named| &named.files);
-        self.named.extend(named.map(|file| (space.space, *file)));
+impl FileLookup {
+    /// Adds a batch's new references, and its dropped bodies if the space has any file references.
+    pub(super) fn add(&mut self, space: &LockedSpace, batch: &Batch, known: &StoredState) {
+        let references = known.new_file_references(space.space, batch);
+        let references = references.flat_map(|references| &references.files);
+        self.referenced
+            .extend(references.map(|file| (space.space, *file)));
         if space.file_names == 0 {
             return;
         }
@@ -38,8 +38,8 @@ impl Asked {
     }
 }
 
-/// The files that versions named whose bodies are dropped, and those named from now on, with how
-/// many versions each, their rows, and whether another size of the id is kept.
+/// Each affected file, with the number of added and removed references, its row, and whether the id
+/// is stored with a different size.
 const TOUCHED: &str = "WITH touched AS MATERIALIZED (
         SELECT space, id, size, sum(added)::bigint AS added, sum(removed)::bigint AS removed
         FROM (
@@ -59,23 +59,25 @@ const TOUCHED: &str = "WITH touched AS MATERIALIZED (
            )
     FROM touched t LEFT JOIN files f ON f.space = t.space AND f.id = t.id AND f.size = t.size";
 
-/// Reads the files that are touched, by space; without a round trip where none can be.
-pub(super) async fn look(
+/// Reads the affected files, by space. Needs no round trip if there are none.
+pub(super) async fn fetch(
     connection: &mut PgConnection,
-    asked: &Asked,
+    lookup: &FileLookup,
 ) -> Result<HashMap<i64, Vec<TouchedFile>>, sqlx::Error> {
     let mut touched: HashMap<i64, Vec<TouchedFile>> = HashMap::new();
-    if asked.dropped.is_empty() && asked.named.is_empty() {
+    if lookup.dropped.is_empty() && lookup.referenced.is_empty() {
         return Ok(touched);
     }
     let rows = sqlx::query(TOUCHED)
-        .bind(column(&asked.dropped, |(space, _)| *space))
-        .bind(column(&asked.dropped, |(_, version)| *version))
-        .bind(column(&asked.named, |(space, _)| *space))
-        .bind(column(&asked.named, |(_, file)| {
+        .bind(column(&lookup.dropped, |(space, _)| *space))
+        .bind(column(&lookup.dropped, |(_, version)| *version))
+        .bind(column(&lookup.referenced, |(space, _)| *space))
+        .bind(column(&lookup.referenced, |(_, file)| {
             file.id.as_bytes().as_slice()
         }))
-        .bind(column(&asked.named, |(_, file)| to_integer(file.size)))
+        .bind(column(&lookup.referenced, |(_, file)| {
+            to_integer(file.size)
+        }))
         .fetch_all(connection)
         .await?;
     for row in &rows {
@@ -86,61 +88,62 @@ pub(super) async fn look(
 }
 
 fn touched_file(row: &PgRow) -> Result<TouchedFile, sqlx::Error> {
-    let names: Option<i64> = row.try_get(5)?;
-    let stored = match names {
+    let ref_count: Option<i64> = row.try_get(5)?;
+    let stored = match ref_count {
         None => None,
-        Some(names) => Some(FileRow {
-            names,
-            stage: Stage::read(row.try_get::<i16, _>(6)?.into()).map_err(decoding)?,
-            is_whole: row.try_get(7)?,
-            is_begun: row.try_get(8)?,
+        Some(ref_count) => Some(FileRow {
+            ref_count,
+            stage: Stage::decode(row.try_get::<i16, _>(6)?.into()).map_err(decode_error)?,
+            is_complete: row.try_get(7)?,
+            is_upload_started: row.try_get(8)?,
             part_bytes: row.try_get(9)?,
         }),
     };
     Ok(TouchedFile {
-        named: named_file(row.try_get(1)?, row.try_get(2)?).map_err(decoding)?,
+        named: named_file(row.try_get(1)?, row.try_get(2)?).map_err(decode_error)?,
         added: row.try_get(3)?,
         removed: row.try_get(4)?,
         row: stored,
-        is_other_size: row.try_get(10)?,
+        is_wrong_size: row.try_get(10)?,
     })
 }
 
-/// The rows about files that batches of different spaces write.
+/// The file-related writes of a group of batches.
 #[derive(Default)]
-pub(super) struct Writes {
-    /// Versions with the files they come to name.
-    named: Vec<(i64, i64, NamedFile)>,
-    /// Versions whose names go.
+pub(super) struct FileWrites {
+    /// New references: space, version and file.
+    references: Vec<(i64, i64, FileRef)>,
+    /// Versions whose references are removed.
     dropped: Vec<(i64, i64)>,
-    /// Files with how many versions name them, and their stages.
-    written: Vec<(i64, NamedFile, i64, Stage)>,
-    forgotten: Vec<(i64, NamedFile)>,
-    /// Versions whose files are withheld from now on, and no more.
+    /// Files with their new reference counts and stages.
+    written: Vec<(i64, FileRef, i64, Stage)>,
+    deleted: Vec<(i64, FileRef)>,
+    /// Versions whose files become withheld.
     withheld: Vec<(i64, i64)>,
     released: Vec<(i64, i64)>,
 }
 
-impl Writes {
-    /// Adds what a batch changes: `named` are its versions by number, `dropped` those whose
-    /// bodies go.
+impl FileWrites {
+    /// Adds a batch's changes. `references` pairs version numbers with files, and `dropped` lists
+    /// the versions that lose their bodies.
     pub(super) fn add(
         &mut self,
         space: i64,
         changed: &ChangedFiles,
-        named: impl Iterator<Item = (i64, NamedFile)>,
+        references: impl Iterator<Item = (i64, FileRef)>,
         dropped: &[(i64, i64)],
     ) {
-        self.named.extend(named.map(|(no, file)| (space, no, file)));
+        self.references
+            .extend(references.map(|(no, file)| (space, no, file)));
         self.dropped.extend(dropped);
         let written = changed.written.iter();
         self.written
-            .extend(written.map(|(file, names, stage)| (space, *file, *names, *stage)));
-        let forgotten = changed.forgotten.iter();
-        self.forgotten.extend(forgotten.map(|file| (space, *file)));
+            .extend(written.map(|(file, ref_count, stage)| (space, *file, *ref_count, *stage)));
+        let deleted = changed.deleted.iter();
+        self.deleted.extend(deleted.map(|file| (space, *file)));
     }
 
-    /// Adds versions, by number, whose files a batch withholds from now on, and no more.
+    /// Adds the numbers of the versions whose files a batch withholds or releases.
     pub(super) fn withhold(
         &mut self,
         space: i64,
@@ -151,7 +154,7 @@ impl Writes {
         self.released.extend(released.map(|no| (space, no)));
     }
 
-    /// Writes them in a statement or two, if there are any.
+    /// Writes the changes in at most two statements.
     pub(super) async fn write(&self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
         let (withheld, released) = (&self.withheld, &self.released);
         if !withheld.is_empty() || !released.is_empty() {
@@ -163,26 +166,28 @@ impl Writes {
                 .execute(&mut *connection)
                 .await?;
         }
-        if self.written.is_empty() && self.forgotten.is_empty() {
+        if self.written.is_empty() && self.deleted.is_empty() {
             return Ok(());
         }
-        let (named, written, forgotten) = (&self.named, &self.written, &self.forgotten);
+        let (references, written, deleted) = (&self.references, &self.written, &self.deleted);
         sqlx::query(WRITE)
-            .bind(column(named, |(space, ..)| *space))
-            .bind(column(named, |(_, version, _)| *version))
-            .bind(column(named, |(.., file)| file.id.as_bytes().as_slice()))
-            .bind(column(named, |(.., file)| to_integer(file.size)))
+            .bind(column(references, |(space, ..)| *space))
+            .bind(column(references, |(_, version, _)| *version))
+            .bind(column(references, |(.., file)| {
+                file.id.as_bytes().as_slice()
+            }))
+            .bind(column(references, |(.., file)| to_integer(file.size)))
             .bind(column(&self.dropped, |(space, _)| *space))
             .bind(column(&self.dropped, |(_, version)| *version))
-            .bind(column(forgotten, |(space, _)| *space))
-            .bind(column(forgotten, |(_, file)| file.id.as_bytes().as_slice()))
-            .bind(column(forgotten, |(_, file)| to_integer(file.size)))
+            .bind(column(deleted, |(space, _)| *space))
+            .bind(column(deleted, |(_, file)| file.id.as_bytes().as_slice()))
+            .bind(column(deleted, |(_, file)| to_integer(file.size)))
             .bind(column(written, |(space, ..)| *space))
             .bind(column(written, |(_, file, ..)| {
                 file.id.as_bytes().as_slice()
             }))
             .bind(column(written, |(_, file, ..)| to_integer(file.size)))
-            .bind(column(written, |(.., names, _)| *names))
+            .bind(column(written, |(.., ref_count, _)| *ref_count))
             .bind(column(written, |(.., stage)| stage.number()))
             .execute(connection)
             .await?;

@@ -1,19 +1,18 @@
-//! Committing batches of several spaces in one transaction.
+//! Group commit: writes the batches of several spaces in one transaction.
 //!
-//! The spaces' rows are locked first, so that what is read of them afterwards stays so.
-//! What a batch contradicts is found by comparing it with that, not by writing it: the
-//! batches that fit are then written together, in as many round trips as one of them
-//! would take. A value that only Postgres refuses ends the transaction; it is begun again
-//! with a savepoint for every batch, so that the one at fault is cut out.
+//! The spaces' rows are locked first, so the state read afterwards cannot change. Conflicts are
+//! detected by comparing each batch with that state. The valid batches are then written together,
+//! in as many round trips as a single batch needs. If Postgres rejects a value, the transaction is
+//! retried with a savepoint per batch to isolate the one at fault.
 
 mod copy;
 mod files;
-mod look;
+mod lookup;
 mod plan;
 mod waiting;
 mod write;
 
-pub(super) use look::column;
+pub(super) use lookup::column;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -21,117 +20,119 @@ use std::ops::Range;
 use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
-use super::error::{failed, of_the_data};
+use super::error::{batch_rejection, store_error};
 use super::lease::{LockedSpace, begin_fenced};
 use super::passes;
 use super::pool::Pool;
 use crate::batch::{self, OTHER_SHARD};
 use crate::{BatchError, Lease, SpaceBatch, StoreError};
 
-/// What a batch comes to.
-type Answer = Result<(), BatchError>;
+type BatchResult = Result<(), BatchError>;
 
-/// Bytes of batches that are written by one statement, unless one alone has more. Postgres
-/// takes no value over 1 GiB, and sets aside several times as much as it is given.
+/// The most batch bytes per statement, unless a single batch is larger. Postgres accepts no value
+/// over 1 GiB and allocates several times the input size.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
 pub(super) async fn commit(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Vec<Answer>, StoreError> {
-    match together(pool, lease, batches).await? {
-        Some(answers) => Ok(answers),
-        None => one_by_one(pool, lease, batches).await,
+) -> Result<Vec<BatchResult>, StoreError> {
+    match commit_together(pool, lease, batches).await? {
+        Some(results) => Ok(results),
+        None => commit_with_savepoints(pool, lease, batches).await,
     }
 }
 
-fn spaces_of(batches: &[SpaceBatch]) -> Vec<ContentId> {
+fn space_ids(batches: &[SpaceBatch]) -> Vec<ContentId> {
     batches.iter().map(|batch| batch.space).collect()
 }
 
-/// `None` where Postgres refused a value; nothing is written then.
-async fn together(
+/// Returns `None`, with nothing written, if Postgres rejected a value.
+async fn commit_together(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Option<Vec<Answer>>, StoreError> {
-    let (mut transaction, mut locked) = begin_fenced(pool, lease, &spaces_of(batches)).await?;
-    let mut answers = Vec::with_capacity(batches.len());
+) -> Result<Option<Vec<BatchResult>>, StoreError> {
+    let (mut transaction, mut locked) = begin_fenced(pool, lease, &space_ids(batches)).await?;
+    let mut results = Vec::with_capacity(batches.len());
     for wave in waves(batches) {
         match write_wave(&mut transaction, lease, &mut locked, &batches[wave]).await {
-            Ok(some) => answers.extend(some),
-            Err(error) if of_the_data(&error).is_some() => {
+            Ok(wave_results) => results.extend(wave_results),
+            Err(error) if batch_rejection(&error).is_some() => {
                 transaction.roll_back().await?;
                 return Ok(None);
             }
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(store_error(error)),
         }
     }
     transaction.commit_counted(lease.shard).await?;
-    Ok(Some(answers))
+    Ok(Some(results))
 }
 
-async fn one_by_one(
+async fn commit_with_savepoints(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Vec<Answer>, StoreError> {
-    let (mut transaction, mut locked) = begin_fenced(pool, lease, &spaces_of(batches)).await?;
-    let mut answers = Vec::with_capacity(batches.len());
+) -> Result<Vec<BatchResult>, StoreError> {
+    let (mut transaction, mut locked) = begin_fenced(pool, lease, &space_ids(batches)).await?;
+    let mut results = Vec::with_capacity(batches.len());
     for batch in batches {
         let before = locked.get(&batch.space).cloned();
         transaction.run("SAVEPOINT one").await?;
-        let one = std::slice::from_ref(batch);
-        match write_wave(&mut transaction, lease, &mut locked, one).await {
-            Ok(some) => {
+        let single = std::slice::from_ref(batch);
+        match write_wave(&mut transaction, lease, &mut locked, single).await {
+            Ok(wave_results) => {
                 transaction.run("RELEASE SAVEPOINT one").await?;
-                answers.extend(some);
+                results.extend(wave_results);
             }
             Err(error) => {
-                let Some(refused) = of_the_data(&error) else {
-                    return Err(failed(error));
+                let Some(rejection) = batch_rejection(&error) else {
+                    return Err(store_error(error));
                 };
                 transaction.run("ROLLBACK TO SAVEPOINT one").await?;
-                // The numbers it was given are free again.
+                // Release the numbers that were allocated to the batch.
                 if let Some(before) = before {
                     locked.insert(batch.space, before);
                 }
-                answers.push(Err(batch::does_not_fit(refused)));
+                results.push(Err(batch::conflict(rejection)));
             }
         }
     }
     transaction.commit_counted(lease.shard).await?;
-    Ok(answers)
+    Ok(results)
 }
 
-/// Writes a batch in a transaction that does more than that. It must fit.
-pub(super) async fn write_within(
+/// Writes a batch inside the caller's transaction. A conflict is reported as corruption.
+pub(super) async fn write_in_transaction(
     connection: &mut PgConnection,
     lease: &Lease,
     locked: &mut HashMap<ContentId, LockedSpace>,
     batch: SpaceBatch,
 ) -> Result<(), StoreError> {
     let written = write_wave(connection, lease, locked, &[batch]).await;
-    let refused = written.map_err(failed)?.into_iter().find_map(Result::err);
-    refused.map_or(Ok(()), |error| Err(StoreError::Corrupt(error.to_string())))
+    let rejection = written
+        .map_err(store_error)?
+        .into_iter()
+        .find_map(Result::err);
+    rejection.map_or(Ok(()), |error| Err(StoreError::Corrupt(error.to_string())))
 }
 
-/// Divides batches so that those of one part are of different spaces, and so don't see
-/// each other, and are not too large together.
+/// Splits batches into waves of bounded size. A wave has at most one batch per space, so its
+/// batches are independent.
 fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     let mut waves = Vec::new();
     let (mut start, mut bytes, mut spaces) = (0, 0, HashSet::new());
-    for (place, SpaceBatch { space, batch }) in batches.iter().enumerate() {
-        let kept: u64 = batch.keep.iter().map(|row| row.stored_bytes()).sum();
-        let filled: usize = batch.fill.iter().map(|(_, body)| body.len()).sum();
-        let more = kept + filled as u64;
-        if !spaces.is_empty() && (spaces.contains(space) || bytes + more > STATEMENT_BYTES) {
-            waves.push(start..place);
-            (start, bytes) = (place, 0);
+    for (index, SpaceBatch { space, batch }) in batches.iter().enumerate() {
+        let inserted: u64 = batch.inserts.iter().map(|row| row.stored_bytes()).sum();
+        let filled: usize = batch.add_bodies.iter().map(|(_, body)| body.len()).sum();
+        let batch_bytes = inserted + filled as u64;
+        if !spaces.is_empty() && (spaces.contains(space) || bytes + batch_bytes > STATEMENT_BYTES) {
+            waves.push(start..index);
+            (start, bytes) = (index, 0);
             spaces.clear();
         }
-        bytes += more;
+        bytes += batch_bytes;
         spaces.insert(*space);
     }
     if start < batches.len() {
@@ -140,52 +141,52 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     waves
 }
 
-/// Writes batches of different spaces, but for those that don't fit.
+/// Writes one wave, skipping the batches that conflict.
 async fn write_wave(
     connection: &mut PgConnection,
     lease: &Lease,
     locked: &mut HashMap<ContentId, LockedSpace>,
     batches: &[SpaceBatch],
-) -> Result<Vec<Answer>, sqlx::Error> {
-    let mut asked = look::Asked::default();
-    let mut answers: Vec<Answer> = Vec::with_capacity(batches.len());
-    for one in batches {
-        let answer = check(lease, locked.get(&one.space), one);
-        if let (Ok(()), Some(space)) = (&answer, locked.get(&one.space)) {
-            asked.add(space.space, &one.batch);
+) -> Result<Vec<BatchResult>, sqlx::Error> {
+    let mut lookup = lookup::Lookup::default();
+    let mut results: Vec<BatchResult> = Vec::with_capacity(batches.len());
+    for entry in batches {
+        let result = check(lease, locked.get(&entry.space), entry);
+        if let (Ok(()), Some(space)) = (&result, locked.get(&entry.space)) {
+            lookup.add(space.space, &entry.batch);
         }
-        answers.push(answer);
+        results.push(result);
     }
-    let mut known = look::look(connection, &asked).await?;
-    let mut asked = files::Asked::default();
-    for (one, answer) in batches.iter().zip(&answers) {
-        if let (Ok(()), Some(space)) = (answer, locked.get(&one.space)) {
-            asked.add(space, &one.batch, &known);
+    let mut stored = lookup::fetch(connection, &lookup).await?;
+    let mut file_lookup = files::FileLookup::default();
+    for (entry, result) in batches.iter().zip(&results) {
+        if let (Ok(()), Some(space)) = (result, locked.get(&entry.space)) {
+            file_lookup.add(space, &entry.batch, &stored);
         }
     }
-    known.files = files::look(connection, &asked).await?;
+    stored.files = files::fetch(connection, &file_lookup).await?;
     let mut writes = plan::Writes::default();
-    for (one, answer) in batches.iter().zip(&mut answers) {
-        if let (Ok(()), Some(space)) = (&answer, locked.get_mut(&one.space)) {
-            *answer = plan::add(&mut writes, space, &one.batch, &known);
+    for (entry, result) in batches.iter().zip(&mut results) {
+        if let (Ok(()), Some(space)) = (&result, locked.get_mut(&entry.space)) {
+            *result = plan::add(&mut writes, space, &entry.batch, &stored);
         }
     }
-    let landing = || {
-        let landing = batches
+    let accepted = || {
+        let accepted = batches
             .iter()
-            .zip(&answers)
-            .filter(|(_, answer)| answer.is_ok());
-        landing.filter_map(|(one, _)| Some((locked.get(&one.space)?, one)))
+            .zip(&results)
+            .filter(|(_, result)| result.is_ok());
+        accepted.filter_map(|(entry, _)| Some((locked.get(&entry.space)?, entry)))
     };
     write::write(connection, writes).await?;
-    for (space, one) in landing().collect::<Vec<_>>() {
-        waiting::write(connection, space.space, &one.batch.waiting).await?;
+    for (space, entry) in accepted().collect::<Vec<_>>() {
+        waiting::write(connection, space.space, &entry.batch.waiting).await?;
     }
-    let in_carry_spaces = landing().filter(|(space, _)| space.is_carry_space);
-    let in_carry_spaces = in_carry_spaces.map(|(space, one)| passes::Written {
+    let in_carry_spaces = accepted().filter(|(space, _)| space.is_carry_space);
+    let in_carry_spaces = in_carry_spaces.map(|(space, entry)| passes::Written {
         number: space.space,
-        carry_space: one.space,
-        batch: &one.batch,
+        carry_space: entry.space,
+        batch: &entry.batch,
     });
     passes::note(
         connection,
@@ -193,18 +194,18 @@ async fn write_wave(
         &in_carry_spaces.collect::<Vec<_>>(),
     )
     .await?;
-    Ok(answers)
+    Ok(results)
 }
 
-/// Refuses what needs no look at what is stored of the space.
-fn check(lease: &Lease, space: Option<&LockedSpace>, batch: &SpaceBatch) -> Answer {
+/// The checks that need no stored state besides the space's row.
+fn check(lease: &Lease, space: Option<&LockedSpace>, batch: &SpaceBatch) -> BatchResult {
     let Some(space) = space.filter(|space| space.carried) else {
-        return Err(BatchError::NotHeld);
+        return Err(BatchError::NotHosted);
     };
     if space.shard != lease.shard.0 {
-        return Err(batch::does_not_fit(OTHER_SHARD));
+        return Err(batch::conflict(OTHER_SHARD));
     }
-    batch::refuse_malformed(&batch.batch)
+    batch::validate(&batch.batch)
 }
 
 #[cfg(test)]
@@ -220,14 +221,14 @@ mod tests {
         SpaceBatch {
             space: ContentId::of(&[space]),
             batch: Arc::new(Batch {
-                fill: vec![(ContentId::of(b"version"), body)],
+                add_bodies: vec![(ContentId::of(b"version"), body)],
                 ..Batch::default()
             }),
         }
     }
 
     #[test]
-    fn batches_of_one_space_come_after_each_other() {
+    fn batches_of_one_space_go_into_separate_waves() {
         let batches = [1, 2, 1, 3, 3, 2].map(|space| batch(space, 1));
         assert_eq!(waves(&batches), [0..2, 2..4, 4..6]);
         assert_eq!(waves(&batches[1..3]).len(), 1);
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_that_are_large_together_come_after_each_other() {
+    fn waves_are_limited_in_size() {
         let half = STATEMENT_BYTES / 2;
         let batches = [
             (1, half),

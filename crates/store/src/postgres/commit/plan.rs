@@ -1,4 +1,4 @@
-//! What a batch that fits writes, decided without a database.
+//! Computes the rows that a batch writes, without I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,16 +11,16 @@ use minca_sync::shallow::Sums;
 use super::super::lease::LockedSpace;
 use super::super::runs::CollectionNumber;
 use super::files;
-use super::look::{Known, NoteHash};
+use super::lookup::{NoteHash, StoredState};
 use crate::BatchError;
 use crate::batch::{
-    Counted, HEAD_NOT_HELD, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_by_collection, does_not_fit,
-    lacks_segment,
+    CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_by_collection,
+    conflict, needs_flush,
 };
 use crate::files::ChangedFiles;
 use crate::runs::ItemSums;
 
-/// The rows that batches of different spaces write.
+/// The rows to write for one wave.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
     pub(super) collections: Vec<CollectionWrite>,
@@ -32,7 +32,7 @@ pub(super) struct Writes<'a> {
     pub(super) fills: Vec<FillWrite<'a>>,
     pub(super) drops: Vec<(i64, i64)>,
     pub(super) heads: Vec<HeadWrite<'a>>,
-    pub(super) files: files::Writes,
+    pub(super) files: files::FileWrites,
     pub(super) spaces: Vec<SpaceWrite>,
 }
 
@@ -66,53 +66,53 @@ pub(super) struct HeadWrite<'a> {
 }
 
 pub(super) struct SpaceWrite {
-    /// With the numbers as they are given after the batch.
+    /// The space's row, with the counters after the batch.
     pub(super) space: LockedSpace,
-    pub(super) counted: Counted,
-    pub(super) to_segment: bool,
-    /// Whether it keeps a version that waits for a segment only if the space isn't read back.
+    pub(super) changes: CounterChanges,
+    pub(super) needs_flush: bool,
+    /// Whether the batch inserts versions that need a flush only if no restore is in progress.
     pub(super) in_bucket: bool,
-    /// Whether it drops a body.
+    /// Whether the batch drops a body.
     pub(super) drops: bool,
-    /// What its files' bytes come to more, if any file has more or fewer names.
+    /// The change in `file_bytes`, or `None` if no file reference changes.
     pub(super) file_bytes: Option<i64>,
     pub(super) read_key: Option<Did>,
 }
 
-/// Adds what a batch writes, and the numbers it takes to its space; nothing where the
-/// batch contradicts what is known. Of its space no other batch may have been added.
+/// Adds a batch's rows to `writes` and advances the space's counters. Changes nothing on a
+/// conflict. `writes` must not contain another batch of the same space.
 ///
 /// # Errors
-/// [`BatchError::DoesNotFit`].
+/// [`BatchError::Conflict`].
 pub(super) fn add<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    known: &Known,
+    stored: &StoredState,
 ) -> Result<(), BatchError> {
-    let mut counted = Counted::default();
-    let kept = numbers_to_keep(space, batch);
-    let fills = fills(space.space, batch, known, &mut counted)?;
-    let drops = drops(space.space, batch, known, &mut counted)?;
-    let heads = heads(space.space, batch, known, &kept)?;
+    let mut changes = CounterChanges::default();
+    let inserted = allocate_numbers(space, batch);
+    let fills = fills(space.space, batch, stored, &mut changes)?;
+    let drops = drops(space.space, batch, stored, &mut changes)?;
+    let heads = heads(space.space, batch, stored, &inserted)?;
     if batch.is_empty() {
         return Ok(());
     }
 
-    keep(writes, space, batch, known, &kept);
-    for row in &batch.keep {
-        counted.bytes_in += row.stored_bytes();
-        counted.versions += 1;
+    insert_versions(writes, space, batch, stored, &inserted);
+    for row in &batch.inserts {
+        changes.bytes_added += row.stored_bytes();
+        changes.versions += 1;
     }
-    withhold(writes, space.space, batch, known, &kept);
-    let file_bytes = files(writes, space, batch, known, &kept, &drops);
+    withhold(writes, space.space, batch, stored, &inserted);
+    let file_bytes = files(writes, space, batch, stored, &inserted, &drops);
     writes.fills.extend(fills);
     writes.drops.extend(drops);
     writes.heads.extend(heads);
     writes.spaces.push(SpaceWrite {
         space: space.clone(),
-        counted,
-        to_segment: lacks_segment(batch),
+        changes,
+        needs_flush: needs_flush(batch),
         in_bucket: !batch.in_bucket.is_empty(),
         drops: !batch.drop_bodies.is_empty(),
         file_bytes,
@@ -121,12 +121,12 @@ pub(super) fn add<'a>(
     Ok(())
 }
 
-/// A version to keep, with the number it gets.
-type Kept<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
+/// The versions to insert, with their allocated numbers.
+type Inserted<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
 
-fn numbers_to_keep<'a>(space: &LockedSpace, batch: &'a Batch) -> Kept<'a> {
+fn allocate_numbers<'a>(space: &LockedSpace, batch: &'a Batch) -> Inserted<'a> {
     (space.last_version + 1..)
-        .zip(&batch.keep)
+        .zip(&batch.inserts)
         .map(|(no, row)| (row.id, (no, row)))
         .collect()
 }
@@ -134,21 +134,21 @@ fn numbers_to_keep<'a>(space: &LockedSpace, batch: &'a Batch) -> Kept<'a> {
 fn fills<'a>(
     space: i64,
     batch: &'a Batch,
-    known: &Known,
-    counted: &mut Counted,
+    stored: &StoredState,
+    changes: &mut CounterChanges,
 ) -> Result<Vec<FillWrite<'a>>, BatchError> {
-    let mut fills = Vec::with_capacity(batch.fill.len());
-    for (id, body) in &batch.fill {
-        match known.versions.get(&(space, *id)) {
+    let mut fills = Vec::with_capacity(batch.add_bodies.len());
+    for (id, body) in &batch.add_bodies {
+        match stored.versions.get(&(space, *id)) {
             Some(stub) if stub.body.is_none() && !stub.deleted => {
-                counted.bytes_in += body.len() as u64;
+                changes.bytes_added += body.len() as u64;
                 fills.push(FillWrite {
                     space,
                     no: stub.no,
                     body,
                 });
             }
-            _ => return Err(does_not_fit(NO_STUB_TO_FILL)),
+            _ => return Err(conflict(NO_STUB_TO_FILL)),
         }
     }
     Ok(fills)
@@ -157,45 +157,46 @@ fn fills<'a>(
 fn drops(
     space: i64,
     batch: &Batch,
-    known: &Known,
-    counted: &mut Counted,
+    stored: &StoredState,
+    changes: &mut CounterChanges,
 ) -> Result<Vec<(i64, i64)>, BatchError> {
     let mut drops = Vec::with_capacity(batch.drop_bodies.len());
     for id in &batch.drop_bodies {
-        let held = known.versions.get(&(space, *id));
-        let Some((no, bytes)) = held.and_then(|held| Some((held.no, held.body?))) else {
-            return Err(does_not_fit(NO_BODY_TO_DROP));
+        let version = stored.versions.get(&(space, *id));
+        let Some((no, bytes)) = version.and_then(|version| Some((version.no, version.body?)))
+        else {
+            return Err(conflict(NO_BODY_TO_DROP));
         };
-        counted.bytes_out += bytes;
+        changes.bytes_removed += bytes;
         drops.push((space, no));
     }
     Ok(drops)
 }
 
-/// The new heads. Each must name versions of its record that are held, this batch's among
-/// them. Of two of one record the later one counts.
+/// The new record heads. Each must refer to versions of its record that are stored or in this
+/// batch. If a record is listed twice, the later entry wins.
 fn heads<'a>(
     space: i64,
     batch: &'a Batch,
-    known: &Known,
-    kept: &Kept<'_>,
+    stored: &StoredState,
+    inserted: &Inserted<'_>,
 ) -> Result<Vec<HeadWrite<'a>>, BatchError> {
     let number = |record: &RecordRow, id: ContentId| {
-        let (no, key) = match kept.get(&id) {
+        let (no, key) = match inserted.get(&id) {
             Some((no, row)) => (*no, row.key.as_str()),
             None => {
-                let held = known.versions.get(&(space, id))?;
-                (held.no, held.key.as_str())
+                let version = stored.versions.get(&(space, id))?;
+                (version.no, version.key.as_str())
             }
         };
         (key == record.key).then_some(no)
     };
     let mut heads: BTreeMap<&str, HeadWrite<'a>> = BTreeMap::new();
     for record in &batch.records {
-        let held = || does_not_fit(HEAD_NOT_HELD);
-        let current = number(record, record.current).ok_or_else(held)?;
+        let not_stored = || conflict(HEAD_NOT_STORED);
+        let current = number(record, record.current).ok_or_else(not_stored)?;
         let first = match record.first {
-            Some(first) => Some(number(record, first).ok_or_else(held)?),
+            Some(first) => Some(number(record, first).ok_or_else(not_stored)?),
             None => None,
         };
         heads.insert(
@@ -211,58 +212,72 @@ fn heads<'a>(
     Ok(heads.into_values().collect())
 }
 
-/// The number of a version whose files a batch has kept or withholds.
-fn number(space: i64, id: ContentId, known: &Known, kept: &Kept<'_>) -> Option<i64> {
-    let held = || known.versions.get(&(space, id)).map(|held| held.no);
-    let released = || known.released.get(&(space, id)).copied();
-    let kept = kept.get(&id).map(|(no, _)| *no);
-    kept.or_else(held).or_else(released)
+/// The number of a version whose files a batch references or withholds.
+fn number(space: i64, id: ContentId, stored: &StoredState, inserted: &Inserted<'_>) -> Option<i64> {
+    let existing = || {
+        stored
+            .versions
+            .get(&(space, id))
+            .map(|existing| existing.no)
+    };
+    let released = || stored.released.get(&(space, id)).copied();
+    let new = inserted.get(&id).map(|(no, _)| *no);
+    new.or_else(existing).or_else(released)
 }
 
-/// Adds which versions have their files withheld from now on, and which no more.
-fn withhold(writes: &mut Writes<'_>, space: i64, batch: &Batch, known: &Known, kept: &Kept<'_>) {
+/// Adds the versions whose files are withheld or released.
+fn withhold(
+    writes: &mut Writes<'_>,
+    space: i64,
+    batch: &Batch,
+    stored: &StoredState,
+    inserted: &Inserted<'_>,
+) {
     let withheld = batch.withheld.iter();
-    let withheld = withheld.filter_map(|id| number(space, *id, known, kept));
+    let withheld = withheld.filter_map(|id| number(space, *id, stored, inserted));
     let released = batch.released.iter();
-    let released = released.filter_map(|it| known.released.get(&(space, it.version)).copied());
+    let released =
+        released.filter_map(|named| stored.released.get(&(space, named.version)).copied());
     writes.files.withhold(space, withheld, released);
 }
 
-/// Adds what becomes of files, where the batch touches any. What that adds to their bytes.
+/// Adds the batch's file changes, if it has any, and returns the change in `file_bytes`.
 fn files(
     writes: &mut Writes<'_>,
     space: &mut LockedSpace,
     batch: &Batch,
-    known: &Known,
-    kept: &Kept<'_>,
+    stored: &StoredState,
+    inserted: &Inserted<'_>,
     drops: &[(i64, i64)],
 ) -> Option<i64> {
-    let changed = ChangedFiles::of(known.files.get(&space.space)?);
-    let named = known.naming(space.space, batch).flat_map(|named| {
-        let no = number(space.space, named.version, known, kept);
-        named
-            .files
-            .iter()
-            .filter_map(move |file| Some((no?, *file)))
-    });
+    let changed = ChangedFiles::compute(stored.files.get(&space.space)?);
+    let named = stored
+        .new_file_references(space.space, batch)
+        .flat_map(|named| {
+            let no = number(space.space, named.version, stored, inserted);
+            named
+                .files
+                .iter()
+                .filter_map(move |file| Some((no?, *file)))
+        });
     writes.files.add(space.space, &changed, named, drops);
-    space.file_names += changed.names;
+    space.file_names += changed.refs;
     Some(changed.bytes)
 }
 
-/// Adds the versions to keep, and what they name that has no number yet.
-fn keep<'a>(
+/// Adds the versions to insert, and allocates numbers for new collections, accounts and notes.
+fn insert_versions<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    known: &Known,
-    kept: &Kept<'a>,
+    stored: &StoredState,
+    inserted: &Inserted<'a>,
 ) {
     let mut collections: HashMap<&str, i32> = HashMap::new();
     let number = space.space;
-    let locate = |id: &ContentId| known.versions.get(&(number, *id))?.location.as_ref();
+    let locate = |id: &ContentId| stored.versions.get(&(number, *id))?.location.as_ref();
     for (name, items) in changes_by_collection(batch, locate) {
-        let (number, mut sums) = match known.collections.get(&(space.space, name.to_owned())) {
+        let (number, mut sums) = match stored.collections.get(&(space.space, name.to_owned())) {
             Some((number, sum)) => (*number, *sum),
             None => (next(&mut space.last_collection), Sums::default()),
         };
@@ -278,9 +293,9 @@ fn keep<'a>(
     }
     let mut accounts: HashMap<Did, i32> = HashMap::new();
     let mut notes: HashMap<NoteHash, i32> = HashMap::new();
-    for row in &batch.keep {
+    for row in &batch.inserts {
         let account = *accounts.entry(row.root).or_insert_with(|| {
-            match known.accounts.get(&(space.space, row.root)) {
+            match stored.accounts.get(&(space.space, row.root)) {
                 Some(number) => *number,
                 None => {
                     let number = next(&mut space.last_account);
@@ -293,7 +308,7 @@ fn keep<'a>(
             let hash = sha256(note);
             *notes
                 .entry(hash)
-                .or_insert_with(|| match known.notes.get(&(space.space, hash)) {
+                .or_insert_with(|| match stored.notes.get(&(space.space, hash)) {
                     Some(number) => *number,
                     None => {
                         let number = next(&mut space.last_note);
@@ -302,7 +317,7 @@ fn keep<'a>(
                     }
                 })
         });
-        let Some((no, _)) = kept.get(&row.id) else {
+        let Some((no, _)) = inserted.get(&row.id) else {
             continue;
         };
         writes.versions.push(VersionWrite {
@@ -321,7 +336,8 @@ fn keep<'a>(
     }
 }
 
-/// The next number; the schema refuses the one after the last of 2^31 − 1.
+/// Allocates the next number. It saturates at 2^31 − 1, and the schema rejects the resulting
+/// duplicate.
 fn next(last: &mut i32) -> i32 {
     *last = last.saturating_add(1);
     *last

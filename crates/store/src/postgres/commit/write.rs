@@ -1,22 +1,22 @@
-//! Writing the rows of a group of batches.
+//! Writes the rows that were planned for a wave.
 
 use engine::rows::VersionRow;
 use sqlx::PgConnection;
 
 use super::super::runs;
-use super::copy::Rows;
-use super::look::column;
+use super::copy::CopyBuffer;
+use super::lookup::column;
 use super::plan::{FillWrite, HeadWrite, SpaceWrite, VersionWrite, Writes};
 use crate::codec::{sum_columns, to_integer};
 use crate::postgres::collection_name::escape;
 
-/// Writes everything, in a statement for each kind of thing there is any of.
+/// Runs one statement for each kind of change that is present.
 pub(super) async fn write(
     connection: &mut PgConnection,
     writes: Writes<'_>,
 ) -> Result<(), sqlx::Error> {
     if !writes.collections.is_empty() {
-        names(connection, &writes).await?;
+        collections_accounts_and_notes(connection, &writes).await?;
         runs::add(connection, writes.items).await?;
     }
     if !writes.versions.is_empty() {
@@ -35,13 +35,15 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// Collections with their sums; accounts and notes that had no number; that the versions
-/// wait for a segment.
-async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(), sqlx::Error> {
+/// Writes the collections' sums, the new accounts and notes, and the flush queue.
+async fn collections_accounts_and_notes(
+    connection: &mut PgConnection,
+    writes: &Writes<'_>,
+) -> Result<(), sqlx::Error> {
     let (collections, accounts, notes) = (&writes.collections, &writes.accounts, &writes.notes);
     let (counts, sums, shallow): (Vec<_>, Vec<_>, Vec<_>) = collections
         .iter()
-        .map(|one| sum_columns(&one.sums))
+        .map(|row| sum_columns(&row.sums))
         .collect();
     sqlx::query(
         "WITH accounts AS (
@@ -61,9 +63,9 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
          ON CONFLICT (space, collection)
          DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
-    .bind(column(collections, |one| one.number.0))
-    .bind(column(collections, |one| one.number.1))
-    .bind(column(collections, |one| escape(&one.name)))
+    .bind(column(collections, |row| row.number.0))
+    .bind(column(collections, |row| row.number.1))
+    .bind(column(collections, |row| escape(&row.name)))
     .bind(counts)
     .bind(sums)
     .bind(column(accounts, |(space, ..)| *space))
@@ -73,9 +75,9 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
     .bind(column(notes, |(_, number, ..)| *number))
     .bind(column(notes, |(_, _, hash, _)| hash.as_slice()))
     .bind(column(notes, |(.., bytes)| *bytes))
-    .bind(column(&writes.versions, |one| one.space))
-    .bind(column(&writes.versions, |one| one.no))
-    .bind(column(&writes.versions, |one| one.in_bucket))
+    .bind(column(&writes.versions, |row| row.space))
+    .bind(column(&writes.versions, |row| row.no))
+    .bind(column(&writes.versions, |row| row.in_bucket))
     .bind(shallow)
     .execute(connection)
     .await?;
@@ -86,26 +88,31 @@ const VERSIONS: &str =
     "COPY versions (space, no, collection, account, note, id, timestamp, key, seq,
     genesis, retain, deleted, always_shallow, envelope, body) FROM STDIN BINARY";
 const VERSION_COLUMNS: i16 = 15;
-/// Bytes of a version's row beside its pieces, about.
+/// The approximate size of a version's row without its envelope and body.
 const ROW_BYTES: usize = 256;
 
-/// Versions not held before.
+/// Inserts new versions.
 async fn versions(
     connection: &mut PgConnection,
     versions: &[VersionWrite<'_>],
 ) -> Result<(), sqlx::Error> {
-    let pieces = |row: &VersionRow| row.envelope.len() + row.body.as_ref().map_or(0, Vec::len);
-    let bytes = versions.iter().map(|one| ROW_BYTES + pieces(one.row)).sum();
-    let mut rows = Rows::with_capacity(bytes);
-    for one in versions {
-        let row = one.row;
+    let payload_bytes =
+        |row: &VersionRow| row.envelope.len() + row.body.as_ref().map_or(0, Vec::len);
+    let bytes = versions
+        .iter()
+        .map(|version| ROW_BYTES + payload_bytes(version.row))
+        .sum();
+    let mut rows = CopyBuffer::with_capacity(bytes);
+    for version in versions {
+        let row = version.row;
         rows.row(VERSION_COLUMNS)
-            .bigint(one.space)
-            .bigint(one.no)
-            .integer(one.collection)
-            .integer(one.account)
+            .bigint(version.space)
+            .bigint(version.no)
+            .integer(version.collection)
+            .integer(version.account)
             .optional(
-                one.note
+                version
+                    .note
                     .map(i32::to_be_bytes)
                     .as_ref()
                     .map(<[u8; 4]>::as_slice),
@@ -124,7 +131,7 @@ async fn versions(
     rows.copy(connection, VERSIONS).await
 }
 
-/// Bodies of versions held as stubs, which wait for a segment (again).
+/// Adds bodies to stubs, and queues those versions for a flush.
 async fn fills(connection: &mut PgConnection, fills: &[FillWrite<'_>]) -> Result<(), sqlx::Error> {
     sqlx::query(
         "WITH filled AS (
@@ -140,15 +147,15 @@ async fn fills(connection: &mut PgConnection, fills: &[FillWrite<'_>]) -> Result
          SELECT space, no, clock_timestamp() FROM filled
          ON CONFLICT (space, version) DO UPDATE SET again = true, in_bucket = false",
     )
-    .bind(column(fills, |one| one.space))
-    .bind(column(fills, |one| one.no))
-    .bind(column(fills, |one| one.body))
+    .bind(column(fills, |row| row.space))
+    .bind(column(fills, |row| row.no))
+    .bind(column(fills, |row| row.body))
     .execute(connection)
     .await?;
     Ok(())
 }
 
-/// Takes bodies away, and notes them for whoever rewrites segments.
+/// Drops bodies, and records them for compaction.
 async fn drops(connection: &mut PgConnection, drops: &[(i64, i64)]) -> Result<(), sqlx::Error> {
     sqlx::query(
         "WITH dropped AS (
@@ -171,8 +178,7 @@ async fn drops(connection: &mut PgConnection, drops: &[(i64, i64)]) -> Result<()
     Ok(())
 }
 
-/// New heads, and the spaces' rows: counters, numbers given, since when it waits for a
-/// segment, since when a file is to be deleted or fetched, the read key.
+/// Writes the new record heads and updates the spaces' counters, queue timestamps and read keys.
 async fn heads_and_spaces(
     connection: &mut PgConnection,
     heads: &[HeadWrite<'_>],
@@ -223,27 +229,27 @@ async fn heads_and_spaces(
                      last_note, to_segment, drops, read_key, file_names, file_bytes, in_bucket)
          WHERE s.space = new.space",
     )
-    .bind(column(heads, |one| one.space))
-    .bind(column(heads, |one| one.key))
-    .bind(column(heads, |one| one.current))
-    .bind(column(heads, |one| one.first))
-    .bind(column(spaces, |one| one.space.space))
-    .bind(column(spaces, |one| {
-        to_integer(one.counted.bytes_in) - to_integer(one.counted.bytes_out)
+    .bind(column(heads, |row| row.space))
+    .bind(column(heads, |row| row.key))
+    .bind(column(heads, |row| row.current))
+    .bind(column(heads, |row| row.first))
+    .bind(column(spaces, |row| row.space.space))
+    .bind(column(spaces, |row| {
+        to_integer(row.changes.bytes_added) - to_integer(row.changes.bytes_removed)
     }))
-    .bind(column(spaces, |one| to_integer(one.counted.versions)))
-    .bind(column(spaces, |one| one.space.last_version))
-    .bind(column(spaces, |one| one.space.last_collection))
-    .bind(column(spaces, |one| one.space.last_account))
-    .bind(column(spaces, |one| one.space.last_note))
-    .bind(column(spaces, |one| one.to_segment))
-    .bind(column(spaces, |one| one.drops))
-    .bind(column(spaces, |one| {
-        one.read_key.as_ref().map(ToString::to_string)
+    .bind(column(spaces, |row| to_integer(row.changes.versions)))
+    .bind(column(spaces, |row| row.space.last_version))
+    .bind(column(spaces, |row| row.space.last_collection))
+    .bind(column(spaces, |row| row.space.last_account))
+    .bind(column(spaces, |row| row.space.last_note))
+    .bind(column(spaces, |row| row.needs_flush))
+    .bind(column(spaces, |row| row.drops))
+    .bind(column(spaces, |row| {
+        row.read_key.as_ref().map(ToString::to_string)
     }))
-    .bind(column(spaces, |one| one.space.file_names))
-    .bind(column(spaces, |one| one.file_bytes))
-    .bind(column(spaces, |one| one.in_bucket))
+    .bind(column(spaces, |row| row.space.file_names))
+    .bind(column(spaces, |row| row.file_bytes))
+    .bind(column(spaces, |row| row.in_bucket))
     .execute(connection)
     .await?;
     Ok(())

@@ -1,9 +1,9 @@
 //! Files that are to be deleted from the bucket.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::{begin_for_space, to_number};
 use super::super::pool::Pool;
 use super::move_counters;
@@ -28,7 +28,7 @@ pub(in crate::postgres) async fn spaces_with_dropped_files(
         .bind(to_integer(cutoff))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.iter().map(|space| id(space)).collect()
 }
@@ -68,7 +68,7 @@ pub(in crate::postgres) async fn begin_deleting(
                 .bind(to_integer(cutoff))
                 .fetch_all(&mut *transaction)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
         }
     }
     transaction.commit().await?;
@@ -101,7 +101,7 @@ pub(in crate::postgres) async fn end_deleting(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
-    files: &[NamedFile],
+    files: &[FileRef],
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
     let ids: Vec<_> = files
@@ -115,7 +115,7 @@ pub(in crate::postgres) async fn end_deleting(
         .bind(sizes)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     move_counters(&mut transaction, space, 0).await?;
     transaction.commit().await
 }

@@ -1,15 +1,15 @@
 //! Files that are whole in the bucket.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin_for_space;
 use super::super::pool::Pool;
 use super::{move_counters, putting};
 use crate::codec::{KeptColumns, kept_file, to_integer, to_limit};
 use crate::files::{Stage, counted_bytes};
-use crate::{KeptFile, Lease, StoreError};
+use crate::{Lease, StoreError, StoredFile};
 
 /// Writes a file that is whole in the bucket at its new stage. Where there is a row, that has
 /// the number of names. An id has one size: once it is kept ($6), there is no file to fetch of
@@ -39,20 +39,20 @@ pub(in crate::postgres) async fn keep(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     writer: [u8; 16],
 ) -> Result<bool, StoreError> {
     let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
     let before = putting(&mut transaction, space, file).await?;
     let stage = match &before {
-        Some(before) if before.stage == Stage::Kept => {
+        Some(before) if before.stage == Stage::Stored => {
             transaction.roll_back().await?;
             return Ok(true);
         }
-        Some(before) => before.stage.once_whole(),
+        Some(before) => before.stage.after_upload(),
         None => Stage::Dropped,
     };
-    let is_kept = stage == Stage::Kept;
+    let is_kept = stage == Stage::Stored;
     let others: Vec<i64> = sqlx::query_scalar(KEEP)
         .bind(space)
         .bind(file.id.as_bytes().as_slice())
@@ -62,7 +62,7 @@ pub(in crate::postgres) async fn keep(
         .bind(is_kept)
         .fetch_all(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     let counted = before.map_or(0, |it| counted_bytes(file, it.stage, it.part_bytes));
     let bytes = counted_bytes(file, stage, 0) - counted - others.iter().sum::<i64>();
     move_counters(&mut transaction, space, bytes).await?;
@@ -78,14 +78,14 @@ pub(in crate::postgres) async fn kept(
     pool: &Pool,
     space: &ContentId,
     id: &FileId,
-) -> Result<Option<KeptFile>, StoreError> {
+) -> Result<Option<StoredFile>, StoreError> {
     let mut connection = pool.get().await?;
     let found: Option<KeptColumns> = sqlx::query_as(KEPT)
         .bind(space.digest().as_slice())
         .bind(id.as_bytes().as_slice())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.as_ref().map(kept_file).transpose()
 }
@@ -102,7 +102,7 @@ pub(in crate::postgres) async fn kept_files(
     space: &ContentId,
     after: Option<FileId>,
     limit: usize,
-) -> Result<Vec<KeptFile>, StoreError> {
+) -> Result<Vec<StoredFile>, StoreError> {
     // No id is empty, and all sort after it.
     let after = after.map_or_else(Vec::new, |id| id.as_bytes().to_vec());
     let mut connection = pool.get().await?;
@@ -112,7 +112,7 @@ pub(in crate::postgres) async fn kept_files(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     rows.iter().map(kept_file).collect()
 }
@@ -132,10 +132,10 @@ pub(in crate::postgres) async fn lose(
     .bind(id.as_bytes().as_slice())
     .fetch_all(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let mut bytes = 0;
     for row in &lost {
-        bytes -= counted_bytes(&kept_file(row)?.named, Stage::Kept, 0);
+        bytes -= counted_bytes(&kept_file(row)?.named, Stage::Stored, 0);
     }
     move_counters(&mut transaction, space, bytes).await?;
     transaction.commit().await

@@ -5,10 +5,10 @@ mod keeping;
 mod putting;
 mod withheld;
 
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::PgConnection;
 
-use super::error::failed;
+use super::error::store_error;
 use crate::StoreError;
 use crate::codec::to_integer;
 use crate::files::Stage;
@@ -30,7 +30,7 @@ struct Putting {
 async fn putting(
     connection: &mut PgConnection,
     space: i64,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<Option<Putting>, StoreError> {
     let found: Option<(i16, Option<String>, i64)> = sqlx::query_as(
         "SELECT stage, upload, part_bytes FROM files WHERE space = $1 AND id = $2 AND size = $3",
@@ -40,12 +40,12 @@ async fn putting(
     .bind(to_integer(file.size))
     .fetch_optional(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let Some((stage, upload, part_bytes)) = found else {
         return Ok(None);
     };
     Ok(Some(Putting {
-        stage: Stage::read(stage.into())?,
+        stage: Stage::decode(stage.into())?,
         upload,
         part_bytes,
     }))
@@ -73,6 +73,6 @@ async fn move_counters(
     .bind(bytes)
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }

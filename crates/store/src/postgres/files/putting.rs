@@ -1,11 +1,11 @@
 //! Files to be fetched, and where the putting of each got to.
 
-use engine::rows::{FileToFetch, FilesToFetch, part_bytes};
+use engine::rows::{PendingFile, PendingFiles, part_bytes};
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::Row;
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin_for_space;
 use super::super::pool::Pool;
 use super::{move_counters, putting};
@@ -32,9 +32,9 @@ const TO_FETCH: &str = "SELECT s.file_bytes, f.id, f.size, f.since, ARRAY(
 pub(in crate::postgres) async fn to_fetch(
     pool: &Pool,
     space: &ContentId,
-    after: Option<&FileToFetch>,
+    after: Option<&PendingFile>,
     limit: usize,
-) -> Result<FilesToFetch, StoreError> {
+) -> Result<PendingFiles, StoreError> {
     let (since, id, size) = before_file(after);
     let mut connection = pool.get().await?;
     let rows = sqlx::query(TO_FETCH)
@@ -45,20 +45,20 @@ pub(in crate::postgres) async fn to_fetch(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
-    let mut found = FilesToFetch::default();
+    let mut found = PendingFiles::default();
     for row in &rows {
-        found.kept_bytes = count(row.try_get(0).map_err(failed)?)?;
-        let Some(id) = row.try_get::<Option<&[u8]>, _>(1).map_err(failed)? else {
+        found.stored_bytes = count(row.try_get(0).map_err(store_error)?)?;
+        let Some(id) = row.try_get::<Option<&[u8]>, _>(1).map_err(store_error)? else {
             continue;
         };
-        let parts: Vec<i32> = row.try_get(4).map_err(failed)?;
+        let parts: Vec<i32> = row.try_get(4).map_err(store_error)?;
         let parts = parts.into_iter().map(|index| part(index.into()));
-        found.files.push(FileToFetch {
-            named: named_file(id, row.try_get(2).map_err(failed)?)?,
-            since: count(row.try_get(3).map_err(failed)?)?,
-            parts: parts.collect::<Result<_, _>>()?,
+        found.files.push(PendingFile {
+            named: named_file(id, row.try_get(2).map_err(store_error)?)?,
+            wanted_since: count(row.try_get(3).map_err(store_error)?)?,
+            stored_parts: parts.collect::<Result<_, _>>()?,
         });
     }
     Ok(found)
@@ -78,7 +78,7 @@ const UPLOAD: &str = "WITH found AS MATERIALIZED (
 pub(in crate::postgres) async fn upload(
     pool: &Pool,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<Option<FileUpload>, StoreError> {
     let mut connection = pool.get().await?;
     let rows: Vec<UploadColumns> = sqlx::query_as(UPLOAD)
@@ -87,7 +87,7 @@ pub(in crate::postgres) async fn upload(
         .bind(to_integer(file.size))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     file_upload(rows)
 }
@@ -96,7 +96,7 @@ pub(in crate::postgres) async fn begin(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     writer: [u8; 16],
     upload: Option<&str>,
 ) -> Result<bool, StoreError> {
@@ -120,7 +120,7 @@ pub(in crate::postgres) async fn begin(
     .bind(upload)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if found.part_bytes > 0 {
         move_counters(&mut transaction, space, -found.part_bytes).await?;
     }
@@ -139,7 +139,7 @@ pub(in crate::postgres) async fn note_part(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     upload: &str,
     (index, tag): (u32, &str),
 ) -> Result<bool, StoreError> {
@@ -160,9 +160,9 @@ pub(in crate::postgres) async fn note_part(
             .bind(tag)
     };
     let inserted = note(INSERT_PART).execute(&mut *transaction).await;
-    if inserted.map_err(failed)?.rows_affected() == 0 {
+    if inserted.map_err(store_error)?.rows_affected() == 0 {
         let changed = note(CHANGE_PART).execute(&mut *transaction).await;
-        changed.map_err(failed)?;
+        changed.map_err(store_error)?;
     } else {
         let bytes = to_integer(part_bytes(file, index));
         sqlx::query(
@@ -175,7 +175,7 @@ pub(in crate::postgres) async fn note_part(
         .bind(bytes)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
         move_counters(&mut transaction, space, bytes).await?;
     }
     transaction.commit().await?;

@@ -2,7 +2,7 @@
 
 use minca_record::content_id::ContentId;
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::pool::Pool;
 use crate::StoreError;
 use crate::codec::{id, to_limit};
@@ -36,7 +36,7 @@ pub(in crate::postgres) async fn withheld(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     ids.iter().map(|bytes| id(bytes)).collect()
 }

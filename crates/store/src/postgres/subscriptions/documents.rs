@@ -3,7 +3,7 @@
 use hosting::subscription::{Subscription, SubscriptionId};
 
 use super::super::PostgresStore;
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::pool::Pool;
 use crate::StoreError;
 use crate::codec::{count, to_integer, to_limit};
@@ -19,7 +19,7 @@ pub(super) async fn to_document(
     after: Option<&Subscription>,
     limit: usize,
 ) -> Result<Vec<Subscription>, StoreError> {
-    let (since, id) = page_start(after.map(|last| (last.since, last.id)));
+    let (since, id) = page_start(after.map(|last| (last.created_at, last.id)));
     let mut connection = pool.get().await?;
     let found: Vec<Columns> = sqlx::query_as(TO_DOCUMENT)
         .bind(since)
@@ -27,7 +27,7 @@ pub(super) async fn to_document(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(Columns::read).collect()
 }
@@ -46,7 +46,7 @@ pub(super) async fn mark_documented(
     .bind(to_integer(revision))
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     transaction.commit().await
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn is_documented(
     .bind(to_integer(revision))
     .fetch_one(&mut *connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     connection.done();
     Ok(is_documented)
 }
@@ -78,7 +78,7 @@ pub(super) async fn documents_to_delete(
             .bind(to_limit(limit))
             .fetch_all(&mut *connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     connection.done();
     let found = found.iter();
     let found = found.map(|(id, revision)| Ok((subscription_id(id)?, count(*revision)?)));
@@ -96,6 +96,6 @@ pub(super) async fn mark_document_deleted(
         .bind(to_integer(revision))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     transaction.commit().await
 }

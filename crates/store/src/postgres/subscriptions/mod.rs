@@ -6,17 +6,17 @@ mod writing;
 use async_trait::async_trait;
 use hosting::request::ReplayKey;
 use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::sweep::Overdue;
+use hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 
-use super::error::failed;
+use super::error::store_error;
 use super::pool::Pool;
 use super::{PostgresStore, facts, requests};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::{Columns, overdue, page_start};
 use crate::{
-    AcceptedRequest, NewSpace, OverdueSubscription, StoreError, SubscriptionChange, Subscriptions,
-    Written,
+    AcceptedRequest, NewSpace, OverdueSubscription, StoreError, SubscriptionChange,
+    SubscriptionStore, WriteOutcome,
 };
 
 const ONE: &str = "SELECT id, paid_until, since, revision, invoice_at, quota, carry, details
@@ -38,7 +38,7 @@ const OF_CARRY_SPACE: &str =
     FROM subscriptions WHERE carry = $1 ORDER BY id";
 
 #[async_trait]
-impl Subscriptions for PostgresStore {
+impl SubscriptionStore for PostgresStore {
     async fn subscription(&self, id: &SubscriptionId) -> Result<Option<Subscription>, StoreError> {
         self.within(one(&self.pool, id)).await
     }
@@ -46,7 +46,7 @@ impl Subscriptions for PostgresStore {
     async fn write_subscription(
         &self,
         change: &SubscriptionChange<'_>,
-    ) -> Result<Written, StoreError> {
+    ) -> Result<WriteOutcome, StoreError> {
         self.within(writing::write(self, change)).await
     }
 
@@ -61,7 +61,7 @@ impl Subscriptions for PostgresStore {
 
     async fn overdue_subscriptions(
         &self,
-        times: &Overdue,
+        times: &OverdueFilter,
         after: Option<&OverdueSubscription>,
         limit: usize,
     ) -> Result<Vec<OverdueSubscription>, StoreError> {
@@ -69,7 +69,7 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn subscriptions_to_document(
+    async fn subscriptions_to_back_up(
         &self,
         after: Option<&Subscription>,
         limit: usize,
@@ -78,17 +78,25 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn mark_documented(&self, id: &SubscriptionId, revision: u64) -> Result<(), StoreError> {
+    async fn mark_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError> {
         self.within(documents::mark_documented(self, id, revision))
             .await
     }
 
-    async fn is_documented(&self, id: &SubscriptionId, revision: u64) -> Result<bool, StoreError> {
+    async fn is_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<bool, StoreError> {
         self.within(documents::is_documented(&self.pool, id, revision))
             .await
     }
 
-    async fn forget_subscription(
+    async fn delete_subscription(
         &self,
         id: &SubscriptionId,
         revision: u64,
@@ -114,7 +122,7 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn documents_to_delete(
+    async fn subscription_backups_to_delete(
         &self,
         limit: usize,
     ) -> Result<Vec<(SubscriptionId, u64)>, StoreError> {
@@ -122,7 +130,7 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn mark_document_deleted(
+    async fn mark_subscription_backup_deleted(
         &self,
         id: &SubscriptionId,
         revision: u64,
@@ -131,7 +139,7 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn note_terms(&self, is_free: bool, now: u64) -> Result<u64, StoreError> {
+    async fn record_billing_mode(&self, is_free: bool, now: u64) -> Result<u64, StoreError> {
         self.within(facts::note_terms(&self.pool, is_free, now))
             .await
     }
@@ -147,7 +155,7 @@ async fn one(pool: &Pool, id: &SubscriptionId) -> Result<Option<Subscription>, S
         .bind(id.to_string())
         .fetch_optional(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.map(Columns::read).transpose()
 }
@@ -163,7 +171,7 @@ async fn all(
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(Columns::read).collect()
 }
@@ -177,14 +185,14 @@ pub(super) async fn of_carry_space(
         .bind(carry.digest().as_slice())
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(Columns::read).collect()
 }
 
 async fn all_overdue(
     pool: &Pool,
-    times: &Overdue,
+    times: &OverdueFilter,
     after: Option<&OverdueSubscription>,
     limit: usize,
 ) -> Result<Vec<OverdueSubscription>, StoreError> {
@@ -192,14 +200,14 @@ async fn all_overdue(
     let mut connection = pool.get().await?;
     let found: Vec<(String, i64)> = sqlx::query_as(OVERDUE)
         .bind(to_integer(times.paid_before))
-        .bind(to_integer(times.asked_before))
-        .bind(to_integer(times.made_before))
+        .bind(to_integer(times.invoiced_before))
+        .bind(to_integer(times.created_before))
         .bind(paid_until)
         .bind(id)
         .bind(to_limit(limit))
         .fetch_all(&mut *connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     connection.done();
     found.into_iter().map(overdue).collect()
 }
@@ -207,7 +215,7 @@ async fn all_overdue(
 async fn clock(pool: &Pool) -> Result<u64, StoreError> {
     let mut connection = pool.get().await?;
     let now = sqlx::query_scalar("SELECT extract(epoch FROM clock_timestamp())::bigint");
-    let now = now.fetch_one(&mut *connection).await.map_err(failed)?;
+    let now = now.fetch_one(&mut *connection).await.map_err(store_error)?;
     connection.done();
     count(now)
 }

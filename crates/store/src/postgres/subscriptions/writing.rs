@@ -9,14 +9,14 @@ use sqlx::{PgConnection, Postgres};
 use super::super::PostgresStore;
 use super::super::attaching::{asked_by, attach, detach};
 use super::super::control::tag_detached;
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::holding::{lock, lock_all_reasons, lock_carry_spaces};
 use super::super::pool::Pool;
 use super::super::requests;
 use super::super::transaction::Transaction;
 use crate::codec::{optional_id, to_integer};
 use crate::subscriptions::Columns;
-use crate::{NewSpace, StoreError, SubscriptionChange, Written};
+use crate::{NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
 /// One made anew goes on where the forgotten one was: the bucket may have that yet.
 const MAKE: &str = "INSERT INTO subscriptions
@@ -40,7 +40,7 @@ const REPLACE: &str = "UPDATE subscriptions
 pub(super) async fn write(
     store: &PostgresStore,
     change: &SubscriptionChange<'_>,
-) -> Result<Written, StoreError> {
+) -> Result<WriteOutcome, StoreError> {
     let columns = Columns::of(change.subscription)?;
     let mut transaction = store.begin_hosting().await?;
     let is_new = match change.request {
@@ -49,7 +49,7 @@ pub(super) async fn write(
     };
     if !is_new {
         transaction.roll_back().await?;
-        return Ok(Written::Before);
+        return Ok(WriteOutcome::Replayed);
     }
     // Locked, since by which carry space it asks so far says what is to be locked next.
     let before: Option<Option<Vec<u8>>> =
@@ -57,13 +57,13 @@ pub(super) async fn write(
             .bind(columns.id.as_str())
             .fetch_optional(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     let before = optional_id(before.flatten().as_deref())?;
-    let asks_by = change.subscription.asks_by();
+    let asks_by = change.subscription.referrer_id();
     let is_same = asks_by == before;
-    let attached = asks_by.filter(|_| !is_same || change.asked.is_some());
+    let attached = asks_by.filter(|_| !is_same || change.space.is_some());
     let detached = before.filter(|_| !is_same);
-    let mut touched: Vec<ContentId> = change.asked.iter().map(|asked| asked.space).collect();
+    let mut touched: Vec<ContentId> = change.space.iter().map(|asked| asked.space).collect();
     let mut asked = Vec::new();
     if attached.is_some() || detached.is_some() {
         let both: Vec<ContentId> = attached.into_iter().chain(detached).collect();
@@ -76,7 +76,7 @@ pub(super) async fn write(
     let locked = lock(&mut transaction, &touched).await?;
     if !write_row(&mut transaction, columns, change.replaces).await? {
         transaction.roll_back().await?;
-        return Ok(Written::Changed);
+        return Ok(WriteOutcome::Conflict);
     }
     if attached.is_some() {
         let subscription = change.subscription;
@@ -84,7 +84,7 @@ pub(super) async fn write(
             &mut transaction,
             store.shards,
             subscription,
-            change.asked,
+            change.space,
             change.is_from_bucket,
             &locked,
         )
@@ -104,7 +104,7 @@ pub(super) async fn write(
         tag_detached(&mut transaction, &asked, &change.subscription.id).await?;
     }
     transaction.commit().await?;
-    Ok(Written::Now)
+    Ok(WriteOutcome::Written)
 }
 
 /// False where the subscription isn't at the revision that this one takes the place of.
@@ -118,7 +118,7 @@ async fn write_row(
         Some(revision) => bound(REPLACE, columns).bind(to_integer(revision)),
         None => bound(MAKE, columns),
     };
-    let written = write.execute(&mut *connection).await.map_err(failed)?;
+    let written = write.execute(&mut *connection).await.map_err(store_error)?;
     if written.rows_affected() == 0 {
         return Ok(false);
     }
@@ -128,7 +128,7 @@ async fn write_row(
             .bind(id)
             .execute(connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     Ok(true)
 }
@@ -166,7 +166,7 @@ pub(super) async fn forget(
     .bind(to_integer(revision))
     .fetch_optional(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let Some(carry) = forgotten else {
         transaction.roll_back().await?;
         return Ok(false);
@@ -202,7 +202,7 @@ pub(super) async fn restore(
     let mut attached = Vec::new();
     for (subscription, space) in known {
         let made = bound(RESTORE, Columns::of(subscription)?);
-        let made = made.execute(&mut *transaction).await.map_err(failed)?;
+        let made = made.execute(&mut *transaction).await.map_err(store_error)?;
         if made.rows_affected() == 0 {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Which files a batch's versions come to name, and which go with the bodies it drops.
+//! Updates file references for the versions that a batch adds and the bodies that it drops.
 
 use engine::rows::{Batch, VersionFiles};
 use minca_record::hex;
@@ -8,12 +8,12 @@ use sqlx::{Row, SqliteConnection};
 
 use super::super::arrays::{files_json, ids_json};
 use super::super::files::{move_counters, withheld};
-use super::Failure;
+use super::WriteError;
 use crate::codec::named_file;
 use crate::files::{ChangedFiles, FileRow, Stage, TouchedFile};
 
-/// The files that versions named whose bodies were dropped (?2), and those named from now on
-/// (?3), with how many versions each, their rows, and whether another size of the id is kept.
+/// Each file that a dropped body (`?2`) or a new reference (`?3`) affects, with the number of added
+/// and removed references, its row, and whether the id is stored with a different size.
 pub(in crate::sqlite) const TOUCHED: &str = "WITH named (id, size, added, removed) AS (
         SELECT n.id, n.size, 0, 1
         FROM json_each(?2) AS asked
@@ -34,12 +34,12 @@ pub(in crate::sqlite) const TOUCHED: &str = "WITH named (id, size, added, remove
     FROM touched AS named
     LEFT JOIN files f ON f.space = ?1 AND f.id = named.id AND f.size = named.size";
 
-pub(in crate::sqlite) const NAME: &str = "INSERT INTO file_names (space, version, id, size)
+pub(in crate::sqlite) const ADD_REFS: &str = "INSERT INTO file_names (space, version, id, size)
     SELECT ?1, v.no, unhex(asked.value ->> 1), asked.value ->> 2
     FROM json_each(?2) AS asked
     CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value ->> 0)";
 
-pub(in crate::sqlite) const UNNAME: &str = "DELETE FROM file_names
+pub(in crate::sqlite) const REMOVE_REFS: &str = "DELETE FROM file_names
     WHERE space = ?1 AND version IN (
         SELECT v.no FROM json_each(?2) AS asked
         CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value)
@@ -54,24 +54,24 @@ const WRITE: &str = "INSERT INTO files (space, id, size, names, stage, since)
         stage = excluded.stage,
         since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END";
 
-pub(in crate::sqlite) const FORGET: &str = "DELETE FROM files
+pub(in crate::sqlite) const DELETE: &str = "DELETE FROM files
     WHERE space = ?1 AND (id, size) IN (
         SELECT unhex(asked.value ->> 0), asked.value ->> 1 FROM json_each(?2) AS asked
     )";
 
-/// Writes what becomes of the files that a batch's versions name or named. They are written
-/// already, and the bodies dropped.
+/// Updates the references and the files' rows. The batch's versions must already be written and its
+/// bodies dropped.
 pub(super) async fn write(
     connection: &mut SqliteConnection,
     space: i64,
     batch: &Batch,
-) -> Result<(), Failure> {
+) -> Result<(), WriteError> {
     let dropped = ids_json(&batch.drop_bodies);
     let released = match batch.released.is_empty() {
         true => Vec::new(),
         false => withheld::release(connection, space, &batch.released).await?,
     };
-    let named = names_json(batch.files.iter().chain(released));
+    let named = references_json(batch.files.iter().chain(released));
     let rows = sqlx::query(TOUCHED)
         .bind(space)
         .bind(dropped.as_str())
@@ -82,14 +82,14 @@ pub(super) async fn write(
     if touched.is_empty() {
         return Ok(());
     }
-    for (statement, versions) in [(UNNAME, dropped), (NAME, named)] {
+    for (statement, versions) in [(REMOVE_REFS, dropped), (ADD_REFS, named)] {
         sqlx::query(statement)
             .bind(space)
             .bind(versions)
             .execute(&mut *connection)
             .await?;
     }
-    let changed = ChangedFiles::of(&touched);
+    let changed = ChangedFiles::compute(&touched);
     let written = changed.written.iter();
     let written = written.map(|(file, names, stage)| {
         json!([
@@ -99,10 +99,10 @@ pub(super) async fn write(
             stage.number()
         ])
     });
-    let forgotten = files_json(&changed.forgotten);
+    let deleted = files_json(&changed.deleted);
     for (statement, files) in [
         (WRITE, Value::Array(written.collect()).to_string()),
-        (FORGET, forgotten),
+        (DELETE, deleted),
     ] {
         sqlx::query(statement)
             .bind(space)
@@ -110,29 +110,29 @@ pub(super) async fn write(
             .execute(&mut *connection)
             .await?;
     }
-    move_counters(connection, space, changed.bytes, changed.names).await?;
+    move_counters(connection, space, changed.bytes, changed.refs).await?;
     Ok(())
 }
 
-/// Each name as the version's id, the file's id and its size.
-fn names_json<'batch>(named: impl Iterator<Item = &'batch VersionFiles>) -> String {
-    let names = named.flat_map(|named| {
+/// A JSON array of `[version id, file id, size]`.
+fn references_json<'batch>(named: impl Iterator<Item = &'batch VersionFiles>) -> String {
+    let references = named.flat_map(|named| {
         let version = hex::encode(named.version.digest());
         let files = named.files.iter();
         files.map(move |file| json!([version, hex::encode(file.id.as_bytes()), file.size]))
     });
-    Value::Array(names.collect()).to_string()
+    Value::Array(references.collect()).to_string()
 }
 
-fn touched_file(row: &SqliteRow) -> Result<TouchedFile, Failure> {
-    let names: Option<i64> = row.try_get(4)?;
-    let stored = match names {
+fn touched_file(row: &SqliteRow) -> Result<TouchedFile, WriteError> {
+    let ref_count: Option<i64> = row.try_get(4)?;
+    let stored = match ref_count {
         None => None,
-        Some(names) => Some(FileRow {
-            names,
-            stage: Stage::read(row.try_get(5)?)?,
-            is_whole: row.try_get(6)?,
-            is_begun: row.try_get(7)?,
+        Some(ref_count) => Some(FileRow {
+            ref_count,
+            stage: Stage::decode(row.try_get(5)?)?,
+            is_complete: row.try_get(6)?,
+            is_upload_started: row.try_get(7)?,
             part_bytes: row.try_get(8)?,
         }),
     };
@@ -141,6 +141,6 @@ fn touched_file(row: &SqliteRow) -> Result<TouchedFile, Failure> {
         added: row.try_get(2)?,
         removed: row.try_get(3)?,
         row: stored,
-        is_other_size: row.try_get(9)?,
+        is_wrong_size: row.try_get(9)?,
     })
 }

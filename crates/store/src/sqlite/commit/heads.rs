@@ -1,16 +1,17 @@
-//! The heads of records as a batch writes them.
+//! Writes the record heads of a batch.
 
 use engine::rows::RecordRow;
 use sqlx::SqliteConnection;
 
 use super::super::rows::write_rows;
-use super::{Failure, does_not_fit};
-use crate::batch::HEAD_NOT_HELD;
+use super::{WriteError, conflict};
+use crate::batch::HEAD_NOT_STORED;
 
-/// Before and after the rows of a statement that writes heads.
+/// The text before the `VALUES` of the statement that writes heads.
 pub(in crate::sqlite) const START: &str = "WITH head (space, key, current, first) AS (";
 
-/// See [`START`]. A head that names what is not held is not written, and so not counted.
+/// The text after them. A head that refers to a missing version is skipped, which shows in the row
+/// count.
 pub(in crate::sqlite) const END: &str = ") INSERT INTO records (space, key, current, first)
     SELECT head.space, head.key, current.no, first.no
     FROM head
@@ -23,13 +24,13 @@ pub(in crate::sqlite) const END: &str = ") INSERT INTO records (space, key, curr
     ON CONFLICT (space, key)
     DO UPDATE SET current = excluded.current, first = excluded.first";
 
-/// Writes the new heads. Each must name versions of its record that are held, this
-/// batch's among them.
+/// Writes the new heads. Each must refer to versions of its record that are stored or in this
+/// batch.
 pub(super) async fn write(
     connection: &mut SqliteConnection,
     space: i64,
     records: &[RecordRow],
-) -> Result<(), Failure> {
+) -> Result<(), WriteError> {
     let written = write_rows(
         connection,
         START,
@@ -45,7 +46,7 @@ pub(super) async fn write(
     )
     .await?;
     if written != records.len() as u64 {
-        return Err(does_not_fit(HEAD_NOT_HELD));
+        return Err(conflict(HEAD_NOT_STORED));
     }
     Ok(())
 }

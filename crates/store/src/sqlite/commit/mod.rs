@@ -1,16 +1,15 @@
-//! Committing batches of several spaces in one transaction.
+//! Group commit: writes the batches of several spaces in one transaction.
 //!
-//! Each batch has a savepoint of its own. What contradicts what is stored is
-//! found by the statements that write, mostly by the schema's own constraints,
-//! so nothing is read only to be checked; the savepoint then takes the batch
-//! back and the others land.
+//! Each batch has its own savepoint. Conflicts are detected by the writes themselves, mostly
+//! through constraints, so nothing is read just for validation. A conflicting batch is rolled back
+//! to its savepoint and the others are committed.
 
 pub(super) mod files;
 pub(super) mod heads;
-pub(super) mod keep;
-mod names;
+mod numbering;
 #[cfg(test)]
 mod tests;
+pub(super) mod versions;
 pub(super) mod waiting;
 
 use std::collections::HashMap;
@@ -19,45 +18,45 @@ use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::{Connection, SqliteConnection, SqlitePool};
 
-use super::error::{failed, is_constraint};
+use super::error::{is_constraint, store_error};
 use super::files::withheld;
 use super::lease::begin_fenced;
 use super::recovery::commit_counted;
 use super::{passes, runs};
-use crate::batch::{self, Counted};
+use crate::batch::{self, CounterChanges};
 use crate::codec::to_integer;
 use crate::{BatchError, Lease, RollbackDetector, SpaceBatch, StoreError};
 
-/// Why a batch was not written.
-enum Failure {
-    /// It is cut out.
+/// The failure to write a batch.
+enum WriteError {
+    /// Only this batch is rejected.
     Batch(BatchError),
-    /// The whole transaction is off.
+    /// The whole transaction fails.
     Store(StoreError),
 }
 
-impl From<StoreError> for Failure {
-    fn from(error: StoreError) -> Failure {
-        Failure::Store(error)
+impl From<StoreError> for WriteError {
+    fn from(error: StoreError) -> WriteError {
+        WriteError::Store(error)
     }
 }
 
-impl From<sqlx::Error> for Failure {
-    fn from(error: sqlx::Error) -> Failure {
-        Failure::Store(failed(error))
+impl From<sqlx::Error> for WriteError {
+    fn from(error: sqlx::Error) -> WriteError {
+        WriteError::Store(store_error(error))
     }
 }
 
-/// The batch contradicts what is stored.
-fn does_not_fit(what: &str) -> Failure {
-    Failure::Batch(batch::does_not_fit(what))
+/// The error for a batch that contradicts the stored state.
+fn conflict(reason: &str) -> WriteError {
+    WriteError::Batch(batch::conflict(reason))
 }
 
-/// A broken constraint is the batch's fault, anything else the store's.
-fn constraint_is(what: &'static str) -> impl FnOnce(sqlx::Error) -> Failure {
+/// Maps a constraint violation to a conflict, and any other error to a store failure.
+fn conflict_on_constraint(reason: &'static str) -> impl FnOnce(sqlx::Error) -> WriteError {
     move |error| {
         if is_constraint(&error) {
-            does_not_fit(what)
+            conflict(reason)
         } else {
             error.into()
         }
@@ -71,27 +70,27 @@ pub(super) async fn commit(
     batches: &[SpaceBatch],
 ) -> Result<Vec<Result<(), BatchError>>, StoreError> {
     let mut transaction = begin_fenced(writer, lease).await?;
-    let mut answers = Vec::with_capacity(batches.len());
+    let mut results = Vec::with_capacity(batches.len());
     for SpaceBatch { space, batch } in batches {
-        let mut savepoint = transaction.begin().await.map_err(failed)?;
+        let mut savepoint = transaction.begin().await.map_err(store_error)?;
         match write(&mut savepoint, lease, space, batch).await {
             Ok(()) => {
-                savepoint.commit().await.map_err(failed)?;
-                answers.push(Ok(()));
+                savepoint.commit().await.map_err(store_error)?;
+                results.push(Ok(()));
             }
-            Err(Failure::Batch(error)) => {
-                savepoint.rollback().await.map_err(failed)?;
-                answers.push(Err(error));
+            Err(WriteError::Batch(error)) => {
+                savepoint.rollback().await.map_err(store_error)?;
+                results.push(Err(error));
             }
-            Err(Failure::Store(error)) => return Err(error),
+            Err(WriteError::Store(error)) => return Err(error),
         }
     }
     commit_counted(transaction, detector, lease.shard).await?;
-    Ok(answers)
+    Ok(results)
 }
 
-/// Writes a batch in a transaction that does more than that. It must fit.
-pub(super) async fn write_within(
+/// Writes a batch inside the caller's transaction. A conflict is reported as corruption.
+pub(super) async fn write_in_transaction(
     connection: &mut SqliteConnection,
     lease: &Lease,
     space: &ContentId,
@@ -99,12 +98,12 @@ pub(super) async fn write_within(
 ) -> Result<(), StoreError> {
     let written = write(connection, lease, space, batch).await;
     written.map_err(|failure| match failure {
-        Failure::Batch(error) => StoreError::Corrupt(error.to_string()),
-        Failure::Store(error) => error,
+        WriteError::Batch(error) => StoreError::Corrupt(error.to_string()),
+        WriteError::Store(error) => error,
     })
 }
 
-/// Its row, and whether it withholds files of any version.
+/// The space's row, and whether any of its versions has withheld files.
 pub(super) const SPACE: &str = "SELECT space, shard, file_names,
         EXISTS (SELECT 1 FROM withheld w WHERE w.space = spaces.space), is_carry_space
     FROM spaces WHERE id = ?1 AND carried = 1";
@@ -114,38 +113,38 @@ async fn write(
     lease: &Lease,
     space: &ContentId,
     batch: &Batch,
-) -> Result<(), Failure> {
+) -> Result<(), WriteError> {
     let id = space;
     let found: Option<(i64, u32, i64, bool, bool)> = sqlx::query_as(SPACE)
         .bind(id.digest().as_slice())
         .fetch_optional(&mut *connection)
         .await?;
-    let Some((space, shard, file_names, withholds, is_carry_space)) = found else {
-        return Err(Failure::Batch(BatchError::NotHeld));
+    let Some((space, shard, file_refs, has_withheld, is_carry_space)) = found else {
+        return Err(WriteError::Batch(BatchError::NotHosted));
     };
     if shard != lease.shard.0 {
-        return Err(does_not_fit(batch::OTHER_SHARD));
+        return Err(conflict(batch::OTHER_SHARD));
     }
-    batch::refuse_malformed(batch).map_err(Failure::Batch)?;
+    batch::validate(batch).map_err(WriteError::Batch)?;
 
-    let located = keep::locate_body_changes(connection, space, batch).await?;
+    let located = versions::locate_body_changes(connection, space, batch).await?;
     let changes = batch::changes_by_collection(batch, |id| located.get(id));
-    let collections = names::add_to_collections(connection, space, &changes).await?;
-    let mut counted = Counted::default();
-    if !batch.keep.is_empty() {
-        keep(connection, space, batch, &collections, &mut counted).await?;
+    let collections = numbering::add_to_collections(connection, space, &changes).await?;
+    let mut counters = CounterChanges::default();
+    if !batch.inserts.is_empty() {
+        insert_versions(connection, space, batch, &collections, &mut counters).await?;
     }
-    if !batch.fill.is_empty() {
-        keep::fill(connection, space, &batch.fill, &mut counted).await?;
+    if !batch.add_bodies.is_empty() {
+        versions::fill(connection, space, &batch.add_bodies, &mut counters).await?;
     }
     if !batch.drop_bodies.is_empty() {
-        keep::drop_bodies(connection, space, &batch.drop_bodies, &mut counted).await?;
+        versions::drop_bodies(connection, space, &batch.drop_bodies, &mut counters).await?;
     }
     for (name, items) in &changes {
         runs::add(
             connection,
             space,
-            names::number(&collections, *name)?,
+            numbering::number(&collections, *name)?,
             items,
         )
         .await?;
@@ -168,53 +167,53 @@ async fn write(
         .execute(&mut *connection)
         .await?;
     }
-    if withholds && !batch.drop_bodies.is_empty() {
+    if has_withheld && !batch.drop_bodies.is_empty() {
         withheld::forget(connection, space, batch.drop_bodies.iter()).await?;
     }
     if !batch.withheld.is_empty() {
         withheld::withhold(connection, space, &batch.withheld).await?;
     }
-    let names_files = !batch.files.is_empty() || !batch.released.is_empty();
-    if names_files || (file_names > 0 && !batch.drop_bodies.is_empty()) {
+    let adds_file_refs = !batch.files.is_empty() || !batch.released.is_empty();
+    if adds_file_refs || (file_refs > 0 && !batch.drop_bodies.is_empty()) {
         files::write(connection, space, batch).await?;
     }
-    count(connection, space, &counted, batch).await
+    update_space(connection, space, &counters, batch).await
 }
 
-/// Writes the versions to keep, with their accounts and notes.
-async fn keep(
+/// Inserts the new versions with their accounts and notes.
+async fn insert_versions(
     connection: &mut SqliteConnection,
     space: i64,
     batch: &Batch,
     collections: &HashMap<String, i64>,
-    counted: &mut Counted,
-) -> Result<(), Failure> {
-    for row in &batch.keep {
-        counted.bytes_in += row.stored_bytes();
-        counted.versions += 1;
+    counters: &mut CounterChanges,
+) -> Result<(), WriteError> {
+    for row in &batch.inserts {
+        counters.bytes_added += row.stored_bytes();
+        counters.versions += 1;
     }
-    let accounts = names::accounts(connection, space, &batch.keep).await?;
-    let notes = names::notes(connection, space, &batch.keep).await?;
-    let numbers = keep::Numbers {
+    let accounts = numbering::accounts(connection, space, &batch.inserts).await?;
+    let notes = numbering::notes(connection, space, &batch.inserts).await?;
+    let numbers = versions::Numbers {
         space,
         collections,
         accounts: &accounts,
         notes: &notes,
     };
-    keep::keep(connection, &numbers, &batch.keep).await?;
+    versions::insert(connection, &numbers, &batch.inserts).await?;
     if !batch.in_bucket.is_empty() {
-        keep::mark_in_bucket(connection, space, &batch.in_bucket).await?;
+        versions::mark_in_bucket(connection, space, &batch.in_bucket).await?;
     }
     Ok(())
 }
 
-/// Moves the space's counters, and notes since when it waits for a segment.
-async fn count(
+/// Updates the space's counters and its flush and compaction timestamps.
+async fn update_space(
     connection: &mut SqliteConnection,
     space: i64,
-    counted: &Counted,
+    counters: &CounterChanges,
     batch: &Batch,
-) -> Result<(), Failure> {
+) -> Result<(), WriteError> {
     sqlx::query(
         "UPDATE spaces SET
              bytes = bytes + ?2 - ?3,
@@ -228,10 +227,10 @@ async fn count(
          WHERE space = ?1",
     )
     .bind(space)
-    .bind(to_integer(counted.bytes_in))
-    .bind(to_integer(counted.bytes_out))
-    .bind(to_integer(counted.versions))
-    .bind(batch::lacks_segment(batch))
+    .bind(to_integer(counters.bytes_added))
+    .bind(to_integer(counters.bytes_removed))
+    .bind(to_integer(counters.versions))
+    .bind(batch::needs_flush(batch))
     .bind(!batch.in_bucket.is_empty())
     .execute(connection)
     .await?;

@@ -1,4 +1,4 @@
-//! Commits on a disk that is full.
+//! Tests of commits on a full disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,28 +8,28 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use crate::sqlite::SqliteStore;
-use crate::{Holder, Lease, NewSpace, SpaceBatch, Store, StoreError, TakeLease};
+use crate::{AcquireOutcome, Holder, Lease, NewSpace, SpaceBatch, Store, StoreError};
 
 const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-async fn carry(store: &SqliteStore, space: ContentId) -> Lease {
+async fn host(store: &SqliteStore, space: ContentId) -> Lease {
     let shard = store.shard_of(&space);
-    let taken = store
-        .take_lease(shard, Holder([1; 16]), Duration::from_secs(3600))
+    let outcome = store
+        .acquire_lease(shard, Holder([1; 16]), Duration::from_secs(3600))
         .await;
-    let TakeLease::Taken(lease) = taken.unwrap() else {
-        panic!("the lease is another's");
+    let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
+        panic!("the lease is held by another process");
     };
     let new = NewSpace {
         space,
         constitution: b"{}".to_vec(),
         read_key: None,
     };
-    store.carry(&lease, &new).await.unwrap();
+    store.host_space(&lease, &new).await.unwrap();
     lease
 }
 
-/// A batch of versions of 100,000 bytes, the first number `from`.
+/// A batch of `count` versions of 100,000 bytes each, numbered from `from`.
 fn large(space: ContentId, from: u64, count: u64) -> SpaceBatch {
     let root = Did::parse(DID).unwrap();
     let version = |number: u64| VersionRow {
@@ -50,7 +50,7 @@ fn large(space: ContentId, from: u64, count: u64) -> SpaceBatch {
     SpaceBatch {
         space,
         batch: Arc::new(Batch {
-            keep,
+            inserts: keep,
             ..Batch::default()
         }),
     }
@@ -69,23 +69,23 @@ async fn allow_pages(store: &SqliteStore, more: u32) {
 }
 
 #[tokio::test]
-async fn a_full_disk_takes_nothing_of_a_commit_and_the_next_one_lands() {
+async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path()).await.unwrap();
     let space = ContentId::of(b"space");
-    let lease = carry(&store, space).await;
-    let before = store.carried(None, 1).await.unwrap();
+    let lease = host(&store, space).await;
+    let before = store.hosted_spaces(None, 1).await.unwrap();
 
     allow_pages(&store, 40).await;
     for _ in 0..3 {
-        // The first batch would have fitted.
+        // The first batch alone would fit.
         let batches = [large(space, 1, 1), large(space, 10, 5)];
-        let answer = store.commit(&lease, &batches).await;
+        let result = store.commit(&lease, &batches).await;
         assert!(
-            matches!(answer, Err(StoreError::Unavailable(_))),
-            "{answer:?}"
+            matches!(result, Err(StoreError::Unavailable(_))),
+            "{result:?}"
         );
-        assert_eq!(store.carried(None, 1).await.unwrap(), before);
+        assert_eq!(store.hosted_spaces(None, 1).await.unwrap(), before);
         let ids: Vec<ContentId> = (0..20)
             .map(|n: u64| ContentId::of(&n.to_be_bytes()))
             .collect();
@@ -93,20 +93,19 @@ async fn a_full_disk_takes_nothing_of_a_commit_and_the_next_one_lands() {
     }
 
     allow_pages(&store, 100_000).await;
-    let answers = store.commit(&lease, &[large(space, 10, 5)]).await.unwrap();
-    assert!(answers[0].is_ok());
-    let after = store.carried(None, 1).await.unwrap();
+    let results = store.commit(&lease, &[large(space, 10, 5)]).await.unwrap();
+    assert!(results[0].is_ok());
+    let after = store.hosted_spaces(None, 1).await.unwrap();
     assert_eq!((after[0].versions, after[0].bytes), (5, 500_000));
 }
 
-/// SQLite takes the whole transaction back itself where a statement of one row finds
-/// the disk full.
+/// SQLite rolls back the whole transaction when a single-row statement hits a full disk.
 #[tokio::test]
-async fn a_disk_that_is_full_in_a_transaction_of_single_rows_is_got_over() {
+async fn the_store_recovers_from_a_full_disk_in_a_single_row_statement() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path()).await.unwrap();
-    let lease = carry(&store, ContentId::of(b"space")).await;
-    let more = NewSpace {
+    let lease = host(&store, ContentId::of(b"space")).await;
+    let large_space = NewSpace {
         space: ContentId::of(b"another"),
         constitution: vec![b'c'; 200_000],
         read_key: None,
@@ -114,15 +113,15 @@ async fn a_disk_that_is_full_in_a_transaction_of_single_rows_is_got_over() {
 
     for _ in 0..3 {
         allow_pages(&store, 10).await;
-        let answer = store.carry(&lease, &more).await;
+        let result = store.host_space(&lease, &large_space).await;
         assert!(
-            matches!(answer, Err(StoreError::Unavailable(_))),
-            "{answer:?}"
+            matches!(result, Err(StoreError::Unavailable(_))),
+            "{result:?}"
         );
     }
 
     allow_pages(&store, 100_000).await;
-    let carried = store.carry(&lease, &more).await.unwrap();
-    assert_eq!(carried.space, more.space);
-    assert_eq!(store.carried(None, 10).await.unwrap().len(), 2);
+    let hosted = store.host_space(&lease, &large_space).await.unwrap();
+    assert_eq!(hosted.space, large_space.space);
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap().len(), 2);
 }

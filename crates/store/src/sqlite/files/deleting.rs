@@ -1,11 +1,11 @@
 //! Files that are to be deleted from the bucket.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::SqlitePool;
 
 use super::super::arrays::files_json;
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin_for_space;
 use super::move_counters;
 use crate::codec::{DroppedColumns, dropped_file, id, to_integer, to_limit};
@@ -28,7 +28,7 @@ pub(in crate::sqlite) async fn spaces_with_dropped_files(
         .bind(to_integer(cutoff))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.iter().map(|space| id(space)).collect()
 }
 
@@ -66,10 +66,10 @@ pub(in crate::sqlite) async fn begin_deleting(
                 .bind(to_integer(cutoff))
                 .fetch_all(&mut *transaction)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
         }
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     rows.into_iter().map(dropped_file).collect()
 }
 
@@ -97,7 +97,7 @@ pub(in crate::sqlite) async fn end_deleting(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
-    files: &[NamedFile],
+    files: &[FileRef],
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
     let files = files_json(files);
@@ -107,8 +107,8 @@ pub(in crate::sqlite) async fn end_deleting(
             .bind(files.as_str())
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     move_counters(&mut transaction, space, 0, 0).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

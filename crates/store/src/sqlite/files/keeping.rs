@@ -1,28 +1,28 @@
 //! Files that are whole in the bucket.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use sqlx::{SqliteConnection, SqlitePool};
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin_for_space;
 use super::{forget_parts, move_counters, putting};
 use crate::codec::{KeptColumns, kept_file, to_integer, to_limit};
 use crate::files::{Stage, counted_bytes};
-use crate::{KeptFile, Lease, StoreError};
+use crate::{Lease, StoreError, StoredFile};
 
 pub(in crate::sqlite) async fn keep(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     store_writer: [u8; 16],
 ) -> Result<bool, StoreError> {
     let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
     let before = putting(&mut transaction, space, file).await?;
     let stage = match &before {
-        Some(before) if before.stage == Stage::Kept => return Ok(true),
-        Some(before) => before.stage.once_whole(),
+        Some(before) if before.stage == Stage::Stored => return Ok(true),
+        Some(before) => before.stage.after_upload(),
         None => Stage::Dropped,
     };
     // Where there is a row, it has the number of names.
@@ -42,16 +42,16 @@ pub(in crate::sqlite) async fn keep(
     .bind(store_writer.as_slice())
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     forget_parts(&mut transaction, space, file).await?;
-    let is_kept = stage == Stage::Kept;
+    let is_kept = stage == Stage::Stored;
     let counted = before.map_or(0, |it| counted_bytes(file, it.stage, it.part_bytes));
     let mut bytes = counted_bytes(file, stage, 0) - counted;
     if is_kept {
         bytes -= want_no_other_size(&mut transaction, space, file).await?;
     }
     move_counters(&mut transaction, space, bytes, 0).await?;
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(is_kept)
 }
 
@@ -59,7 +59,7 @@ pub(in crate::sqlite) async fn keep(
 async fn want_no_other_size(
     connection: &mut SqliteConnection,
     space: i64,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<i64, StoreError> {
     let others: Vec<i64> = sqlx::query_scalar(
         "UPDATE files SET stage = 2, since = unixepoch()
@@ -70,7 +70,7 @@ async fn want_no_other_size(
     .bind(to_integer(file.size))
     .fetch_all(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(others.iter().sum())
 }
 
@@ -83,13 +83,13 @@ pub(in crate::sqlite) async fn kept(
     readers: &SqlitePool,
     space: &ContentId,
     id: &FileId,
-) -> Result<Option<KeptFile>, StoreError> {
+) -> Result<Option<StoredFile>, StoreError> {
     let found: Option<KeptColumns> = sqlx::query_as(KEPT)
         .bind(space.digest().as_slice())
         .bind(id.as_bytes().as_slice())
         .fetch_optional(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     found.as_ref().map(kept_file).transpose()
 }
 
@@ -103,7 +103,7 @@ pub(in crate::sqlite) async fn kept_files(
     space: &ContentId,
     after: Option<FileId>,
     limit: usize,
-) -> Result<Vec<KeptFile>, StoreError> {
+) -> Result<Vec<StoredFile>, StoreError> {
     // No id is empty, and all sort after it.
     let after = after.map_or_else(Vec::new, |id| id.as_bytes().to_vec());
     let rows: Vec<KeptColumns> = sqlx::query_as(KEPT_FILES)
@@ -112,7 +112,7 @@ pub(in crate::sqlite) async fn kept_files(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     rows.iter().map(kept_file).collect()
 }
 
@@ -131,11 +131,11 @@ pub(in crate::sqlite) async fn lose(
     .bind(id.as_bytes().as_slice())
     .fetch_all(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let mut bytes = 0;
     for row in &lost {
-        bytes -= counted_bytes(&kept_file(row)?.named, Stage::Kept, 0);
+        bytes -= counted_bytes(&kept_file(row)?.named, Stage::Stored, 0);
     }
     move_counters(&mut transaction, space, bytes, 0).await?;
-    transaction.commit().await.map_err(failed)
+    transaction.commit().await.map_err(store_error)
 }

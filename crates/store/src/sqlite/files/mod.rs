@@ -5,10 +5,10 @@ pub(super) mod keeping;
 pub(super) mod putting;
 pub(super) mod withheld;
 
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::SqliteConnection;
 
-use super::error::failed;
+use super::error::store_error;
 use crate::StoreError;
 use crate::codec::to_integer;
 use crate::files::Stage;
@@ -30,7 +30,7 @@ struct Putting {
 async fn putting(
     connection: &mut SqliteConnection,
     space: i64,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<Option<Putting>, StoreError> {
     let found: Option<(i64, Option<String>, i64)> = sqlx::query_as(
         "SELECT stage, upload, part_bytes FROM files WHERE space = ?1 AND id = ?2 AND size = ?3",
@@ -40,12 +40,12 @@ async fn putting(
     .bind(to_integer(file.size))
     .fetch_optional(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let Some((stage, upload, part_bytes)) = found else {
         return Ok(None);
     };
     Ok(Some(Putting {
-        stage: Stage::read(stage)?,
+        stage: Stage::decode(stage)?,
         upload,
         part_bytes,
     }))
@@ -55,7 +55,7 @@ async fn putting(
 async fn forget_parts(
     connection: &mut SqliteConnection,
     space: i64,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<(), StoreError> {
     sqlx::query("DELETE FROM file_parts WHERE space = ?1 AND id = ?2 AND size = ?3")
         .bind(space)
@@ -63,7 +63,7 @@ async fn forget_parts(
         .bind(to_integer(file.size))
         .execute(connection)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     Ok(())
 }
 
@@ -92,6 +92,6 @@ pub(super) async fn move_counters(
     .bind(names)
     .execute(connection)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     Ok(())
 }

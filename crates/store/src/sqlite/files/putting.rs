@@ -1,11 +1,11 @@
 //! Files to be fetched, and where the putting of each got to.
 
-use engine::rows::{FileToFetch, FilesToFetch, part_bytes};
+use engine::rows::{PendingFile, PendingFiles, part_bytes};
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use sqlx::{Row, SqlitePool};
 
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin_for_space;
 use super::{forget_parts, move_counters, putting};
 use crate::codec::{
@@ -29,9 +29,9 @@ pub(in crate::sqlite) const TO_FETCH: &str = "SELECT s.file_bytes, f.id, f.size,
 pub(in crate::sqlite) async fn to_fetch(
     readers: &SqlitePool,
     space: &ContentId,
-    after: Option<&FileToFetch>,
+    after: Option<&PendingFile>,
     limit: usize,
-) -> Result<FilesToFetch, StoreError> {
+) -> Result<PendingFiles, StoreError> {
     let (since, id, size) = before_file(after);
     let rows = sqlx::query(TO_FETCH)
         .bind(space.digest().as_slice())
@@ -41,20 +41,20 @@ pub(in crate::sqlite) async fn to_fetch(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
-    let mut found = FilesToFetch::default();
+        .map_err(store_error)?;
+    let mut found = PendingFiles::default();
     for row in &rows {
-        found.kept_bytes = count(row.try_get(0).map_err(failed)?)?;
-        let Some(id) = row.try_get::<Option<&[u8]>, _>(1).map_err(failed)? else {
+        found.stored_bytes = count(row.try_get(0).map_err(store_error)?)?;
+        let Some(id) = row.try_get::<Option<&[u8]>, _>(1).map_err(store_error)? else {
             continue;
         };
-        let mut parts: Vec<u32> = serde_json::from_str(row.try_get(4).map_err(failed)?)
+        let mut parts: Vec<u32> = serde_json::from_str(row.try_get(4).map_err(store_error)?)
             .map_err(|_| corrupt("a file's part list is malformed"))?;
         parts.sort_unstable();
-        found.files.push(FileToFetch {
-            named: named_file(id, row.try_get(2).map_err(failed)?)?,
-            since: count(row.try_get(3).map_err(failed)?)?,
-            parts,
+        found.files.push(PendingFile {
+            named: named_file(id, row.try_get(2).map_err(store_error)?)?,
+            wanted_since: count(row.try_get(3).map_err(store_error)?)?,
+            stored_parts: parts,
         });
     }
     Ok(found)
@@ -70,7 +70,7 @@ pub(in crate::sqlite) const UPLOAD: &str = "SELECT f.writer, f.upload, p.part, p
 pub(in crate::sqlite) async fn upload(
     readers: &SqlitePool,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
 ) -> Result<Option<FileUpload>, StoreError> {
     let rows: Vec<UploadColumns> = sqlx::query_as(UPLOAD)
         .bind(space.digest().as_slice())
@@ -78,7 +78,7 @@ pub(in crate::sqlite) async fn upload(
         .bind(to_integer(file.size))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     file_upload(rows)
 }
 
@@ -86,7 +86,7 @@ pub(in crate::sqlite) async fn begin(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     store_writer: [u8; 16],
     upload: Option<&str>,
 ) -> Result<bool, StoreError> {
@@ -107,11 +107,11 @@ pub(in crate::sqlite) async fn begin(
     .bind(upload)
     .execute(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     if found.part_bytes > 0 {
         move_counters(&mut transaction, space, -found.part_bytes, 0).await?;
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(true)
 }
 
@@ -126,7 +126,7 @@ pub(in crate::sqlite) async fn note_part(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
-    file: &NamedFile,
+    file: &FileRef,
     upload: &str,
     (index, tag): (u32, &str),
 ) -> Result<bool, StoreError> {
@@ -146,9 +146,9 @@ pub(in crate::sqlite) async fn note_part(
             .bind(tag)
     };
     let inserted = note(INSERT_PART).execute(&mut *transaction).await;
-    if inserted.map_err(failed)?.rows_affected() == 0 {
+    if inserted.map_err(store_error)?.rows_affected() == 0 {
         let changed = note(CHANGE_PART).execute(&mut *transaction).await;
-        changed.map_err(failed)?;
+        changed.map_err(store_error)?;
     } else {
         let bytes = to_integer(part_bytes(file, index));
         sqlx::query(
@@ -161,9 +161,9 @@ pub(in crate::sqlite) async fn note_part(
         .bind(bytes)
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
         move_counters(&mut transaction, space, bytes, 0).await?;
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(true)
 }

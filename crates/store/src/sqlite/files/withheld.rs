@@ -7,7 +7,7 @@ use minca_record::content_id::ContentId;
 use sqlx::{SqliteConnection, SqlitePool};
 
 use super::super::arrays::ids_json;
-use super::super::error::failed;
+use super::super::error::store_error;
 use crate::StoreError;
 use crate::codec::{id, to_limit};
 
@@ -32,7 +32,7 @@ pub(in crate::sqlite) async fn withheld(
         .bind(to_limit(limit))
         .fetch_all(readers)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     ids.iter().map(|bytes| id(bytes)).collect()
 }
 

@@ -5,17 +5,17 @@ pub(super) mod writing;
 use async_trait::async_trait;
 use hosting::request::ReplayKey;
 use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::sweep::Overdue;
+use hosting::sweep::OverdueFilter;
 
-use super::error::failed;
+use super::error::store_error;
 use super::facts;
 use super::lease::begin;
 use super::{SqliteStore, requests};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::{Columns, id as subscription_id, overdue, page_start};
 use crate::{
-    AcceptedRequest, NewSpace, OverdueSubscription, StoreError, SubscriptionChange, Subscriptions,
-    Written,
+    AcceptedRequest, NewSpace, OverdueSubscription, StoreError, SubscriptionChange,
+    SubscriptionStore, WriteOutcome,
 };
 
 pub(super) const ONE: &str =
@@ -44,27 +44,27 @@ pub(super) const OF_CARRY_SPACE: &str =
     FROM subscriptions WHERE carry = ?1 ORDER BY id";
 
 #[async_trait]
-impl Subscriptions for SqliteStore {
+impl SubscriptionStore for SqliteStore {
     async fn subscription(&self, id: &SubscriptionId) -> Result<Option<Subscription>, StoreError> {
         let found: Option<Columns> = sqlx::query_as(ONE)
             .bind(id.to_string())
             .fetch_optional(&self.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         found.map(Columns::read).transpose()
     }
 
     async fn write_subscription(
         &self,
         change: &SubscriptionChange<'_>,
-    ) -> Result<Written, StoreError> {
+    ) -> Result<WriteOutcome, StoreError> {
         writing::write(self, change).await
     }
 
     async fn accept_request(&self, request: &AcceptedRequest) -> Result<(), StoreError> {
         let mut transaction = begin(&self.writer).await?;
         requests::remember(&mut transaction, request).await?;
-        transaction.commit().await.map_err(failed)
+        transaction.commit().await.map_err(store_error)
     }
 
     async fn has_accepted(&self, request: &ReplayKey, now: u64) -> Result<bool, StoreError> {
@@ -73,41 +73,45 @@ impl Subscriptions for SqliteStore {
 
     async fn overdue_subscriptions(
         &self,
-        times: &Overdue,
+        times: &OverdueFilter,
         after: Option<&OverdueSubscription>,
         limit: usize,
     ) -> Result<Vec<OverdueSubscription>, StoreError> {
         let (paid_until, id) = page_start(after.map(|last| (last.paid_until, last.id)));
         let found: Vec<(String, i64)> = sqlx::query_as(OVERDUE)
             .bind(to_integer(times.paid_before))
-            .bind(to_integer(times.asked_before))
-            .bind(to_integer(times.made_before))
+            .bind(to_integer(times.invoiced_before))
+            .bind(to_integer(times.created_before))
             .bind(paid_until)
             .bind(id)
             .bind(to_limit(limit))
             .fetch_all(&self.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         found.into_iter().map(overdue).collect()
     }
 
-    async fn subscriptions_to_document(
+    async fn subscriptions_to_back_up(
         &self,
         after: Option<&Subscription>,
         limit: usize,
     ) -> Result<Vec<Subscription>, StoreError> {
-        let (since, id) = page_start(after.map(|last| (last.since, last.id)));
+        let (since, id) = page_start(after.map(|last| (last.created_at, last.id)));
         let found: Vec<Columns> = sqlx::query_as(TO_DOCUMENT)
             .bind(since)
             .bind(id)
             .bind(to_limit(limit))
             .fetch_all(&self.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         found.into_iter().map(Columns::read).collect()
     }
 
-    async fn mark_documented(&self, id: &SubscriptionId, revision: u64) -> Result<(), StoreError> {
+    async fn mark_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError> {
         let mut transaction = self.begin_hosting().await?;
         sqlx::query(
             "UPDATE subscriptions SET documented = ?2
@@ -117,11 +121,15 @@ impl Subscriptions for SqliteStore {
         .bind(to_integer(revision))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
-        transaction.commit().await.map_err(failed)
+        .map_err(store_error)?;
+        transaction.commit().await.map_err(store_error)
     }
 
-    async fn is_documented(&self, id: &SubscriptionId, revision: u64) -> Result<bool, StoreError> {
+    async fn is_subscription_backed_up(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<bool, StoreError> {
         sqlx::query_scalar(
             "SELECT EXISTS (SELECT 1 FROM subscriptions WHERE id = ?1 AND documented >= ?2)",
         )
@@ -129,10 +137,10 @@ impl Subscriptions for SqliteStore {
         .bind(to_integer(revision))
         .fetch_one(&self.readers)
         .await
-        .map_err(failed)
+        .map_err(store_error)
     }
 
-    async fn forget_subscription(
+    async fn delete_subscription(
         &self,
         id: &SubscriptionId,
         revision: u64,
@@ -151,7 +159,7 @@ impl Subscriptions for SqliteStore {
             .bind(to_limit(limit))
             .fetch_all(&self.readers)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         found.into_iter().map(Columns::read).collect()
     }
 
@@ -162,7 +170,7 @@ impl Subscriptions for SqliteStore {
         writing::restore(&self.writer, known).await
     }
 
-    async fn documents_to_delete(
+    async fn subscription_backups_to_delete(
         &self,
         limit: usize,
     ) -> Result<Vec<(SubscriptionId, u64)>, StoreError> {
@@ -171,13 +179,13 @@ impl Subscriptions for SqliteStore {
                 .bind(to_limit(limit))
                 .fetch_all(&self.readers)
                 .await
-                .map_err(failed)?;
+                .map_err(store_error)?;
         let found = found.iter();
         let found = found.map(|(id, revision)| Ok((subscription_id(id)?, count(*revision)?)));
         found.collect()
     }
 
-    async fn mark_document_deleted(
+    async fn mark_subscription_backup_deleted(
         &self,
         id: &SubscriptionId,
         revision: u64,
@@ -188,16 +196,16 @@ impl Subscriptions for SqliteStore {
             .bind(to_integer(revision))
             .execute(&mut *transaction)
             .await
-            .map_err(failed)?;
-        transaction.commit().await.map_err(failed)
+            .map_err(store_error)?;
+        transaction.commit().await.map_err(store_error)
     }
 
-    async fn note_terms(&self, is_free: bool, now: u64) -> Result<u64, StoreError> {
+    async fn record_billing_mode(&self, is_free: bool, now: u64) -> Result<u64, StoreError> {
         facts::note_terms(&self.writer, is_free, now).await
     }
 
     async fn database_clock(&self) -> Result<u64, StoreError> {
         let now = sqlx::query_scalar("SELECT unixepoch()").fetch_one(&self.readers);
-        count(now.await.map_err(failed)?)
+        count(now.await.map_err(store_error)?)
     }
 }

@@ -8,12 +8,12 @@ use sqlx::{Sqlite, SqliteConnection, SqlitePool};
 
 use super::super::SqliteStore;
 use super::super::attaching::{attach, detach};
-use super::super::error::failed;
+use super::super::error::store_error;
 use super::super::lease::begin;
 use super::super::requests;
 use crate::codec::{id as space_id, to_integer};
 use crate::subscriptions::Columns;
-use crate::{NewSpace, StoreError, SubscriptionChange, Written};
+use crate::{NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
 /// One made anew goes on where the forgotten one was: the bucket may have that yet.
 const MAKE: &str = "INSERT INTO subscriptions
@@ -37,7 +37,7 @@ pub(in crate::sqlite) const REPLACE: &str = "UPDATE subscriptions
 pub(super) async fn write(
     store: &SqliteStore,
     change: &SubscriptionChange<'_>,
-) -> Result<Written, StoreError> {
+) -> Result<WriteOutcome, StoreError> {
     let columns = Columns::of(change.subscription)?;
     let mut transaction = store.begin_hosting().await?;
     let is_new = match change.request {
@@ -45,17 +45,17 @@ pub(super) async fn write(
         None => true,
     };
     if !is_new {
-        transaction.rollback().await.map_err(failed)?;
-        return Ok(Written::Before);
+        transaction.rollback().await.map_err(store_error)?;
+        return Ok(WriteOutcome::Replayed);
     }
     let before = asked_by(&mut transaction, &columns.id).await?;
     if !write_row(&mut transaction, columns, change.replaces).await? {
-        transaction.rollback().await.map_err(failed)?;
-        return Ok(Written::Changed);
+        transaction.rollback().await.map_err(store_error)?;
+        return Ok(WriteOutcome::Conflict);
     }
     change_asked(&mut transaction, change, before).await?;
-    transaction.commit().await.map_err(failed)?;
-    Ok(Written::Now)
+    transaction.commit().await.map_err(store_error)?;
+    Ok(WriteOutcome::Written)
 }
 
 pub(super) async fn forget(
@@ -72,9 +72,9 @@ pub(super) async fn forget(
     .bind(to_integer(revision))
     .fetch_optional(&mut *transaction)
     .await
-    .map_err(failed)?;
+    .map_err(store_error)?;
     let Some(carry) = forgotten else {
-        transaction.rollback().await.map_err(failed)?;
+        transaction.rollback().await.map_err(store_error)?;
         return Ok(false);
     };
     sqlx::query("REPLACE INTO forgotten_subscriptions (id, revision) VALUES (?1, ?2)")
@@ -82,11 +82,11 @@ pub(super) async fn forget(
         .bind(to_integer(revision))
         .execute(&mut *transaction)
         .await
-        .map_err(failed)?;
+        .map_err(store_error)?;
     if let Some(carry) = carry {
         detach(&mut transaction, id, &space_id(&carry)?, delete_at).await?;
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(true)
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn restore(
     let mut restored = 0;
     for (subscription, space) in known {
         let made = bound(RESTORE, Columns::of(subscription)?);
-        let made = made.execute(&mut *transaction).await.map_err(failed)?;
+        let made = made.execute(&mut *transaction).await.map_err(store_error)?;
         if made.rows_affected() == 0 {
             continue;
         }
@@ -107,7 +107,7 @@ pub(super) async fn restore(
             attach(&mut transaction, subscription, space.as_ref(), true).await?;
         }
     }
-    transaction.commit().await.map_err(failed)?;
+    transaction.commit().await.map_err(store_error)?;
     Ok(restored)
 }
 
@@ -121,7 +121,7 @@ async fn asked_by(
             .bind(id)
             .fetch_optional(connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     carry.flatten().map(|carry| space_id(&carry)).transpose()
 }
 
@@ -136,7 +136,7 @@ async fn write_row(
         Some(revision) => bound(REPLACE, columns).bind(to_integer(revision)),
         None => bound(MAKE, columns),
     };
-    let written = write.execute(&mut *connection).await.map_err(failed)?;
+    let written = write.execute(&mut *connection).await.map_err(store_error)?;
     if written.rows_affected() == 0 {
         return Ok(false);
     }
@@ -146,7 +146,7 @@ async fn write_row(
             .bind(id)
             .execute(connection)
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     Ok(true)
 }
@@ -171,10 +171,10 @@ async fn change_asked(
     change: &SubscriptionChange<'_>,
     before: Option<ContentId>,
 ) -> Result<(), StoreError> {
-    let is_same = change.subscription.asks_by() == before;
-    if !is_same || change.asked.is_some() {
+    let is_same = change.subscription.referrer_id() == before;
+    if !is_same || change.space.is_some() {
         let is_lost = change.is_from_bucket;
-        attach(connection, change.subscription, change.asked, is_lost).await?;
+        attach(connection, change.subscription, change.space, is_lost).await?;
     }
     match before {
         Some(before) if !is_same => {

@@ -1,15 +1,15 @@
-//! What a batch may and may not do, and that the others don't suffer for it.
+//! Batch validation, and isolation between the batches of one commit.
 
 use std::sync::Arc;
 
-use engine::rows::{Batch, RecordRow, VersionRow, Wanted};
+use engine::rows::{Batch, RecordRow, RowQuery, VersionRow};
 use minca_record::content_id::ContentId;
-use minca_record::files::NamedFile;
+use minca_record::files::FileRef;
 use store::{BatchError, SpaceBatch, Store};
 
-use super::files_model::{file, names, other_size};
-use super::model::{Model, commit, did, head, keeping, stored, stub, version};
-use super::{carry, space};
+use super::files_model::{file, version_files, with_wrong_size};
+use super::model::{Model, commit, did, head, insert_batch, stored, stub, version};
+use super::{host_space, space};
 
 fn batch_for(space: ContentId, batch: Batch) -> SpaceBatch {
     SpaceBatch {
@@ -18,32 +18,32 @@ fn batch_for(space: ContentId, batch: Batch) -> SpaceBatch {
     }
 }
 
-pub(crate) async fn a_batch_for_a_space_not_held_is_cut_out(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    let (stopped, _) = carry(store, 2).await;
-    store.stop_carrying(&lease, &stopped).await.unwrap();
-    let answers = store
+pub(crate) async fn a_batch_for_an_unhosted_space_is_rejected(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let (stopped, _) = host_space(store, 2).await;
+    store.unhost_space(&lease, &stopped).await.unwrap();
+    let results = store
         .commit(
             &lease,
             &[
-                batch_for(space(3), keeping(vec![version(1)])),
-                batch_for(held, keeping(vec![version(2)])),
-                batch_for(stopped, keeping(vec![version(3)])),
-                batch_for(held, Batch::default()),
+                batch_for(space(3), insert_batch(vec![version(1)])),
+                batch_for(space_id, insert_batch(vec![version(2)])),
+                batch_for(stopped, insert_batch(vec![version(3)])),
+                batch_for(space_id, Batch::default()),
                 batch_for(stopped, Batch::default()),
             ],
         )
         .await
         .unwrap();
-    assert!(matches!(answers[0], Err(BatchError::NotHeld)));
-    assert!(answers[1].is_ok());
-    assert!(matches!(answers[2], Err(BatchError::NotHeld)));
-    assert!(answers[3].is_ok());
-    assert!(matches!(answers[4], Err(BatchError::NotHeld)));
-    assert_eq!(answers.len(), 5);
+    assert!(matches!(results[0], Err(BatchError::NotHosted)));
+    assert!(results[1].is_ok());
+    assert!(matches!(results[2], Err(BatchError::NotHosted)));
+    assert!(results[3].is_ok());
+    assert!(matches!(results[4], Err(BatchError::NotHosted)));
+    assert_eq!(results.len(), 5);
     let mut model = Model::default();
-    model.apply(&keeping(vec![version(2)]));
-    model.check(store, held).await;
+    model.apply(&insert_batch(vec![version(2)]));
+    model.check(store, space_id).await;
     assert_eq!(
         store
             .versions(&stopped, &[version(3).id], 1000)
@@ -53,11 +53,11 @@ pub(crate) async fn a_batch_for_a_space_not_held_is_cut_out(store: &dyn Store) {
     );
 }
 
-/// Batches none of which fits a space that holds version 1 whole, 2 as a stub and
-/// 3 as a delete. Each has a version to keep besides, which must not land.
-fn contradictions() -> Vec<(&'static str, Batch)> {
+/// Batches that conflict with a space that stores version 1 whole, 2 as a stub and 3 as a delete.
+/// Each also inserts a valid version, which must not be committed.
+fn conflicting_batches() -> Vec<(&'static str, Batch)> {
     let good = || {
-        keeping(vec![
+        insert_batch(vec![
             version(100),
             VersionRow {
                 collection: "new".to_owned(),
@@ -66,52 +66,52 @@ fn contradictions() -> Vec<(&'static str, Batch)> {
         ])
     };
     let body = || b"body".to_vec();
-    let headed = |record: RecordRow| Batch {
+    let with_record = |record: RecordRow| Batch {
         records: vec![record],
         ..good()
     };
-    let mut keep_twice = good();
-    keep_twice.keep.push(version(100));
-    let mut keep_held = good();
-    keep_held.keep.push(version(1));
-    let mut keep_held_as_stub = good();
-    keep_held_as_stub.keep.push(version(2));
+    let mut insert_twice = good();
+    insert_twice.inserts.push(version(100));
+    let mut insert_existing = good();
+    insert_existing.inserts.push(version(1));
+    let mut insert_existing_stub = good();
+    insert_existing_stub.inserts.push(version(2));
     vec![
-        ("keeps what is held", keep_held),
-        ("keeps what is held as a stub", keep_held_as_stub),
-        ("keeps one twice", keep_twice),
+        ("inserts a stored version", insert_existing),
+        ("inserts a version stored as a stub", insert_existing_stub),
+        ("inserts a version twice", insert_twice),
         (
-            "fills a whole one",
+            "fills a whole version",
             Batch {
-                fill: vec![(version(1).id, body())],
+                add_bodies: vec![(version(1).id, body())],
                 ..good()
             },
         ),
         (
             "fills a delete",
             Batch {
-                fill: vec![(version(3).id, body())],
+                add_bodies: vec![(version(3).id, body())],
                 ..good()
             },
         ),
         (
-            "fills none",
+            "fills an unknown version",
             Batch {
-                fill: vec![(version(9).id, body())],
+                add_bodies: vec![(version(9).id, body())],
                 ..good()
             },
         ),
         (
-            "fills one of two that is none",
+            "fills a stub and an unknown version",
             Batch {
-                fill: vec![(version(2).id, body()), (version(9).id, body())],
+                add_bodies: vec![(version(2).id, body()), (version(9).id, body())],
                 ..good()
             },
         ),
         (
-            "fills one twice",
+            "fills a stub twice",
             Batch {
-                fill: vec![(version(2).id, body()), (version(2).id, body())],
+                add_bodies: vec![(version(2).id, body()), (version(2).id, body())],
                 ..good()
             },
         ),
@@ -130,85 +130,91 @@ fn contradictions() -> Vec<(&'static str, Batch)> {
             },
         ),
         (
-            "drops none's body",
+            "drops an unknown version's body",
             Batch {
                 drop_bodies: vec![version(9).id],
                 ..good()
             },
         ),
         (
-            "drops one twice",
+            "drops a body twice",
             Batch {
                 drop_bodies: vec![version(1).id, version(1).id],
                 ..good()
             },
         ),
         (
-            "keeps and fills one",
+            "inserts and fills the same version",
             Batch {
-                fill: vec![(version(100).id, body())],
+                add_bodies: vec![(version(100).id, body())],
                 ..good()
             },
         ),
         (
-            "names files of one it doesn't keep",
+            "lists files of a version that it does not insert",
             Batch {
-                files: vec![names(version(1).id, &[file(1)])],
+                files: vec![version_files(version(1).id, &[file(1)])],
                 ..good()
             },
         ),
         (
-            "names files of one it keeps as a stub",
+            "lists files of a stub",
             Batch {
-                files: vec![names(version(102).id, &[file(1)])],
-                ..keeping(vec![version(100), stub(102)])
+                files: vec![version_files(version(102).id, &[file(1)])],
+                ..insert_batch(vec![version(100), stub(102)])
             },
         ),
         (
-            "names files of one twice",
+            "lists a version's files twice",
             Batch {
-                files: vec![names(version(100).id, &[file(1)]); 2],
+                files: vec![version_files(version(100).id, &[file(1)]); 2],
                 ..good()
             },
         ),
         (
-            "names an id twice for one",
+            "lists a file id twice for one version",
             Batch {
-                files: vec![names(version(100).id, &[file(1), other_size(file(1))])],
+                files: vec![version_files(
+                    version(100).id,
+                    &[file(1), with_wrong_size(file(1))],
+                )],
                 ..good()
             },
         ),
         (
-            "names a file of a size that none has",
+            "lists a file with an invalid size",
             Batch {
-                files: vec![names(version(100).id, &[NamedFile { size: 0, ..file(1) }])],
+                files: vec![version_files(
+                    version(100).id,
+                    &[FileRef { size: 0, ..file(1) }],
+                )],
                 ..good()
             },
         ),
         (
-            "names no version as current",
-            headed(RecordRow {
+            "sets an unknown version as current",
+            with_record(RecordRow {
                 current: version(9).id,
                 ..head(&version(1))
             }),
         ),
         (
-            "names another record's version as current",
-            headed(RecordRow {
+            "sets another record's version as current",
+            with_record(RecordRow {
                 current: version(2).id,
                 ..head(&version(1))
             }),
         ),
         (
-            "names no version as first",
-            headed(RecordRow {
+            "sets an unknown version as first",
+            with_record(RecordRow {
                 first: Some(version(9).id),
                 ..head(&version(1))
             }),
         ),
         (
-            "has a timestamp past all",
-            keeping(vec![
+            "has a timestamp out of range",
+            insert_batch(vec![
                 version(100),
                 VersionRow {
                     timestamp: u64::MAX,
@@ -219,64 +225,62 @@ fn contradictions() -> Vec<(&'static str, Batch)> {
     ]
 }
 
-pub(crate) async fn batches_that_contradict_what_is_held_are_cut_out_and_the_rest_lands(
-    store: &dyn Store,
-) {
-    let (held, lease) = carry(store, 1).await;
-    let (other, _) = carry(store, 2).await;
+pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let (other, _) = host_space(store, 2).await;
     let delete = VersionRow {
         deleted: true,
         body: None,
         ..version(3)
     };
-    let batch = keeping(vec![version(1), stub(2), delete]);
+    let batch = insert_batch(vec![version(1), stub(2), delete]);
     let (mut model, mut other_model) = (Model::default(), Model::default());
     model.apply(&batch);
-    commit(store, &lease, held, batch).await;
+    commit(store, &lease, space_id, batch).await;
 
-    for (number, (what, contradiction)) in (1000..).zip(contradictions()) {
-        let before = keeping(vec![version(number)]);
-        let after = keeping(vec![version(number + 500)]);
-        let elsewhere = keeping(vec![version(number)]);
+    for (number, (case, conflicting)) in (1000..).zip(conflicting_batches()) {
+        let before = insert_batch(vec![version(number)]);
+        let after = insert_batch(vec![version(number + 500)]);
+        let elsewhere = insert_batch(vec![version(number)]);
         model.apply(&before);
         model.apply(&after);
         other_model.apply(&elsewhere);
-        let answers = store
+        let results = store
             .commit(
                 &lease,
                 &[
-                    batch_for(held, before),
-                    batch_for(held, contradiction),
+                    batch_for(space_id, before),
+                    batch_for(space_id, conflicting),
                     batch_for(other, elsewhere),
-                    batch_for(held, after),
+                    batch_for(space_id, after),
                 ],
             )
             .await
             .unwrap();
-        assert_eq!(answers.len(), 4);
+        assert_eq!(results.len(), 4);
         assert!(
-            answers[0].is_ok() && answers[2].is_ok() && answers[3].is_ok(),
-            "{what}"
+            results[0].is_ok() && results[2].is_ok() && results[3].is_ok(),
+            "{case}"
         );
-        assert!(
-            matches!(answers[1], Err(BatchError::DoesNotFit(_))),
-            "{what}"
-        );
-        model.check(store, held).await;
+        assert!(matches!(results[1], Err(BatchError::Conflict(_))), "{case}");
+        model.check(store, space_id).await;
         other_model.check(store, other).await;
     }
-    let waiting = store.unsegmented(&held, usize::MAX).await.unwrap();
-    assert_eq!(waiting.len(), model.versions.len());
+    let unflushed = store
+        .unflushed_versions(&space_id, usize::MAX)
+        .await
+        .unwrap();
+    assert_eq!(unflushed.len(), model.versions.len());
 }
 
-pub(crate) async fn a_stub_is_filled_and_a_body_dropped_and_the_bytes_follow(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
+pub(crate) async fn filling_and_dropping_bodies_updates_the_byte_count(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     let fill = |number: u64, body: &[u8]| vec![(version(number).id, body.to_vec())];
     for batch in [
-        keeping(vec![version(1), stub(2), version(3)]),
+        insert_batch(vec![version(1), stub(2), version(3)]),
         Batch {
-            fill: fill(2, b"a body that came later"),
+            add_bodies: fill(2, b"a body that came later"),
             ..Batch::default()
         },
         Batch {
@@ -284,19 +288,19 @@ pub(crate) async fn a_stub_is_filled_and_a_body_dropped_and_the_bytes_follow(sto
             ..Batch::default()
         },
         Batch {
-            fill: fill(2, b"and again"),
+            add_bodies: fill(2, b"and again"),
             drop_bodies: vec![version(3).id],
             ..Batch::default()
         },
     ] {
         model.apply(&batch);
-        commit(store, &lease, held, batch).await;
-        model.check(store, held).await;
+        commit(store, &lease, space_id, batch).await;
+        model.check(store, space_id).await;
     }
 }
 
 pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
+    let (space_id, lease) = host_space(store, 1).await;
     let mut edit = version(2);
     edit.key = version(1).key;
     edit.seq = 1;
@@ -306,38 +310,44 @@ pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &dy
         current: edit.id,
         first: Some(version(1).id),
     };
-    let first = keeping(vec![version(1)]);
+    let first = insert_batch(vec![version(1)]);
     let second = Batch {
-        keep: vec![edit],
+        inserts: vec![edit],
         drop_bodies: vec![version(1).id],
         records: vec![edited],
         ..Batch::default()
     };
     let third = Batch {
-        fill: vec![(version(1).id, b"back".to_vec())],
+        add_bodies: vec![(version(1).id, b"back".to_vec())],
         ..Batch::default()
     };
     let mut model = Model::default();
     let mut batches = Vec::new();
     for batch in [first, second, third] {
         model.apply(&batch);
-        batches.push(batch_for(held, batch));
+        batches.push(batch_for(space_id, batch));
     }
-    let answers = store.commit(&lease, &batches).await.unwrap();
-    assert!(answers.iter().all(Result::is_ok));
-    model.check(store, held).await;
+    let results = store.commit(&lease, &batches).await.unwrap();
+    assert!(results.iter().all(Result::is_ok));
+    model.check(store, space_id).await;
 }
 
 pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
-    let (one, lease) = carry(store, 1).await;
-    let (two, _) = carry(store, 2).await;
-    commit(store, &lease, one, keeping(vec![version(1), version(2)])).await;
+    let (one, lease) = host_space(store, 1).await;
+    let (two, _) = host_space(store, 2).await;
+    commit(
+        store,
+        &lease,
+        one,
+        insert_batch(vec![version(1), version(2)]),
+    )
+    .await;
     Model::default().check(store, two).await;
-    let wanted = Wanted {
+    let wanted = RowQuery {
         versions: vec![version(1).id],
         records: vec![version(1).key],
         bodies: vec![version(1).id],
-        ..Wanted::default()
+        ..RowQuery::default()
     };
     let found = store.read(&two, &wanted).await.unwrap();
     assert_eq!(found, Default::default());
@@ -345,10 +355,10 @@ pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
         store.versions(&two, &[version(1).id], 1000).await.unwrap(),
         []
     );
-    assert_eq!(store.unsegmented(&two, 1000).await.unwrap(), []);
+    assert_eq!(store.unflushed_versions(&two, 1000).await.unwrap(), []);
 
-    // The same version in both is a version of each.
-    commit(store, &lease, two, keeping(vec![version(1)])).await;
+    // The same version is stored independently in each space.
+    commit(store, &lease, two, insert_batch(vec![version(1)])).await;
     let drop = Batch {
         drop_bodies: vec![version(1).id],
         ..Batch::default()
@@ -358,44 +368,44 @@ pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
     assert_eq!(whole, [stored(&version(1))]);
 }
 
-pub(crate) async fn a_note_shared_by_versions_comes_back_with_each(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    let noted = |number: u64, note: &[u8]| VersionRow {
+pub(crate) async fn a_shared_note_is_returned_with_each_version(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let with_note = |number: u64, note: &[u8]| VersionRow {
         proof: Some(note.to_vec()),
         ..version(number)
     };
     let mut model = Model::default();
     for batch in [
-        keeping(vec![
-            noted(1, b"note a"),
-            noted(2, b"note b"),
-            noted(3, b"note a"),
+        insert_batch(vec![
+            with_note(1, b"note a"),
+            with_note(2, b"note b"),
+            with_note(3, b"note a"),
         ]),
-        keeping(vec![noted(4, b"note b"), noted(5, b""), version(6)]),
+        insert_batch(vec![with_note(4, b"note b"), with_note(5, b""), version(6)]),
     ] {
         model.apply(&batch);
-        commit(store, &lease, held, batch).await;
-        model.check(store, held).await;
+        commit(store, &lease, space_id, batch).await;
+        model.check(store, space_id).await;
     }
 }
 
-pub(crate) async fn a_read_key_lands_with_its_batch(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    let before = store.carried(None, 10).await.unwrap();
+pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let before = store.hosted_spaces(None, 10).await.unwrap();
     let keyed = |rows, number| Batch {
         read_key: Some(did(number)),
-        ..keeping(rows)
+        ..insert_batch(rows)
     };
-    let good = batch_for(held, keyed(vec![version(1)], 1));
-    let bad = batch_for(held, keyed(vec![version(1)], 8));
-    let answers = store.commit(&lease, &[good, bad]).await.unwrap();
-    assert!(answers[0].is_ok() && answers[1].is_err());
-    let door = store.door(&held).await.unwrap().unwrap();
-    assert_eq!(door.read_key, Some(did(1)));
-    let after = store.carried(None, 10).await.unwrap();
+    let good = batch_for(space_id, keyed(vec![version(1)], 1));
+    let bad = batch_for(space_id, keyed(vec![version(1)], 8));
+    let results = store.commit(&lease, &[good, bad]).await.unwrap();
+    assert!(results[0].is_ok() && results[1].is_err());
+    let policy = store.read_policy(&space_id).await.unwrap().unwrap();
+    assert_eq!(policy.read_key, Some(did(1)));
+    let after = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(after[0].revision, before[0].revision + 1);
-    // The same again is no change of the row.
-    commit(store, &lease, held, keyed(vec![version(2)], 1)).await;
-    let last = store.carried(None, 10).await.unwrap();
+    // Writing the same key again does not raise the revision.
+    commit(store, &lease, space_id, keyed(vec![version(2)], 1)).await;
+    let last = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(last[0].revision, after[0].revision);
 }

@@ -7,8 +7,8 @@ use store::{
     LeaderLease, Lease, Listener, Shard, Store, StoreError, Topic, WorkerInfo, WorkerLoad,
 };
 
-use super::{AN_HOUR, carry, holder};
-use crate::conformance::model::{commit, keeping, version};
+use super::{AN_HOUR, holder, host_space};
+use crate::conformance::model::{commit, insert_batch, version};
 
 pub(crate) const LOAD: WorkerLoad = WorkerLoad {
     open_spaces: 1,
@@ -45,7 +45,7 @@ pub(crate) async fn acquire(store: &dyn Store, number: u8, shards: &[Shard]) -> 
     leases.unwrap()
 }
 
-pub(crate) async fn woken(listener: &mut Listener) {
+pub(crate) async fn wait_for_notification(listener: &mut Listener) {
     let changed = tokio::time::timeout(testkit::poll::TIMEOUT, listener.changed());
     changed.await.expect("no notification arrived");
 }
@@ -95,23 +95,23 @@ pub(crate) async fn cluster_changes_notify_but_renewals_and_commits_do_not(store
     // On Postgres, wait for the wake-up that follows connecting.
     let mut startup = store.listen(Topic::Subscriptions, AN_HOUR);
     store.notify(Topic::Subscriptions).await.unwrap();
-    woken(&mut startup).await;
+    wait_for_notification(&mut startup).await;
     barrier.changed().now_or_never();
     cluster.changed().now_or_never();
     // Notifications arrive in commit order.
     let mut was_notified = async || {
         store.notify(Topic::Addresses).await.unwrap();
-        woken(&mut barrier).await;
+        wait_for_notification(&mut barrier).await;
         cluster.changed().now_or_never().is_some()
     };
 
     heartbeat(store, 1, &[]).await;
     assert!(was_notified().await, "join");
-    let (space, lease) = carry(store, 1).await;
+    let (space, lease) = host_space(store, 1).await;
     assert!(was_notified().await, "acquisition");
     heartbeat(store, 1, &[lease]).await;
     acquire(store, 2, &[lease.shard]).await;
-    commit(store, &lease, space, keeping(vec![version(1)])).await;
+    commit(store, &lease, space, insert_batch(vec![version(1)])).await;
     expire(store, 1, &[]).await;
     assert!(!was_notified().await);
     heartbeat(store, 1, &[]).await;
@@ -123,5 +123,5 @@ pub(crate) async fn cluster_changes_notify_but_renewals_and_commits_do_not(store
     store.deregister(holder(1)).await.unwrap();
     assert!(was_notified().await, "leave");
 
-    woken(&mut store.listen(Topic::Cluster, Duration::from_millis(1))).await;
+    wait_for_notification(&mut store.listen(Topic::Cluster, Duration::from_millis(1))).await;
 }

@@ -1,12 +1,14 @@
 //! The outbox, flush requests and operator changes without a lease.
 
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use minca_record::content_id::ContentId;
-use store::{ChangeKind, Scope, Suspended};
+use store::{ChangeKind, Scope, SuspensionTarget};
 
-use super::hosting::{LATER, account_of, ask, ask_no_more, asked, attached, detach};
+use super::hosting_helpers::{
+    DEFAULT_DELETE_AT, account_of, add_pass, attach_and_lease, detach, pass_target, remove_pass,
+};
 use super::subscriptions::id;
-use super::{Database, carry, holder, lease_for, new_space, space};
+use super::{Database, holder, host_space, lease_for, new_space, space};
 
 /// Empties the outbox, and checks that it named exactly these spaces.
 pub(crate) async fn expect_changes(store: &dyn Database, expected: &[u32]) {
@@ -15,9 +17,10 @@ pub(crate) async fn expect_changes(store: &dyn Database, expected: &[u32]) {
         .pending_changes(holder(1), None, 99)
         .await
         .unwrap();
-    let ids: Vec<_> = changes.iter().map(|it| it.id).collect();
+    let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
     store.control().complete_changes(&ids).await.unwrap();
-    let spaces: std::collections::BTreeSet<ContentId> = changes.iter().map(|it| it.space).collect();
+    let spaces: std::collections::BTreeSet<ContentId> =
+        changes.iter().map(|change| change.space).collect();
     assert_eq!(spaces, expected.iter().copied().map(space).collect());
 }
 
@@ -25,40 +28,40 @@ pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Data
     let control = store.control();
     let is_pending = async |scope| control.has_pending(scope).await.unwrap();
     let (account, subscription) = (account_of(&space(1)), Scope::Subscription(id(1)));
-    let lease = attached(store, 1, 1).await;
+    let lease = attach_and_lease(store, 1, 1).await;
     assert!(is_pending(subscription).await);
     for number in [6, 7, 8] {
         lease_for(store, space(number)).await;
-        ask(store, &lease, 1, &asked(number)).await;
+        add_pass(store, &lease, 1, &pass_target(number)).await;
     }
     assert_eq!(
         control.pending_changes(holder(2), None, 9).await.unwrap(),
         []
     );
     expect_changes(store, &[1, 6, 7, 8]).await;
-    ask(store, &lease, 1, &asked(7)).await;
-    ask_no_more(store, &lease, 1, 8, LATER).await;
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    remove_pass(store, &lease, 1, 8, DEFAULT_DELETE_AT).await;
     assert!(is_pending(Scope::Space(space(8))).await && !is_pending(subscription).await);
     expect_changes(store, &[8]).await;
     store
-        .write_room(&space(1), &[], &[], Fullness::Full)
+        .set_quota_state(&space(1), &[], &[], QuotaLevel::Full)
         .await
         .unwrap();
     assert!(is_pending(subscription).await);
     expect_changes(store, &[6, 7]).await;
 
     store
-        .suspend(&Suspended::Account(account), true)
+        .set_suspended(&SuspensionTarget::Account(account), true)
         .await
         .unwrap();
     assert!(is_pending(Scope::Account(account)).await);
     // The detach does not change spaces 6 and 7 again, but must still wait for them.
-    detach(store, 1, LATER).await;
+    detach(store, 1, DEFAULT_DELETE_AT).await;
     let changes = control
         .pending_changes(holder(1), Some(space(1)), 9)
         .await
         .unwrap();
-    let ids: Vec<_> = changes.iter().map(|it| it.id).collect();
+    let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
     control.complete_changes(&ids).await.unwrap();
     assert!(is_pending(subscription).await && !is_pending(Scope::Subscription(id(2))).await);
     expect_changes(store, &[6, 7]).await;
@@ -82,7 +85,7 @@ pub(crate) async fn operator_changes_need_no_lease(store: &dyn Database) {
     assert!(
         changes
             .iter()
-            .any(|it| it.kind == ChangeKind::Reset && it.state.is_none())
+            .any(|change| change.kind == ChangeKind::Reset && change.state.is_none())
     );
     assert!(matches!(
         control.add_space(&new_space(1)).await,
@@ -93,7 +96,7 @@ pub(crate) async fn operator_changes_need_no_lease(store: &dyn Database) {
 pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &dyn Database) {
     let control = store.control();
     assert_eq!(control.request_flush().await.unwrap(), []);
-    carry(store, 1).await;
+    host_space(store, 1).await;
     let first = control.request_flush().await.unwrap()[0];
     let second = control.request_flush().await.unwrap()[0];
     for (request, is_flushed, expected) in [

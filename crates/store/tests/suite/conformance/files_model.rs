@@ -1,146 +1,160 @@
-//! The dumb model of a space's files: which version names which, and what was put in the
-//! bucket. Everything else is worked out anew.
+//! A naive reference model of a space's files. It records references and uploads, and recomputes
+//! everything else on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::rows::{Batch, VersionFiles};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
-use store::{DroppedFile, FileUpload, KeptFile, Store};
+use minca_record::files::{FileId, FileRef};
+use store::{DroppedFile, FileUpload, Store, StoredFile};
 
-/// A file by a number, of one chunk or a few.
-pub(crate) fn file(number: u8) -> NamedFile {
-    NamedFile {
+/// Test file number `number`, one or a few chunks long.
+pub(crate) fn file(number: u8) -> FileRef {
+    FileRef {
         id: FileId::from_bytes([number; 32]),
         size: 1 + u64::from(number) * 200_000,
     }
 }
 
-/// The same id with a size that it hasn't.
-pub(crate) fn other_size(file: NamedFile) -> NamedFile {
-    NamedFile {
+/// The same file id with a wrong size.
+pub(crate) fn with_wrong_size(file: FileRef) -> FileRef {
+    FileRef {
         size: file.size + 1,
         ..file
     }
 }
 
-/// Files that a version names.
-pub(crate) fn names(version: ContentId, files: &[NamedFile]) -> VersionFiles {
+/// The files that a version references.
+pub(crate) fn version_files(version: ContentId, files: &[FileRef]) -> VersionFiles {
     VersionFiles {
         version,
         files: files.to_vec(),
     }
 }
 
-/// What was put of a file.
+/// A complete or partial upload of a file.
 #[derive(Clone)]
-struct Put {
-    is_whole: bool,
+struct UploadState {
+    is_complete: bool,
     upload: FileUpload,
 }
 
-/// See the module's documentation.
+/// The expected file state of one space.
 #[derive(Clone, Default)]
 pub(crate) struct FilesModel {
-    names: BTreeMap<ContentId, Vec<NamedFile>>,
+    references: BTreeMap<ContentId, Vec<FileRef>>,
     withheld: BTreeSet<ContentId>,
-    put: BTreeMap<NamedFile, Put>,
-    /// Those being deleted, and whether they were put again since.
-    deleting: BTreeMap<NamedFile, bool>,
-    /// Those of whose id another size was kept while they were named.
-    wrong: BTreeSet<NamedFile>,
+    uploads: BTreeMap<FileRef, UploadState>,
+    /// Files being deleted, and whether each was uploaded again since its deletion started.
+    deleting: BTreeMap<FileRef, bool>,
+    /// Files that were referenced while the same id was stored with another size.
+    wrong_size: BTreeSet<FileRef>,
 }
 
 impl FilesModel {
-    fn named(&self) -> BTreeSet<NamedFile> {
-        self.names.values().flatten().copied().collect()
+    fn referenced(&self) -> BTreeSet<FileRef> {
+        self.references.values().flatten().copied().collect()
     }
 
-    fn is_whole(&self, file: &NamedFile) -> bool {
-        self.put.get(file).is_some_and(|put| put.is_whole)
+    fn is_complete(&self, file: &FileRef) -> bool {
+        self.uploads
+            .get(file)
+            .is_some_and(|state| state.is_complete)
     }
 
-    pub(crate) fn kept(&self) -> Vec<KeptFile> {
-        let named = self.named().into_iter();
-        let kept = named.filter(|it| self.is_whole(it) && !self.deleting.contains_key(it));
-        let kept = kept.map(|named| KeptFile {
+    pub(crate) fn stored(&self) -> Vec<StoredFile> {
+        let referenced = self.referenced().into_iter();
+        let stored =
+            referenced.filter(|file| self.is_complete(file) && !self.deleting.contains_key(file));
+        let stored = stored.map(|named| StoredFile {
             named,
-            writer: self.put[&named].upload.writer,
+            writer: self.uploads[&named].upload.writer,
         });
-        kept.collect()
+        stored.collect()
     }
 
-    pub(crate) fn to_fetch(&self) -> BTreeSet<NamedFile> {
-        let mut wanted = self.named();
-        wanted.retain(|it| {
-            !self.is_whole(it) && !self.deleting.contains_key(it) && !self.wrong.contains(it)
+    pub(crate) fn to_fetch(&self) -> BTreeSet<FileRef> {
+        let mut wanted = self.referenced();
+        wanted.retain(|file| {
+            !self.is_complete(file)
+                && !self.deleting.contains_key(file)
+                && !self.wrong_size.contains(file)
         });
         wanted
     }
 
     pub(crate) fn dropped(&self) -> Vec<DroppedFile> {
-        let named = self.named();
-        let put = self.put.iter();
-        let dropped = put.filter(|(it, _)| !named.contains(it) || self.deleting.contains_key(it));
-        let dropped = dropped.map(|(named, put)| DroppedFile {
+        let referenced = self.referenced();
+        let uploads = self.uploads.iter();
+        let dropped = uploads
+            .filter(|(file, _)| !referenced.contains(file) || self.deleting.contains_key(file));
+        let dropped = dropped.map(|(named, state)| DroppedFile {
             named: *named,
-            writer: put.upload.writer,
-            upload: put.upload.upload.clone(),
+            writer: state.upload.writer,
+            upload: state.upload.upload.clone(),
         });
         dropped.collect()
     }
 
-    /// What a batch that fits does.
+    /// Applies a valid batch.
     pub(crate) fn apply(&mut self, batch: &Batch) {
-        let (before, kept) = (self.named(), self.kept());
-        let is_new = |file: &NamedFile| !before.contains(file) && !self.put.contains_key(file);
+        let (before, stored) = (self.referenced(), self.stored());
+        let is_new = |file: &FileRef| !before.contains(file) && !self.uploads.contains_key(file);
         let withheld = &mut self.withheld;
         let released = batch.released.iter();
-        let released = released.filter(|named| withheld.remove(&named.version));
-        let naming: Vec<&VersionFiles> = batch.files.iter().chain(released).collect();
-        for file in naming.iter().flat_map(|named| &named.files) {
-            let is_other = |kept: &KeptFile| kept.named.id == file.id && kept.named != *file;
-            if is_new(file) && kept.iter().any(is_other) {
-                self.wrong.insert(*file);
+        let released = released.filter(|entry| withheld.remove(&entry.version));
+        let added: Vec<&VersionFiles> = batch.files.iter().chain(released).collect();
+        for file in added.iter().flat_map(|entry| &entry.files) {
+            let is_other =
+                |stored: &StoredFile| stored.named.id == file.id && stored.named != *file;
+            if is_new(file) && stored.iter().any(is_other) {
+                self.wrong_size.insert(*file);
             }
         }
         self.withheld.extend(&batch.withheld);
-        for named in naming {
-            self.names.insert(named.version, named.files.clone());
+        for entry in added {
+            self.references.insert(entry.version, entry.files.clone());
         }
         for version in &batch.drop_bodies {
-            self.names.remove(version);
+            self.references.remove(version);
             self.withheld.remove(version);
         }
-        let named = self.named();
-        self.wrong.retain(|file| named.contains(file));
+        let referenced = self.referenced();
+        self.wrong_size.retain(|file| referenced.contains(file));
     }
 
-    pub(crate) fn begin(&mut self, file: NamedFile, upload: FileUpload) -> bool {
+    pub(crate) fn begin_upload(&mut self, file: FileRef, upload: FileUpload) -> bool {
         let is_wanted = self.to_fetch().contains(&file);
         if is_wanted {
-            let is_whole = false;
-            self.put.insert(file, Put { is_whole, upload });
+            let is_complete = false;
+            self.uploads.insert(
+                file,
+                UploadState {
+                    is_complete,
+                    upload,
+                },
+            );
         }
         is_wanted
     }
 
-    pub(crate) fn note_part(
+    pub(crate) fn record_part(
         &mut self,
-        file: NamedFile,
+        file: FileRef,
         upload: &str,
         index: u32,
         tag: &str,
     ) -> bool {
         let is_wanted = self.to_fetch().contains(&file);
-        let put = self.put.get_mut(&file).map(|put| &mut put.upload);
-        let put = put.filter(|put| is_wanted && put.upload.as_deref() == Some(upload));
-        put.map(|put| put.parts.insert(index, tag.to_owned()))
+        let state = self.uploads.get_mut(&file).map(|state| &mut state.upload);
+        let state = state.filter(|state| is_wanted && state.upload.as_deref() == Some(upload));
+        state
+            .map(|state| state.parts.insert(index, tag.to_owned()))
             .is_some()
     }
 
-    pub(crate) fn keep(&mut self, file: NamedFile, writer: [u8; 16]) -> bool {
-        if self.kept().iter().any(|kept| kept.named == file) {
+    pub(crate) fn finish_upload(&mut self, file: FileRef, writer: [u8; 16]) -> bool {
+        if self.stored().iter().any(|stored| stored.named == file) {
             return true;
         }
         let upload = FileUpload {
@@ -148,101 +162,112 @@ impl FilesModel {
             upload: None,
             parts: BTreeMap::new(),
         };
-        let is_whole = true;
-        self.put.insert(file, Put { is_whole, upload });
-        if let Some(again) = self.deleting.get_mut(&file) {
-            *again = true;
+        let is_complete = true;
+        self.uploads.insert(
+            file,
+            UploadState {
+                is_complete,
+                upload,
+            },
+        );
+        if let Some(uploaded_again) = self.deleting.get_mut(&file) {
+            *uploaded_again = true;
             return false;
         }
-        let is_named = self.named().contains(&file);
-        if is_named {
+        let is_referenced = self.referenced().contains(&file);
+        if is_referenced {
             let others = self.to_fetch().into_iter();
-            self.wrong.extend(others.filter(|it| it.id == file.id));
+            self.wrong_size
+                .extend(others.filter(|other| other.id == file.id));
         }
-        is_named
+        is_referenced
     }
 
-    pub(crate) fn lose(&mut self, id: FileId) {
-        let lost = self.kept().into_iter().find(|kept| kept.named.id == id);
-        self.deleting.extend(lost.map(|kept| (kept.named, false)));
+    pub(crate) fn mark_lost(&mut self, id: FileId) {
+        let lost = self
+            .stored()
+            .into_iter()
+            .find(|stored| stored.named.id == id);
+        self.deleting
+            .extend(lost.map(|stored| (stored.named, false)));
     }
 
     pub(crate) fn begin_deleting(&mut self, files: &[DroppedFile]) {
-        let begun = files.iter().map(|file| (file.named, false));
-        self.deleting.extend(begun);
+        let started = files.iter().map(|file| (file.named, false));
+        self.deleting.extend(started);
     }
 
-    pub(crate) fn end_deleting(&mut self, files: &[NamedFile]) {
+    pub(crate) fn finish_deleting(&mut self, files: &[FileRef]) {
         for file in files {
             if self.deleting.get(file) == Some(&false) {
                 self.deleting.remove(file);
-                self.put.remove(file);
+                self.uploads.remove(file);
             }
         }
     }
 
-    /// Checks all that the store says of a space's files against this.
+    /// Asserts that the store's file state for `space` matches the model.
     pub(crate) async fn check(&self, store: &dyn Store, space: ContentId) {
         self.check_wanted(store, space).await;
-        self.check_kept(store, space).await;
+        self.check_stored(store, space).await;
         self.check_withheld(store, space).await;
         let shard = store.shard_of(&space);
         let dropped = store
             .spaces_with_dropped_files(shard, u64::MAX, usize::MAX)
             .await;
-        let is_among = dropped.unwrap().contains(&space);
-        assert_eq!(is_among, !self.dropped().is_empty());
+        let is_listed = dropped.unwrap().contains(&space);
+        assert_eq!(is_listed, !self.dropped().is_empty());
     }
 
     async fn check_wanted(&self, store: &dyn Store, space: ContentId) {
         let wanted = self.to_fetch();
-        let opened = store.open(&space).await.unwrap().unwrap();
+        let opened = store.open_space(&space).await.unwrap().unwrap();
         let wants_files = !wanted.is_empty() || !self.withheld.is_empty();
-        assert_eq!(opened.wants_files, wants_files);
+        assert_eq!(opened.has_pending_files, wants_files);
         let mut found = Vec::new();
         loop {
             let page = store.files_to_fetch(&space, found.last(), 3).await.unwrap();
-            assert_eq!(page.kept_bytes, self.bytes());
+            assert_eq!(page.stored_bytes, self.bytes());
             if page.files.is_empty() {
                 break;
             }
             found.extend(page.files);
         }
-        let order = |it: &engine::rows::FileToFetch| (it.since, it.named);
+        let order = |file: &engine::rows::PendingFile| (file.wanted_since, file.named);
         assert!(
             found
                 .windows(2)
                 .all(|pair| order(&pair[0]) > order(&pair[1]))
         );
-        let named: BTreeSet<NamedFile> = found.iter().map(|it| it.named).collect();
+        let named: BTreeSet<FileRef> = found.iter().map(|file| file.named).collect();
         assert_eq!(named, wanted);
         for file in &found {
-            let put = self.put.get(&file.named);
+            let state = self.uploads.get(&file.named);
             let upload = store.file_upload(&space, &file.named).await.unwrap();
-            assert_eq!(upload.as_ref(), put.map(|put| &put.upload));
+            assert_eq!(upload.as_ref(), state.map(|state| &state.upload));
             let parts = upload.map(|upload| upload.parts).unwrap_or_default();
-            assert!(parts.keys().eq(&file.parts));
+            assert!(parts.keys().eq(&file.stored_parts));
         }
     }
 
-    async fn check_kept(&self, store: &dyn Store, space: ContentId) {
-        let carried = store.carried(None, usize::MAX).await.unwrap();
-        let row = carried.iter().find(|row| row.space == space).unwrap();
+    async fn check_stored(&self, store: &dyn Store, space: ContentId) {
+        let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
+        let row = hosted.iter().find(|row| row.space == space).unwrap();
         assert_eq!(row.file_bytes, self.bytes());
-        let mut found: Vec<KeptFile> = Vec::new();
+        let mut found: Vec<StoredFile> = Vec::new();
         loop {
-            let after = found.last().map(|kept| kept.named.id);
-            let page = store.kept_files(&space, after, 3).await.unwrap();
+            let after = found.last().map(|stored| stored.named.id);
+            let page = store.stored_files(&space, after, 3).await.unwrap();
             if page.is_empty() {
                 break;
             }
             found.extend(page);
         }
-        let kept = self.kept();
-        assert_eq!(found, kept);
-        for file in self.put.keys().copied().chain(self.named()) {
-            let found = store.kept_file(&space, &file.id).await.unwrap();
-            let expected = kept.iter().find(|kept| kept.named.id == file.id);
+        let stored = self.stored();
+        assert_eq!(found, stored);
+        for file in self.uploads.keys().copied().chain(self.referenced()) {
+            let found = store.stored_file(&space, &file.id).await.unwrap();
+            let expected = stored.iter().find(|stored| stored.named.id == file.id);
             assert_eq!(found.as_ref(), expected);
             if !self.to_fetch().contains(&file) {
                 assert_eq!(store.file_upload(&space, &file).await.unwrap(), None);
@@ -253,7 +278,10 @@ impl FilesModel {
     async fn check_withheld(&self, store: &dyn Store, space: ContentId) {
         let mut found: Vec<ContentId> = Vec::new();
         loop {
-            let page = store.withheld(&space, found.last(), 3).await.unwrap();
+            let page = store
+                .withheld_versions(&space, found.last(), 3)
+                .await
+                .unwrap();
             if page.is_empty() {
                 break;
             }
@@ -265,15 +293,20 @@ impl FilesModel {
     }
 
     fn bytes(&self) -> u64 {
-        let kept = self.kept().into_iter().map(|kept| kept.named.size);
-        let kept = kept.map(|size| size + 32 * size.div_ceil(262_144));
-        let of_parts = |file: NamedFile| {
-            let parts = self.put.get(&file).map(|put| put.upload.parts.keys());
+        let stored = self.stored().into_iter().map(|stored| stored.named.size);
+        let stored = stored.map(|size| size + 32 * size.div_ceil(262_144));
+        let part_bytes = |file: FileRef| {
+            let parts = self
+                .uploads
+                .get(&file)
+                .map(|state| state.upload.parts.keys());
             let starts = parts.into_iter().flatten();
             let starts = starts.map(|part| u64::from(*part) * 5_242_880);
             let sizes = starts.map(|start| file.size.saturating_sub(start).min(5_242_880));
             sizes.sum::<u64>()
         };
-        kept.chain(self.to_fetch().into_iter().map(of_parts)).sum()
+        stored
+            .chain(self.to_fetch().into_iter().map(part_bytes))
+            .sum()
     }
 }

@@ -1,74 +1,82 @@
-//! Leases, terms and the fence.
+//! Leases, terms and fencing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Holder, Lease, SegmentRow, Shard, SpaceBatch, Store, StoreError, TakeLease};
+use store::{AcquireOutcome, Holder, Lease, SegmentRow, Shard, SpaceBatch, Store, StoreError};
 
-use super::files::naming;
+use super::files::batch_with_files;
 use super::files_model::file;
-use super::model::{Model, commit, keeping, version};
-use super::{AN_HOUR, carry, holder, lease_by, new_space, space};
+use super::model::{Model, commit, insert_batch, version};
+use super::{AN_HOUR, holder, host_space, lease_for_holder, new_space, space};
 
 const SHARD: Shard = Shard(0);
 
-async fn take(store: &dyn Store, holder: Holder, lasts: Duration) -> Lease {
-    match store.take_lease(SHARD, holder, lasts).await.unwrap() {
-        TakeLease::Taken(lease) => {
+async fn acquire(store: &dyn Store, holder: Holder, ttl: Duration) -> Lease {
+    match store.acquire_lease(SHARD, holder, ttl).await.unwrap() {
+        AcquireOutcome::Acquired(lease) => {
             assert_eq!((lease.shard, lease.holder), (SHARD, holder));
             lease
         }
-        TakeLease::HeldByOther { .. } => panic!("the lease is another's"),
+        AcquireOutcome::HeldByOther { .. } => panic!("another holder has the lease"),
     }
 }
 
-fn is_fenced<T>(answer: Result<T, StoreError>) -> bool {
-    matches!(answer, Err(StoreError::Fenced))
+fn is_fenced<T>(result: Result<T, StoreError>) -> bool {
+    matches!(result, Err(StoreError::Fenced))
 }
 
-pub(crate) async fn a_lease_is_one_holders_until_it_is_given_back(store: &dyn Store) {
-    let first = take(store, holder(1), AN_HOUR).await;
-    match store.take_lease(SHARD, holder(2), AN_HOUR).await.unwrap() {
-        TakeLease::HeldByOther { runs_out_in } => {
-            assert!(runs_out_in > Duration::ZERO && runs_out_in <= AN_HOUR);
+pub(crate) async fn a_lease_is_exclusive_until_it_is_released(store: &dyn Store) {
+    let first = acquire(store, holder(1), AN_HOUR).await;
+    match store
+        .acquire_lease(SHARD, holder(2), AN_HOUR)
+        .await
+        .unwrap()
+    {
+        AcquireOutcome::HeldByOther { expires_in } => {
+            assert!(expires_in > Duration::ZERO && expires_in <= AN_HOUR);
         }
-        TakeLease::Taken(_) => panic!("the lease was taken from its holder"),
+        AcquireOutcome::Acquired(_) => panic!("the lease was taken from its holder"),
     }
-    // Asking again is no take-over.
-    assert_eq!(take(store, holder(1), AN_HOUR).await, first);
+    // Acquiring a lease again does not start a new term.
+    assert_eq!(acquire(store, holder(1), AN_HOUR).await, first);
     store.renew_lease(&first, AN_HOUR).await.unwrap();
 
     store.release_lease(&first).await.unwrap();
-    let second = take(store, holder(2), AN_HOUR).await;
+    let second = acquire(store, holder(2), AN_HOUR).await;
     assert_eq!(second.term, first.term + 1);
     assert!(is_fenced(store.renew_lease(&first, AN_HOUR).await));
     assert!(is_fenced(store.release_lease(&first).await));
-    // What the old holder tried changed nothing for the new one.
+    // The old holder's attempts did not affect the new lease.
     store.renew_lease(&second, AN_HOUR).await.unwrap();
 }
 
-pub(crate) async fn a_lease_that_ran_out_goes_to_whoever_asks(store: &dyn Store) {
-    let first = take(store, holder(1), Duration::ZERO).await;
-    let second = take(store, holder(2), Duration::ZERO).await;
+pub(crate) async fn an_expired_lease_can_be_acquired_by_any_holder(store: &dyn Store) {
+    let first = acquire(store, holder(1), Duration::ZERO).await;
+    let second = acquire(store, holder(2), Duration::ZERO).await;
     assert_eq!(second.term, first.term + 1);
     assert!(is_fenced(store.renew_lease(&first, AN_HOUR).await));
-    // Its own that ran out may have been another's in between, for all it knows.
-    let third = take(store, holder(2), AN_HOUR).await;
+    // Reacquiring an expired lease starts a new term: the holder cannot know whether another had it
+    // in between.
+    let third = acquire(store, holder(2), AN_HOUR).await;
     assert_eq!(third.term, second.term + 1);
 }
 
-pub(crate) async fn a_lease_that_ran_out_untaken_can_be_prolonged(store: &dyn Store) {
-    let lease = take(store, holder(1), Duration::ZERO).await;
+pub(crate) async fn an_expired_lease_can_be_renewed_until_it_is_taken_over(store: &dyn Store) {
+    let lease = acquire(store, holder(1), Duration::ZERO).await;
     store.renew_lease(&lease, AN_HOUR).await.unwrap();
     assert!(matches!(
-        store.take_lease(SHARD, holder(2), AN_HOUR).await.unwrap(),
-        TakeLease::HeldByOther { .. }
+        store
+            .acquire_lease(SHARD, holder(2), AN_HOUR)
+            .await
+            .unwrap(),
+        AcquireOutcome::HeldByOther { .. }
     ));
 }
 
-/// Every method that writes under a lease, tried under one that must not do.
-async fn refuses_every_write(store: &dyn Store, stale: &Lease) {
-    let (held, writer) = (space(1), [7; 16]);
+/// Asserts that every method that writes under a lease rejects `stale`.
+async fn assert_writes_are_fenced(store: &dyn Store, stale: &Lease) {
+    let (space_id, writer) = (space(1), [7; 16]);
     let mut changed = new_space(1);
     changed.read_key = Some(super::model::did(0));
     let segment = SegmentRow {
@@ -78,73 +86,90 @@ async fn refuses_every_write(store: &dyn Store, stale: &Lease) {
         bytes: 1,
         versions: vec![version(1).id],
     };
-    let batch = keeping(vec![version(2)]);
+    let batch = insert_batch(vec![version(2)]);
     let batches = [SpaceBatch {
-        space: held,
+        space: space_id,
         batch: Arc::new(batch),
     }];
 
     assert!(is_fenced(store.renew_lease(stale, AN_HOUR).await));
     assert!(is_fenced(store.release_lease(stale).await));
-    assert!(is_fenced(store.carry(stale, &changed).await));
-    assert!(is_fenced(store.carry(stale, &new_space(2)).await));
-    assert!(is_fenced(store.stop_carrying(stale, &held).await));
+    assert!(is_fenced(store.host_space(stale, &changed).await));
+    assert!(is_fenced(store.host_space(stale, &new_space(2)).await));
+    assert!(is_fenced(store.unhost_space(stale, &space_id).await));
     assert!(is_fenced(store.commit(stale, &batches).await));
-    assert!(is_fenced(store.store_writer(stale, &held, [9; 16]).await));
     assert!(is_fenced(
-        store.mark_writer_announced(stale, &held, writer).await
+        store.store_writer(stale, &space_id, [9; 16]).await
     ));
     assert!(is_fenced(
-        store.record_segment(stale, &held, &segment).await
+        store.mark_writer_announced(stale, &space_id, writer).await
+    ));
+    assert!(is_fenced(
+        store.record_segment(stale, &space_id, &segment).await
     ));
     let one = file(1);
-    let begun = store.begin_file(stale, &held, &one, writer, Some("upload"));
-    assert!(is_fenced(begun.await));
-    let noted = store.note_file_part(stale, &held, &one, "upload", 0, "tag");
-    assert!(is_fenced(noted.await));
-    assert!(is_fenced(store.keep_file(stale, &held, &one, writer).await));
-    assert!(is_fenced(store.lose_file(stale, &held, &one.id).await));
+    let started = store.begin_file_upload(stale, &space_id, &one, writer, Some("upload"));
+    assert!(is_fenced(started.await));
+    let recorded = store.record_file_part(stale, &space_id, &one, "upload", 0, "tag");
+    assert!(is_fenced(recorded.await));
     assert!(is_fenced(
-        store.begin_deleting_files(stale, &held, u64::MAX, 9).await
+        store
+            .finish_file_upload(stale, &space_id, &one, writer)
+            .await
     ));
-    let ended = store.end_deleting_files(stale, &held, &[one]).await;
-    assert!(is_fenced(ended));
+    assert!(is_fenced(
+        store.mark_file_lost(stale, &space_id, &one.id).await
+    ));
+    assert!(is_fenced(
+        store
+            .begin_deleting_files(stale, &space_id, u64::MAX, 9)
+            .await
+    ));
+    let finished = store.finish_deleting_files(stale, &space_id, &[one]).await;
+    assert!(is_fenced(finished));
 }
 
-pub(crate) async fn an_old_term_writes_nothing(store: &dyn Store) {
-    let (held, old) = carry(store, 1).await;
-    let batch = naming(1, &[file(1)]);
+pub(crate) async fn writes_under_an_old_term_are_fenced(store: &dyn Store) {
+    let (space_id, old) = host_space(store, 1).await;
+    let batch = batch_with_files(1, &[file(1)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(store, &old, held, batch).await;
-    store.store_writer(&old, &held, [7; 16]).await.unwrap();
-    let before = store.carried(None, 10).await.unwrap();
+    commit(store, &old, space_id, batch).await;
+    store.store_writer(&old, &space_id, [7; 16]).await.unwrap();
+    let before = store.hosted_spaces(None, 10).await.unwrap();
 
     store.release_lease(&old).await.unwrap();
-    let new = lease_by(store, held, holder(2)).await;
-    refuses_every_write(store, &old).await;
+    let new = lease_for_holder(store, space_id, holder(2)).await;
+    assert_writes_are_fenced(store, &old).await;
     // The right holder with another term, and the right term with another holder.
-    let never_was = Lease {
+    let wrong_term = Lease {
         term: new.term + 1,
         ..new
     };
-    refuses_every_write(store, &never_was).await;
-    let not_its_own = Lease {
+    assert_writes_are_fenced(store, &wrong_term).await;
+    let wrong_holder = Lease {
         holder: holder(1),
         ..new
     };
-    refuses_every_write(store, &not_its_own).await;
+    assert_writes_are_fenced(store, &wrong_holder).await;
 
-    assert_eq!(store.carried(None, 10).await.unwrap(), before);
-    model.check(store, held).await;
-    assert_eq!(store.unsegmented(&held, usize::MAX).await.unwrap().len(), 1);
-    assert_eq!(store.segments(&held).await.unwrap(), []);
-    let writer = store.store_writer(&new, &held, [8; 16]).await.unwrap();
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), before);
+    model.check(store, space_id).await;
+    assert_eq!(
+        store
+            .unflushed_versions(&space_id, usize::MAX)
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_eq!(store.segments(&space_id).await.unwrap(), []);
+    let writer = store.store_writer(&new, &space_id, [8; 16]).await.unwrap();
     assert_eq!(writer.id, [8; 16]);
 }
 
-pub(crate) async fn a_lease_given_back_writes_nothing(store: &dyn Store) {
-    let (_, lease) = carry(store, 1).await;
+pub(crate) async fn writes_under_a_released_lease_are_fenced(store: &dyn Store) {
+    let (_, lease) = host_space(store, 1).await;
     store.release_lease(&lease).await.unwrap();
-    refuses_every_write(store, &lease).await;
+    assert_writes_are_fenced(store, &lease).await;
 }

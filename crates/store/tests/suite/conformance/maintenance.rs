@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use store::{LeaderLease, RateLimit, Shard, StoreError, SubscriptionChange, are_references_known};
 
-use super::hosting::{attached, noted, pass, read};
-use super::model::{commit, keeping};
+use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
+use super::model::{commit, insert_batch};
 use super::subscriptions::{at_revision, id};
 use super::{AN_HOUR, Database, holder, space};
 
@@ -30,11 +30,13 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Database
                 .write_subscription(&SubscriptionChange::new(&subscription, None))
                 .await
                 .map(drop),
-            leader.mark_documented(&id(1), 1).await,
-            leader.forget_subscription(&id(2), 1, NOW).await.map(drop),
-            leader.mark_document_deleted(&id(2), 1).await,
-            leader.write_room(&space(1), &[], &[], Fullness::Full).await,
-            leader.give_up_unexplained(NOW, 1).await.map(drop),
+            leader.mark_subscription_backed_up(&id(1), 1).await,
+            leader.delete_subscription(&id(2), 1, NOW).await.map(drop),
+            leader.mark_subscription_backup_deleted(&id(2), 1).await,
+            leader
+                .set_quota_state(&space(1), &[], &[], QuotaLevel::Full)
+                .await,
+            leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),
         ];
@@ -53,21 +55,21 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Database
 
 pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Database) {
     let are_known = async |now| are_references_known(store, now).await.unwrap();
-    let lease = attached(store, 1, 2).await;
+    let lease = attach_and_lease(store, 1, 2).await;
     for (number, now) in [(7, NOW), (8, NOW + 10_000)] {
         assert!(are_known(now).await);
         commit(
             store,
             &lease,
             space(2),
-            keeping(vec![pass(number, number.into())]),
+            insert_batch(vec![pass_version(number, number.into())]),
         )
         .await;
         assert!(!are_known(2 * now).await, "a clock that is ahead");
         assert!(!are_known(now).await);
         assert!(!are_known(now + 3_599).await);
         assert!(are_known(now + 3_600).await);
-        read(store, &lease, &noted(2, number, number.into()), None).await;
+        apply_pass(store, &lease, &changed_pass(2, number, number.into()), None).await;
     }
 }
 

@@ -1,22 +1,23 @@
-//! The dumb model: all versions in a map, everything else worked out anew.
+//! Test data builders, and a naive reference model that keeps all versions in a map and recomputes
+//! everything else on demand.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use engine::rows::{
-    Batch, RecordRow, StoredVersion, VersionRow, WaitingRow, WaitingWrites, Wanted,
+    Batch, RecordRow, RowQuery, StoredVersion, VersionRow, WaitingRow, WaitingWrites,
 };
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::item::Item;
-use minca_sync::run::{RUN_ITEMS, Run, Span};
+use minca_sync::run::{MAX_RUN_ITEMS, Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 use store::{SpaceBatch, Store};
 
 use super::files_model::FilesModel;
 
-/// Parsed once, since that costs more than all else here.
+/// Parsed once, because parsing would dominate the tests' run time.
 static DIDS: LazyLock<[Did; 2]> = LazyLock::new(|| {
     [
         "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd",
@@ -25,12 +26,12 @@ static DIDS: LazyLock<[Did; 2]> = LazyLock::new(|| {
     .map(|text| Did::parse(text).unwrap())
 });
 
-/// A DID by a number.
+/// One of two test DIDs, by the parity of `number`.
 pub(crate) fn did(number: usize) -> Did {
     DIDS[number % DIDS.len()]
 }
 
-/// A whole first version of a record of its own in `notes`, by a number.
+/// Test version number `number`: the whole first version of a new record in `notes`.
 pub(crate) fn version(number: u64) -> VersionRow {
     VersionRow {
         id: ContentId::of(&number.to_be_bytes()),
@@ -48,7 +49,7 @@ pub(crate) fn version(number: u64) -> VersionRow {
     }
 }
 
-/// As [`version`], without its body.
+/// Like [`version`], without the body.
 pub(crate) fn stub(number: u64) -> VersionRow {
     VersionRow {
         body: None,
@@ -65,7 +66,7 @@ pub(crate) fn as_edit(row: VersionRow) -> VersionRow {
     }
 }
 
-/// A head of the record of one version.
+/// The record row that has `version` as its current version.
 pub(crate) fn head(version: &VersionRow) -> RecordRow {
     RecordRow {
         key: version.key.clone(),
@@ -74,11 +75,11 @@ pub(crate) fn head(version: &VersionRow) -> RecordRow {
     }
 }
 
-/// A batch that keeps versions, each the current one of its record.
-pub(crate) fn keeping(versions: Vec<VersionRow>) -> Batch {
+/// A batch that inserts `versions`, each as the current version of its record.
+pub(crate) fn insert_batch(versions: Vec<VersionRow>) -> Batch {
     Batch {
         records: versions.iter().map(head).collect(),
-        keep: versions,
+        inserts: versions,
         ..Batch::default()
     }
 }
@@ -117,7 +118,7 @@ pub(crate) fn waiting_writes(step: u64, count: u64) -> WaitingWrites {
     }
 }
 
-/// A version as the store gives it back.
+/// The version as the store returns it.
 pub(crate) fn stored(row: &VersionRow) -> StoredVersion {
     StoredVersion {
         id: row.id,
@@ -129,7 +130,7 @@ pub(crate) fn stored(row: &VersionRow) -> StoredVersion {
     }
 }
 
-/// One space as it should be.
+/// The expected state of one space.
 #[derive(Clone, Default)]
 pub(crate) struct Model {
     pub(crate) versions: BTreeMap<ContentId, VersionRow>,
@@ -139,12 +140,12 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// What a batch that fits does.
+    /// Applies a valid batch.
     pub(crate) fn apply(&mut self, batch: &Batch) {
-        for row in &batch.keep {
+        for row in &batch.inserts {
             assert!(self.versions.insert(row.id, row.clone()).is_none());
         }
-        for (id, body) in &batch.fill {
+        for (id, body) in &batch.add_bodies {
             self.versions.get_mut(id).unwrap().body = Some(body.clone());
         }
         for id in &batch.drop_bodies {
@@ -185,7 +186,7 @@ impl Model {
         rows.map(VersionRow::item).collect()
     }
 
-    /// Checks all that the store says of a space against this.
+    /// Asserts that the store's state for `space` matches the model.
     pub(crate) async fn check(&self, store: &dyn Store, space: ContentId) {
         self.check_counters(store, space).await;
         self.check_sums(store, space).await;
@@ -201,17 +202,17 @@ impl Model {
     }
 
     async fn check_counters(&self, store: &dyn Store, space: ContentId) {
-        let carried = store.carried(None, usize::MAX).await.unwrap();
-        let row = carried.iter().find(|row| row.space == space).unwrap();
+        let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
+        let row = hosted.iter().find(|row| row.space == space).unwrap();
         assert_eq!(row.bytes, self.bytes());
         assert_eq!(row.versions, self.versions.len() as u64);
     }
 
     async fn check_waiting(&self, store: &dyn Store, space: ContentId) {
-        let rows = store.open(&space).await.unwrap().unwrap().waiting;
-        let wanted = Wanted {
+        let rows = store.open_space(&space).await.unwrap().unwrap().waiting;
+        let wanted = RowQuery {
             waiting: rows.iter().map(|row| row.id).collect(),
-            ..Wanted::default()
+            ..RowQuery::default()
         };
         let versions = store.read(&space, &wanted).await.unwrap().waiting;
         let found = rows
@@ -221,7 +222,7 @@ impl Model {
     }
 
     async fn check_sums(&self, store: &dyn Store, space: ContentId) {
-        let opened = store.open(&space).await.unwrap().unwrap();
+        let opened = store.open_space(&space).await.unwrap().unwrap();
         let found: BTreeMap<String, Sums> = opened.sums.iter().cloned().collect();
         assert_eq!(found.len(), opened.sums.len());
         let mut expected = BTreeMap::new();
@@ -237,7 +238,7 @@ impl Model {
         assert_eq!(found, expected);
     }
 
-    /// The items of each run, and all of them.
+    /// Checks the items of each run's span, and of the whole collection.
     async fn check_items(
         &self,
         store: &dyn Store,
@@ -245,7 +246,7 @@ impl Model {
         collection: &str,
         depth: Depth,
     ) {
-        let runs = runs_of(store, space, collection).await;
+        let runs = collection_runs(store, space, collection).await;
         let firsts: Vec<Item> = runs.iter().skip(1).map(|run| run.first).collect();
         let froms = std::iter::once(None).chain(firsts.iter().copied().map(Some));
         let tos = firsts.iter().copied().map(Some).chain([None]);
@@ -278,60 +279,64 @@ impl Model {
         assert!(runs.windows(2).all(|pair| pair[0].first < pair[1].first));
         let mut sums = vec![Sum::EMPTY; runs.len()];
         for item in self.items(collection, depth) {
-            let begun = runs.iter().filter(|run| run.first <= item).count();
-            sums[begun.saturating_sub(1)].add(&item.id);
+            let started_runs = runs.iter().filter(|run| run.first <= item).count();
+            sums[started_runs.saturating_sub(1)].add(&item.id);
         }
         for (run, sum) in runs.iter().zip(sums) {
             assert_eq!(run.sum, sum);
             assert!(run.sum.count() >= 1 || depth == Depth::Shallow);
-            assert!(run.sum.count() <= RUN_ITEMS as u64);
+            assert!(run.sum.count() <= MAX_RUN_ITEMS as u64);
         }
     }
 
     async fn check_versions(&self, store: &dyn Store, space: ContentId) {
         let ids: Vec<ContentId> = self.versions.keys().copied().collect();
-        let wanted = Wanted {
+        let wanted = RowQuery {
             versions: ids.clone(),
             records: self.records.keys().cloned().collect(),
             bodies: ids.clone(),
-            ..Wanted::default()
+            ..RowQuery::default()
         };
         let found = store.read(&space, &wanted).await.unwrap();
         let bodies = self.versions.iter();
         let bodies = bodies.filter_map(|(id, row)| Some((*id, row.body.clone()?)));
         let bodies: HashMap<_, _> = bodies.collect();
         assert!(found.bodies == bodies, "bodies differ");
-        let held: HashMap<_, _> = self
+        let metadata: HashMap<_, _> = self
             .versions
             .iter()
-            .map(|(id, row)| (*id, row.held()))
+            .map(|(id, row)| (*id, row.meta()))
             .collect();
-        assert!(found.versions == held, "held versions differ");
+        assert!(found.versions == metadata, "version metadata differs");
         let records: HashMap<_, _> = self.records.clone().into_iter().collect();
         assert!(found.records == records, "records differ");
 
-        let given = store.versions(&space, &ids, usize::MAX).await.unwrap();
+        let returned = store.versions(&space, &ids, usize::MAX).await.unwrap();
         let expected: Vec<StoredVersion> = self.versions.values().map(stored).collect();
-        assert!(given == expected, "stored versions differ");
+        assert!(returned == expected, "stored versions differ");
     }
 }
 
 /// A collection's runs.
-pub(crate) async fn runs_of(store: &dyn Store, space: ContentId, collection: &str) -> Vec<Run> {
+pub(crate) async fn collection_runs(
+    store: &dyn Store,
+    space: ContentId,
+    collection: &str,
+) -> Vec<Run> {
     let collections = [collection.to_owned()];
     let mut runs = store.runs(&space, &collections, Depth::Full).await.unwrap();
     assert_eq!(runs.len(), 1);
     runs.remove(0)
 }
 
-/// Commits one batch that must land.
+/// Commits one batch and asserts that it is accepted.
 pub(crate) async fn commit(
     store: &dyn Store,
     lease: &store::Lease,
     space: ContentId,
     batch: Batch,
 ) {
-    let answers = store
+    let results = store
         .commit(
             lease,
             &[SpaceBatch {
@@ -341,6 +346,6 @@ pub(crate) async fn commit(
         )
         .await
         .unwrap();
-    assert_eq!(answers.len(), 1);
-    answers[0].as_ref().unwrap();
+    assert_eq!(results.len(), 1);
+    results[0].as_ref().unwrap();
 }

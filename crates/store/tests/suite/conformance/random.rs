@@ -1,52 +1,50 @@
-//! Random batches against the dumb model.
+//! Random, concurrent and cancelled commits, checked against the reference model.
 
 use std::sync::Arc;
 
 use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::content_id::ContentId;
-use minca_sync::run::RUN_ITEMS;
+use minca_sync::run::MAX_RUN_ITEMS;
 use minca_sync::shallow::Depth;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{SpaceBatch, Store};
 
-use super::model::{Model, commit, did, keeping, runs_of, version};
-use super::{carry, new_space};
+use super::model::{Model, collection_runs, commit, did, insert_batch, version};
+use super::{host_space, new_space};
 
 const COLLECTIONS: [&str; 4] = ["notes", "tasks", "sys.role", "ü"];
 
-/// A version whose timestamp is out of order and whose pieces are of any length.
-fn any_version(random: &mut StdRng, number: u64, history: &[VersionRow]) -> VersionRow {
-    // Most in one collection, so that its runs are cut.
-    let collection = COLLECTIONS[random.random_range(0..12_usize).saturating_sub(8)];
-    let previous = history.get(random.random_range(0..history.len() + 20));
-    let bytes = |random: &mut StdRng| vec![random.random(); random.random_range(0..300)];
+/// A version with a random timestamp and fields of random length.
+fn random_version(rng: &mut StdRng, number: u64, history: &[VersionRow]) -> VersionRow {
+    // Most versions go to one collection, so that its runs are split.
+    let collection = COLLECTIONS[rng.random_range(0..12_usize).saturating_sub(8)];
+    let previous = history.get(rng.random_range(0..history.len() + 20));
+    let bytes = |rng: &mut StdRng| vec![rng.random(); rng.random_range(0..300)];
     VersionRow {
         collection: collection.to_owned(),
-        timestamp: random.random_range(0..5_000),
+        timestamp: rng.random_range(0..5_000),
         key: previous.map_or(format!("key{number}"), |row| row.key.clone()),
         seq: previous.map_or(0, |row| row.seq + 1),
         genesis: previous.map(|row| row.genesis.unwrap_or(row.id)),
-        root: did(random.random_range(0..2)),
-        retain: random.random_bool(0.1),
-        deleted: random.random_bool(0.05),
-        envelope: bytes(random),
-        proof: random
-            .random_bool(0.5)
-            .then(|| vec![random.random_range(0..20)]),
-        body: random.random_bool(0.7).then(|| bytes(random)),
+        root: did(rng.random_range(0..2)),
+        retain: rng.random_bool(0.1),
+        deleted: rng.random_bool(0.05),
+        envelope: bytes(rng),
+        proof: rng.random_bool(0.5).then(|| vec![rng.random_range(0..20)]),
+        body: rng.random_bool(0.7).then(|| bytes(rng)),
         ..version(number)
     }
 }
 
-fn any_batch(random: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
+fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
     let history: Vec<VersionRow> = model.versions.values().take(200).cloned().collect();
     let mut batch = Batch::default();
-    for _ in 0..random.random_range(0..300) {
-        let row = any_version(random, *next, &history);
+    for _ in 0..rng.random_range(0..300) {
+        let row = random_version(rng, *next, &history);
         *next += 1;
-        if random.random_bool(0.8) {
-            let first = random.random_bool(0.5).then_some(row.genesis).flatten();
+        if rng.random_bool(0.8) {
+            let first = rng.random_bool(0.5).then_some(row.genesis).flatten();
             batch.records.retain(|record| record.key != row.key);
             batch.records.push(RecordRow {
                 key: row.key.clone(),
@@ -54,46 +52,46 @@ fn any_batch(random: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
                 first,
             });
         }
-        batch.keep.push(row);
+        batch.inserts.push(row);
     }
     for row in model.versions.values() {
-        if row.body.is_some() && random.random_bool(0.02) {
+        if row.body.is_some() && rng.random_bool(0.02) {
             batch.drop_bodies.push(row.id);
-        } else if !row.is_whole() && random.random_bool(0.05) {
+        } else if !row.is_whole() && rng.random_bool(0.05) {
             batch
-                .fill
-                .push((row.id, vec![9; random.random_range(0..500)]));
+                .add_bodies
+                .push((row.id, vec![9; rng.random_range(0..500)]));
         }
     }
     batch
 }
 
-pub(crate) async fn random_batches_give_what_the_model_gives(store: &dyn Store) {
+pub(crate) async fn random_batches_match_the_model(store: &dyn Store) {
     for seed in 0..3 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let numbers = [seed as u32 * 2, seed as u32 * 2 + 1];
         let mut spaces: Vec<(ContentId, Model)> = Vec::new();
         let mut lease = None;
         for number in numbers {
-            let (held, current) = carry(store, number).await;
+            let (space_id, current) = host_space(store, number).await;
             lease = Some(current);
-            spaces.push((held, Model::default()));
+            spaces.push((space_id, Model::default()));
         }
         let lease = lease.unwrap();
         let mut next = seed << 32;
         for round in 0..25 {
             let mut batches = Vec::new();
             for (space, model) in &mut spaces {
-                let batch = any_batch(&mut random, model, &mut next);
+                let batch = random_batch(&mut rng, model, &mut next);
                 model.apply(&batch);
                 batches.push(SpaceBatch {
                     space: *space,
                     batch: Arc::new(batch),
                 });
             }
-            let answers = store.commit(&lease, &batches).await.unwrap();
-            for answer in answers {
-                answer.unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
+            let results = store.commit(&lease, &batches).await.unwrap();
+            for result in results {
+                result.unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
             }
             if round % 6 == 0 || round == 24 {
                 for (space, model) in &spaces {
@@ -101,23 +99,21 @@ pub(crate) async fn random_batches_give_what_the_model_gives(store: &dyn Store) 
                 }
             }
         }
-        let runs = runs_of(store, spaces[0].0, "notes").await;
-        assert!(runs.len() > 2, "the runs were never cut");
+        let runs = collection_runs(store, spaces[0].0, "notes").await;
+        assert!(runs.len() > 2, "the runs were never split");
     }
 }
 
-pub(crate) async fn runs_are_cut_when_they_grow_at_the_end_at_the_front_or_inside(
-    store: &dyn Store,
-) {
-    let (held, lease) = carry(store, 1).await;
+pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     let at = |number: u64, timestamp: u64| VersionRow {
         timestamp,
         ..version(number)
     };
-    let run = RUN_ITEMS as u64;
+    let run = MAX_RUN_ITEMS as u64;
     let first_run: Vec<_> = (0..run).map(|n| at(n, 1_000_000 + n)).collect();
-    // As many as fit in one run, then one more, at its end.
+    // The run is now full; append one more item.
     let one_more = vec![at(run, 1_000_000 + run)];
     let before_all: Vec<_> = (0..3 * run).map(|n| at(10_000 + n, 5_000 - n)).collect();
     let inside: Vec<_> = (0..2 * run)
@@ -125,122 +121,133 @@ pub(crate) async fn runs_are_cut_when_they_grow_at_the_end_at_the_front_or_insid
         .collect();
     let one_before_all = vec![at(30_000, 0)];
     let lengths = [1, 2];
-    for (place, rows) in [first_run, one_more, before_all, inside, one_before_all]
+    for (index, rows) in [first_run, one_more, before_all, inside, one_before_all]
         .into_iter()
         .enumerate()
     {
-        let batch = keeping(rows);
+        let batch = insert_batch(rows);
         model.apply(&batch);
-        commit(store, &lease, held, batch).await;
-        model.check(store, held).await;
-        if let Some(length) = lengths.get(place) {
-            assert_eq!(runs_of(store, held, "notes").await.len(), *length);
+        commit(store, &lease, space_id, batch).await;
+        model.check(store, space_id).await;
+        if let Some(length) = lengths.get(index) {
+            assert_eq!(
+                collection_runs(store, space_id, "notes").await.len(),
+                *length
+            );
         }
     }
-    // The cut is in halves.
-    let (other, _) = carry(store, 2).await;
+    // A run is split in half.
+    let (other, _) = host_space(store, 2).await;
     commit(
         store,
         &lease,
         other,
-        keeping((0..=run).map(version).collect()),
+        insert_batch((0..=run).map(version).collect()),
     )
     .await;
-    let halves = runs_of(store, other, "notes").await;
+    let halves = collection_runs(store, other, "notes").await;
     let counts: Vec<u64> = halves.iter().map(|run| run.sum.count()).collect();
     assert_eq!(counts, [run / 2, run / 2 + 1]);
 }
 
-pub(crate) async fn readers_see_whole_commits_and_only_those(store: &dyn Store) {
+pub(crate) async fn readers_never_see_a_partial_commit(store: &dyn Store) {
     const ROUNDS: u64 = 60;
-    const EACH: u64 = 40;
-    let (held, lease) = carry(store, 1).await;
+    const VERSIONS_PER_ROUND: u64 = 40;
+    let (space_id, lease) = host_space(store, 1).await;
     let rows = |round: u64| -> Vec<VersionRow> {
-        let spread = |place: u64| VersionRow {
-            collection: COLLECTIONS[place as usize % 2].to_owned(),
-            ..version(round * EACH + place)
+        let spread = |index: u64| VersionRow {
+            collection: COLLECTIONS[index as usize % 2].to_owned(),
+            ..version(round * VERSIONS_PER_ROUND + index)
         };
-        (0..EACH).map(spread).collect()
+        (0..VERSIONS_PER_ROUND).map(spread).collect()
     };
-    let writing = async {
+    let writer = async {
         for round in 0..ROUNDS {
-            commit(store, &lease, held, keeping(rows(round))).await;
+            commit(store, &lease, space_id, insert_batch(rows(round))).await;
         }
     };
-    let reading = async {
+    let reader = async {
         let mut seen = 0;
-        while seen < ROUNDS * EACH {
-            let opened = store.open(&held).await.unwrap().unwrap();
+        while seen < ROUNDS * VERSIONS_PER_ROUND {
+            let opened = store.open_space(&space_id).await.unwrap().unwrap();
             let counts: Vec<u64> = opened
                 .sums
                 .iter()
                 .map(|(_, sum)| sum.at(Depth::Full).count())
                 .collect();
             let count: u64 = counts.iter().sum();
-            assert!(count >= seen && count.is_multiple_of(EACH), "{counts:?}");
-            assert!(counts.iter().all(|some| some * 2 == count), "{counts:?}");
+            assert!(
+                count >= seen && count.is_multiple_of(VERSIONS_PER_ROUND),
+                "{counts:?}"
+            );
+            assert!(
+                counts
+                    .iter()
+                    .all(|collection_count| collection_count * 2 == count),
+                "{counts:?}"
+            );
             seen = count;
             if let Some(last) = count
-                .checked_div(EACH)
+                .checked_div(VERSIONS_PER_ROUND)
                 .and_then(|rounds| rounds.checked_sub(1))
             {
                 let ids: Vec<ContentId> = rows(last).iter().map(|row| row.id).collect();
-                let given = store.versions(&held, &ids, usize::MAX).await.unwrap();
-                assert_eq!(given.len() as u64, EACH);
+                let returned = store.versions(&space_id, &ids, usize::MAX).await.unwrap();
+                assert_eq!(returned.len() as u64, VERSIONS_PER_ROUND);
             }
         }
     };
-    tokio::join!(writing, reading);
+    tokio::join!(writer, reader);
 }
 
-pub(crate) async fn a_commit_that_nobody_waits_for_lands_whole_or_not_at_all(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
+pub(crate) async fn a_cancelled_commit_is_atomic(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
-    let (mut landed, mut did_not) = (0, 0);
+    let (mut committed, mut aborted) = (0, 0);
     for round in 0..80 {
-        let batch = keeping((0..50).map(|place| version(round * 100 + place)).collect());
+        let batch = insert_batch((0..50).map(|index| version(round * 100 + index)).collect());
         let batches = [SpaceBatch {
-            space: held,
+            space: space_id,
             batch: Arc::new(batch),
         }];
         let committing = store.commit(&lease, &batches);
-        // Given up after a number of steps.
+        // Cancel the commit after a varying number of polls.
         tokio::select! {
             biased;
-            () = steps(round % 40) => {}
-            answers = committing => answers.unwrap().into_iter().for_each(Result::unwrap),
+            () = after_polls(round % 40) => {}
+            results = committing => results.unwrap().into_iter().for_each(Result::unwrap),
         }
         let first = store
-            .versions(&held, &[version(round * 100).id], 0)
+            .versions(&space_id, &[version(round * 100).id], 0)
             .await
             .unwrap();
-        // What was given up may still be on its way; the space's next write comes after it.
-        store.carry(&lease, &new_space(1)).await.unwrap();
+        // The cancelled commit may still be in flight; the space's next write is ordered after it.
+        store.host_space(&lease, &new_space(1)).await.unwrap();
         let settled = store
-            .versions(&held, &[version(round * 100).id], 0)
+            .versions(&space_id, &[version(round * 100).id], 0)
             .await
             .unwrap();
         assert!(first.len() <= settled.len());
         if settled.is_empty() {
-            did_not += 1;
+            aborted += 1;
         } else {
-            landed += 1;
+            committed += 1;
             model.apply(&batches[0].batch);
         }
     }
-    model.check(store, held).await;
+    model.check(store, space_id).await;
     assert!(
-        landed > 0 && did_not > 0,
-        "{landed} landed, {did_not} did not"
+        committed > 0 && aborted > 0,
+        "{committed} committed, {aborted} aborted"
     );
 }
 
-/// Ready once it was polled `count` times more, each time the task is woken.
-async fn steps(count: u64) {
-    let mut left = count;
+/// Completes on poll number `count`. It never wakes the task itself.
+async fn after_polls(count: u64) {
+    let mut remaining = count;
     std::future::poll_fn(|_| {
-        left = left.saturating_sub(1);
-        if left == 0 {
+        remaining = remaining.saturating_sub(1);
+        if remaining == 0 {
             std::task::Poll::Ready(())
         } else {
             std::task::Poll::Pending

@@ -1,11 +1,11 @@
-//! What of a space is in the bucket, and what isn't yet.
+//! Flush bookkeeping: recorded segments, unflushed versions and store writers.
 
 use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use store::{SegmentKey, SegmentRow, Store, StoreError};
 
-use super::model::{commit, keeping, stored, stub, version};
-use super::{carry, holder, lease_by, lease_for, space};
+use super::model::{commit, insert_batch, stored, stub, version};
+use super::{holder, host_space, lease_for, lease_for_holder, space};
 
 const WRITER: [u8; 16] = [5; 16];
 
@@ -19,9 +19,9 @@ fn segment(counter: u64, versions: &[ContentId]) -> SegmentRow {
     }
 }
 
-async fn waiting(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
-    let versions = store.unsegmented(&space, usize::MAX).await.unwrap();
-    let backlog = store.backlog(&space).await.unwrap();
+async fn unflushed_ids(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
+    let versions = store.unflushed_versions(&space, usize::MAX).await.unwrap();
+    let backlog = store.flush_backlog(&space).await.unwrap();
     assert_eq!(backlog.is_none(), versions.is_empty());
     if let Some(backlog) = backlog {
         let bytes = versions[0].envelope.len() + versions[0].body.as_ref().map_or(0, Vec::len);
@@ -31,139 +31,173 @@ async fn waiting(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
     versions.iter().map(|version| version.id).collect()
 }
 
-pub(crate) async fn what_is_written_waits_for_a_segment_until_one_is_recorded(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
+pub(crate) async fn versions_are_unflushed_until_their_segment_is_recorded(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
     let rows: Vec<_> = (0..10).map(|number| version(9 - number)).collect();
-    commit(store, &lease, held, keeping(rows.clone())).await;
-    commit(store, &lease, held, keeping(vec![version(20)])).await;
+    commit(store, &lease, space_id, insert_batch(rows.clone())).await;
+    commit(store, &lease, space_id, insert_batch(vec![version(20)])).await;
 
-    // In the order written, and no more than asked for, but one at least.
+    // Returned in insertion order, up to the byte limit, but always at least one.
     let mut expected: Vec<_> = rows.iter().map(stored).collect();
     expected.push(stored(&version(20)));
     assert_eq!(
-        store.unsegmented(&held, usize::MAX).await.unwrap(),
+        store
+            .unflushed_versions(&space_id, usize::MAX)
+            .await
+            .unwrap(),
         expected
     );
-    let of_three = rows
+    let three_bytes = rows
         .iter()
         .take(3)
         .map(|row| row.stored_bytes())
         .sum::<u64>() as usize;
     assert_eq!(
-        store.unsegmented(&held, of_three).await.unwrap(),
+        store
+            .unflushed_versions(&space_id, three_bytes)
+            .await
+            .unwrap(),
         expected[..3]
     );
     assert_eq!(
-        store.unsegmented(&held, of_three - 1).await.unwrap(),
+        store
+            .unflushed_versions(&space_id, three_bytes - 1)
+            .await
+            .unwrap(),
         expected[..2]
     );
-    assert_eq!(store.unsegmented(&held, 0).await.unwrap(), expected[..1]);
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
-        [held]
+        store.unflushed_versions(&space_id, 0).await.unwrap(),
+        expected[..1]
+    );
+    assert_eq!(
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
+        [space_id]
     );
 
     let ids: Vec<ContentId> = expected.iter().map(|version| version.id).collect();
     let one = segment(1, &ids[..7]);
-    store.record_segment(&lease, &held, &one).await.unwrap();
-    assert_eq!(waiting(store, held).await, ids[7..]);
+    store.record_segment(&lease, &space_id, &one).await.unwrap();
+    assert_eq!(unflushed_ids(store, space_id).await, ids[7..]);
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
-        [held]
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
+        [space_id]
     );
     let two = segment(2, &ids[7..]);
-    store.record_segment(&lease, &held, &two).await.unwrap();
-    assert_eq!(waiting(store, held).await, []);
-    assert_eq!(store.spaces_to_segment(lease.shard, 10).await.unwrap(), []);
+    store.record_segment(&lease, &space_id, &two).await.unwrap();
+    assert_eq!(unflushed_ids(store, space_id).await, []);
+    assert_eq!(store.spaces_to_flush(lease.shard, 10).await.unwrap(), []);
     let keys = [&one, &two].map(SegmentKey::from);
-    assert_eq!(store.segment_keys(&held).await.unwrap(), keys);
-    assert_eq!(store.segments(&held).await.unwrap(), [one, two]);
+    assert_eq!(store.segment_keys(&space_id).await.unwrap(), keys);
+    assert_eq!(store.segments(&space_id).await.unwrap(), [one, two]);
 }
 
-pub(crate) async fn a_version_filled_while_its_segment_was_on_its_way_waits_for_another(
-    store: &dyn Store,
-) {
-    let (held, lease) = carry(store, 1).await;
+pub(crate) async fn a_version_filled_during_its_flush_is_flushed_again(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
     let filled = version(1).id;
     let fill = || Batch {
-        fill: vec![(filled, b"body of 1".to_vec())],
+        add_bodies: vec![(filled, b"body of 1".to_vec())],
         ..Batch::default()
     };
-    commit(store, &lease, held, keeping(vec![stub(1), version(2)])).await;
-    let on_its_way = store.unsegmented(&held, usize::MAX).await.unwrap();
-    assert_eq!(on_its_way[0].body, None);
-    commit(store, &lease, held, fill()).await;
+    commit(
+        store,
+        &lease,
+        space_id,
+        insert_batch(vec![stub(1), version(2)]),
+    )
+    .await;
+    let in_flight = store
+        .unflushed_versions(&space_id, usize::MAX)
+        .await
+        .unwrap();
+    assert_eq!(in_flight[0].body, None);
+    commit(store, &lease, space_id, fill()).await;
     store
-        .record_segment(&lease, &held, &segment(1, &[filled, version(2).id]))
+        .record_segment(&lease, &space_id, &segment(1, &[filled, version(2).id]))
         .await
         .unwrap();
 
-    // The segment has the stub, so the whole one waits.
-    let whole = store.unsegmented(&held, usize::MAX).await.unwrap();
+    // The segment contains only the stub, so the whole version is still unflushed.
+    let whole = store
+        .unflushed_versions(&space_id, usize::MAX)
+        .await
+        .unwrap();
     assert_eq!(whole, [stored(&version(1))]);
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
-        [held]
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
+        [space_id]
     );
     store
-        .record_segment(&lease, &held, &segment(2, &[filled]))
+        .record_segment(&lease, &space_id, &segment(2, &[filled]))
         .await
         .unwrap();
-    assert_eq!(waiting(store, held).await, []);
+    assert_eq!(unflushed_ids(store, space_id).await, []);
 
-    // Filled when a segment holds its stub already: waits for one.
+    // Filling a version after it was flushed also queues it again.
     let drop = Batch {
         drop_bodies: vec![filled],
         ..Batch::default()
     };
-    commit(store, &lease, held, drop).await;
-    commit(store, &lease, held, fill()).await;
-    assert_eq!(waiting(store, held).await, [filled]);
+    commit(store, &lease, space_id, drop).await;
+    commit(store, &lease, space_id, fill()).await;
+    assert_eq!(unflushed_ids(store, space_id).await, [filled]);
     store
-        .record_segment(&lease, &held, &segment(3, &[filled]))
+        .record_segment(&lease, &space_id, &segment(3, &[filled]))
         .await
         .unwrap();
-    assert_eq!(waiting(store, held).await, []);
+    assert_eq!(unflushed_ids(store, space_id).await, []);
 }
 
 pub(crate) async fn a_dropped_body_needs_no_new_segment(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    commit(store, &lease, held, keeping(vec![version(1), version(2)])).await;
+    let (space_id, lease) = host_space(store, 1).await;
+    commit(
+        store,
+        &lease,
+        space_id,
+        insert_batch(vec![version(1), version(2)]),
+    )
+    .await;
     let drop = |number: u64| Batch {
         drop_bodies: vec![version(number).id],
         ..Batch::default()
     };
-    commit(store, &lease, held, drop(1)).await;
-    let stub_and_whole = store.unsegmented(&held, usize::MAX).await.unwrap();
+    commit(store, &lease, space_id, drop(1)).await;
+    let stub_and_whole = store
+        .unflushed_versions(&space_id, usize::MAX)
+        .await
+        .unwrap();
     assert_eq!(stub_and_whole, [stored(&stub(1)), stored(&version(2))]);
     let both = segment(1, &[version(1).id, version(2).id]);
-    store.record_segment(&lease, &held, &both).await.unwrap();
-    commit(store, &lease, held, drop(2)).await;
-    assert_eq!(waiting(store, held).await, []);
-    assert_eq!(store.spaces_to_segment(lease.shard, 10).await.unwrap(), []);
+    store
+        .record_segment(&lease, &space_id, &both)
+        .await
+        .unwrap();
+    commit(store, &lease, space_id, drop(2)).await;
+    assert_eq!(unflushed_ids(store, space_id).await, []);
+    assert_eq!(store.spaces_to_flush(lease.shard, 10).await.unwrap(), []);
 }
 
-pub(crate) async fn spaces_wait_for_segments_oldest_first(store: &dyn Store) {
+pub(crate) async fn spaces_are_flushed_oldest_first(store: &dyn Store) {
     let mut expected = Vec::new();
     let lease = lease_for(store, space(0)).await;
     for number in 0..5 {
-        let (held, _) = carry(store, number).await;
-        expected.push(held);
+        let (space_id, _) = host_space(store, number).await;
+        expected.push(space_id);
     }
-    for held in &expected {
-        commit(store, &lease, *held, keeping(vec![version(1)])).await;
+    for space_id in &expected {
+        commit(store, &lease, *space_id, insert_batch(vec![version(1)])).await;
     }
-    // More to write does not send a space to the back.
-    commit(store, &lease, expected[0], keeping(vec![version(2)])).await;
+    // A further write does not move a space to the back of the queue.
+    commit(store, &lease, expected[0], insert_batch(vec![version(2)])).await;
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
         expected
     );
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 2).await.unwrap(),
+        store.spaces_to_flush(lease.shard, 2).await.unwrap(),
         expected[..2]
     );
-    assert_eq!(store.spaces_to_segment(lease.shard, 0).await.unwrap(), []);
+    assert_eq!(store.spaces_to_flush(lease.shard, 0).await.unwrap(), []);
     let done = segment(1, &[version(1).id]);
     store
         .record_segment(&lease, &expected[1], &done)
@@ -171,39 +205,45 @@ pub(crate) async fn spaces_wait_for_segments_oldest_first(store: &dyn Store) {
         .unwrap();
     expected.remove(1);
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
         expected
     );
 }
 
-pub(crate) async fn each_term_has_a_store_writer_of_its_own(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    let (other, _) = carry(store, 2).await;
-    let made = store.store_writer(&lease, &held, WRITER).await.unwrap();
+pub(crate) async fn each_term_has_its_own_store_writer(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let (other, _) = host_space(store, 2).await;
+    let created = store.store_writer(&lease, &space_id, WRITER).await.unwrap();
     assert_eq!(
-        (made.id, made.last_counter, made.announced),
+        (created.id, created.last_counter, created.announced),
         (WRITER, 0, false)
     );
     assert_eq!(
-        store.store_writer(&lease, &held, [6; 16]).await.unwrap(),
-        made
+        store
+            .store_writer(&lease, &space_id, [6; 16])
+            .await
+            .unwrap(),
+        created
     );
     let others = store.store_writer(&lease, &other, [7; 16]).await.unwrap();
     assert_eq!(others.id, [7; 16]);
 
     store
-        .mark_writer_announced(&lease, &held, WRITER)
+        .mark_writer_announced(&lease, &space_id, WRITER)
         .await
         .unwrap();
     store
-        .record_segment(&lease, &held, &segment(1, &[]))
+        .record_segment(&lease, &space_id, &segment(1, &[]))
         .await
         .unwrap();
     store
-        .record_segment(&lease, &held, &segment(2, &[]))
+        .record_segment(&lease, &space_id, &segment(2, &[]))
         .await
         .unwrap();
-    let used = store.store_writer(&lease, &held, [6; 16]).await.unwrap();
+    let used = store
+        .store_writer(&lease, &space_id, [6; 16])
+        .await
+        .unwrap();
     assert_eq!(
         (used.id, used.last_counter, used.announced),
         (WRITER, 2, true)
@@ -214,31 +254,33 @@ pub(crate) async fn each_term_has_a_store_writer_of_its_own(store: &dyn Store) {
     );
 
     store.release_lease(&lease).await.unwrap();
-    let next = lease_by(store, held, holder(2)).await;
-    let fresh = store.store_writer(&next, &held, [8; 16]).await.unwrap();
+    let next = lease_for_holder(store, space_id, holder(2)).await;
+    let fresh = store.store_writer(&next, &space_id, [8; 16]).await.unwrap();
     assert_eq!(
         (fresh.id, fresh.last_counter, fresh.announced),
         ([8; 16], 0, false)
     );
-    let unknown = store.mark_writer_announced(&next, &held, [99; 16]).await;
+    let unknown = store
+        .mark_writer_announced(&next, &space_id, [99; 16])
+        .await;
     assert!(matches!(unknown, Err(StoreError::Corrupt(_))));
 }
 
-pub(crate) async fn a_segment_recorded_twice_is_recorded_once(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    commit(store, &lease, held, keeping(vec![stub(1)])).await;
+pub(crate) async fn recording_a_segment_is_idempotent(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    commit(store, &lease, space_id, insert_batch(vec![stub(1)])).await;
     let one = segment(1, &[version(1).id]);
-    store.record_segment(&lease, &held, &one).await.unwrap();
-    // A change since then is not in the segment, whoever says it twice.
+    store.record_segment(&lease, &space_id, &one).await.unwrap();
+    // Recording the segment again must not mark a later change as flushed.
     let fill = Batch {
-        fill: vec![(version(1).id, b"body".to_vec())],
+        add_bodies: vec![(version(1).id, b"body".to_vec())],
         ..Batch::default()
     };
-    commit(store, &lease, held, fill).await;
-    store.record_segment(&lease, &held, &one).await.unwrap();
-    assert_eq!(waiting(store, held).await, [version(1).id]);
+    commit(store, &lease, space_id, fill).await;
+    store.record_segment(&lease, &space_id, &one).await.unwrap();
+    assert_eq!(unflushed_ids(store, space_id).await, [version(1).id]);
     assert_eq!(
-        store.segments(&held).await.unwrap(),
+        store.segments(&space_id).await.unwrap(),
         std::slice::from_ref(&one)
     );
 
@@ -246,24 +288,29 @@ pub(crate) async fn a_segment_recorded_twice_is_recorded_once(store: &dyn Store)
         name: "000001-ffffffffffffffff.seg".to_owned(),
         ..one.clone()
     };
-    let refused = store.record_segment(&lease, &held, &imposter).await;
+    let refused = store.record_segment(&lease, &space_id, &imposter).await;
     assert!(matches!(refused, Err(StoreError::Corrupt(_))));
-    // The same counter of another writer is another segment; they come by writer.
+    // Another writer may use the same counter. Segments are ordered by writer.
     let others = SegmentRow {
         writer: [1; 16],
         ..one.clone()
     };
-    store.record_segment(&lease, &held, &others).await.unwrap();
-    assert_eq!(store.segments(&held).await.unwrap(), [others, one]);
+    store
+        .record_segment(&lease, &space_id, &others)
+        .await
+        .unwrap();
+    assert_eq!(store.segments(&space_id).await.unwrap(), [others, one]);
 }
 
-pub(crate) async fn what_was_never_held_has_nothing_to_write_about(store: &dyn Store) {
-    let never = space(9);
-    let lease = lease_for(store, never).await;
-    let writer = store.store_writer(&lease, &never, WRITER).await;
-    assert!(matches!(writer, Err(StoreError::NotHeld)));
-    let marked = store.mark_writer_announced(&lease, &never, WRITER).await;
-    assert!(matches!(marked, Err(StoreError::NotHeld)));
-    let recorded = store.record_segment(&lease, &never, &segment(1, &[])).await;
-    assert!(matches!(recorded, Err(StoreError::NotHeld)));
+pub(crate) async fn segment_operations_reject_an_unknown_space(store: &dyn Store) {
+    let unknown = space(9);
+    let lease = lease_for(store, unknown).await;
+    let writer = store.store_writer(&lease, &unknown, WRITER).await;
+    assert!(matches!(writer, Err(StoreError::NotHosted)));
+    let marked = store.mark_writer_announced(&lease, &unknown, WRITER).await;
+    assert!(matches!(marked, Err(StoreError::NotHosted)));
+    let recorded = store
+        .record_segment(&lease, &unknown, &segment(1, &[]))
+        .await;
+    assert!(matches!(recorded, Err(StoreError::NotHosted)));
 }

@@ -1,36 +1,36 @@
-//! Spaces carried, and facts about the host.
+//! Hosting and unhosting spaces, and host properties.
 
-use store::{CarriedSpace, Door, Store};
+use store::{HostedSpace, ReadPolicy, Store};
 
-use super::model::{Model, commit, did, keeping, version};
-use super::{carry, lease_for, new_space, space};
+use super::model::{Model, commit, did, insert_batch, version};
+use super::{host_space, lease_for, new_space, space};
 
-pub(crate) async fn a_space_is_carried_once_however_often_it_is_asked_for(store: &dyn Store) {
+pub(crate) async fn hosting_a_space_is_idempotent(store: &dyn Store) {
     let new = new_space(1);
     let lease = lease_for(store, new.space).await;
-    assert_eq!(store.door(&new.space).await.unwrap(), None);
-    assert_eq!(store.open(&new.space).await.unwrap(), None);
-    assert_eq!(store.carried(None, 10).await.unwrap(), []);
+    assert_eq!(store.read_policy(&new.space).await.unwrap(), None);
+    assert_eq!(store.open_space(&new.space).await.unwrap(), None);
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), []);
 
-    let carried = store.carry(&lease, &new).await.unwrap();
-    let expected = CarriedSpace {
+    let hosted = store.host_space(&lease, &new).await.unwrap();
+    let expected = HostedSpace {
         space: new.space,
         constitution: new.constitution.clone(),
         read_key: None,
-        revision: carried.revision,
+        revision: hosted.revision,
         bytes: 0,
         versions: 0,
         file_bytes: 0,
         by_operator: true,
     };
-    assert_eq!(carried, expected);
-    assert_eq!(store.carry(&lease, &new).await.unwrap(), expected);
-    assert_eq!(store.carried(None, 10).await.unwrap(), [expected]);
+    assert_eq!(hosted, expected);
+    assert_eq!(store.host_space(&lease, &new).await.unwrap(), expected);
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), [expected]);
     assert_eq!(
-        store.door(&new.space).await.unwrap(),
-        Some(Door { read_key: None })
+        store.read_policy(&new.space).await.unwrap(),
+        Some(ReadPolicy { read_key: None })
     );
-    let opened = store.open(&new.space).await.unwrap().unwrap();
+    let opened = store.open_space(&new.space).await.unwrap().unwrap();
     assert_eq!(opened.constitution, new.constitution);
     assert_eq!((opened.sums.len(), opened.access.len()), (0, 0));
 }
@@ -39,63 +39,63 @@ pub(crate) async fn a_changed_read_key_raises_the_revision(store: &dyn Store) {
     let mut new = new_space(1);
     new.read_key = Some(did(0));
     let lease = lease_for(store, new.space).await;
-    let first = store.carry(&lease, &new).await.unwrap().revision;
-    let door = store.door(&new.space).await.unwrap().unwrap();
-    assert_eq!(door.read_key, Some(did(0)));
+    let first = store.host_space(&lease, &new).await.unwrap().revision;
+    let policy = store.read_policy(&new.space).await.unwrap().unwrap();
+    assert_eq!(policy.read_key, Some(did(0)));
 
     new.read_key = Some(did(1));
-    let changed = store.carry(&lease, &new).await.unwrap();
+    let changed = store.host_space(&lease, &new).await.unwrap();
     assert_eq!(
         (changed.revision, changed.read_key),
         (first + 1, Some(did(1)))
     );
-    let same = store.carry(&lease, &new).await.unwrap();
+    let same = store.host_space(&lease, &new).await.unwrap();
     assert_eq!(same.revision, first + 1);
-    let door = store.door(&new.space).await.unwrap().unwrap();
-    assert_eq!(door.read_key, Some(did(1)));
+    let policy = store.read_policy(&new.space).await.unwrap().unwrap();
+    assert_eq!(policy.read_key, Some(did(1)));
 }
 
-pub(crate) async fn a_space_no_longer_carried_keeps_its_entries(store: &dyn Store) {
-    let (held, lease) = carry(store, 1).await;
-    let first = store.carried(None, 1).await.unwrap()[0].revision;
-    let batch = keeping(vec![version(1), version(2)]);
+pub(crate) async fn an_unhosted_space_keeps_its_versions(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let first = store.hosted_spaces(None, 1).await.unwrap()[0].revision;
+    let batch = insert_batch(vec![version(1), version(2)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(store, &lease, held, batch).await;
+    commit(store, &lease, space_id, batch).await;
 
-    assert!(store.stop_carrying(&lease, &held).await.unwrap());
-    assert!(!store.stop_carrying(&lease, &held).await.unwrap());
-    assert!(!store.stop_carrying(&lease, &space(2)).await.unwrap());
-    assert_eq!(store.door(&held).await.unwrap(), None);
-    assert_eq!(store.open(&held).await.unwrap(), None);
-    assert_eq!(store.carried(None, 10).await.unwrap(), []);
-    assert_eq!(store.spaces_to_segment(lease.shard, 10).await.unwrap(), []);
+    assert!(store.unhost_space(&lease, &space_id).await.unwrap());
+    assert!(!store.unhost_space(&lease, &space_id).await.unwrap());
+    assert!(!store.unhost_space(&lease, &space(2)).await.unwrap());
+    assert_eq!(store.read_policy(&space_id).await.unwrap(), None);
+    assert_eq!(store.open_space(&space_id).await.unwrap(), None);
+    assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), []);
+    assert_eq!(store.spaces_to_flush(lease.shard, 10).await.unwrap(), []);
 
-    // Stopping and starting are changes of the row too.
-    let again = store.carry(&lease, &new_space(1)).await.unwrap();
+    // Unhosting and hosting again each raise the revision.
+    let again = store.host_space(&lease, &new_space(1)).await.unwrap();
     assert_eq!(again.revision, first + 2);
-    model.check(store, held).await;
+    model.check(store, space_id).await;
     assert_eq!(
-        store.spaces_to_segment(lease.shard, 10).await.unwrap(),
-        [held]
+        store.spaces_to_flush(lease.shard, 10).await.unwrap(),
+        [space_id]
     );
 }
 
-pub(crate) async fn carried_spaces_come_in_pages_by_digest(store: &dyn Store) {
+pub(crate) async fn hosted_spaces_are_paginated_by_digest(store: &dyn Store) {
     let mut expected = Vec::new();
     for number in 0..25 {
-        let (held, lease) = carry(store, number).await;
+        let (space_id, lease) = host_space(store, number).await;
         if number % 5 == 0 {
-            store.stop_carrying(&lease, &held).await.unwrap();
+            store.unhost_space(&lease, &space_id).await.unwrap();
         } else {
-            expected.push(held);
+            expected.push(space_id);
         }
     }
     expected.sort_by_key(|id| *id.digest());
 
     let mut found = Vec::new();
     loop {
-        let page = store.carried(found.last().copied(), 7).await.unwrap();
+        let page = store.hosted_spaces(found.last().copied(), 7).await.unwrap();
         assert!(page.len() <= 7);
         if page.is_empty() {
             break;
@@ -103,20 +103,23 @@ pub(crate) async fn carried_spaces_come_in_pages_by_digest(store: &dyn Store) {
         found.extend(page.iter().map(|row| row.space));
     }
     assert_eq!(found, expected);
-    assert_eq!(store.carried(None, 0).await.unwrap(), []);
+    assert_eq!(store.hosted_spaces(None, 0).await.unwrap(), []);
 }
 
-pub(crate) async fn facts_about_the_host_are_kept_once(store: &dyn Store) {
-    assert_eq!(store.host_fact("did").await.unwrap(), None);
-    assert_eq!(store.keep_host_fact("did", "one").await.unwrap(), "one");
-    assert_eq!(store.keep_host_fact("did", "another").await.unwrap(), "one");
+pub(crate) async fn host_properties_are_write_once(store: &dyn Store) {
+    assert_eq!(store.host_property("did").await.unwrap(), None);
+    assert_eq!(store.init_host_property("did", "one").await.unwrap(), "one");
     assert_eq!(
-        store.host_fact("did").await.unwrap().as_deref(),
+        store.init_host_property("did", "another").await.unwrap(),
+        "one"
+    );
+    assert_eq!(
+        store.host_property("did").await.unwrap().as_deref(),
         Some("one")
     );
-    assert_eq!(store.keep_host_fact("name", "x").await.unwrap(), "x");
+    assert_eq!(store.init_host_property("name", "x").await.unwrap(), "x");
     assert_eq!(
-        store.host_fact("did").await.unwrap().as_deref(),
+        store.host_property("did").await.unwrap().as_deref(),
         Some("one")
     );
 }

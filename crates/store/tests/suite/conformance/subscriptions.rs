@@ -1,4 +1,4 @@
-//! Subscriptions and the requests about them, against a dumb model.
+//! Subscriptions, their backups and request replay protection, with a reference model.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,23 +8,23 @@ use hosting::request::ReplayKey;
 use hosting::subscription::{
     Carry, Invoice, JsonText, State, Subscription, SubscriptionId, UnknownMember,
 };
-use hosting::sweep::{Overdue, Sweep};
+use hosting::sweep::{OverdueFilter, SweepAction};
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
     AcceptedRequest, HostingStore, NewSpace, OverdueSubscription, StoreError, SubscriptionChange,
-    Subscriptions, Written,
+    SubscriptionStore, WriteOutcome,
 };
 
 use super::model::did;
 use super::space;
 
 const DAY: u64 = 24 * 60 * 60;
-/// In seconds since 1970.
+/// Unix time in seconds.
 const NOW: u64 = 1_790_000_000;
 
-/// An id by a number: of no space that tests have held.
+/// Test subscription id number `number`. It never refers to a space that the tests host.
 pub(crate) fn id(number: u32) -> SubscriptionId {
     match number {
         0 => SubscriptionId::Account(did(0)),
@@ -32,12 +32,12 @@ pub(crate) fn id(number: u32) -> SubscriptionId {
     }
 }
 
-/// A request by a number, made at `now`.
+/// Test request number `number`, made at time `now`.
 pub(crate) fn request(number: u64, now: u64) -> AcceptedRequest {
     AcceptedRequest {
         key: ReplayKey(sha256(&number.to_be_bytes())),
         now,
-        remember_until: now + 600,
+        expires_at: now + 600,
     }
 }
 
@@ -53,8 +53,8 @@ fn carry(number: u32) -> Carry {
     }
 }
 
-/// One that has all there is.
-fn full(number: u32) -> Subscription {
+/// A subscription with every field set.
+fn fully_populated(number: u32) -> Subscription {
     let member = |text, is_sealed| UnknownMember {
         json: json(text),
         is_sealed,
@@ -66,7 +66,7 @@ fn full(number: u32) -> Subscription {
         carry: Some(carry(3)),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
         invoice: Some(Invoice {
-            at: NOW,
+            issued_at: NOW,
             json: json(r#"{"plan":"\u0000","at":1790000000}"#),
         }),
         unknown: [
@@ -88,11 +88,11 @@ pub(crate) fn at_revision(number: u32, revision: u64) -> Subscription {
 
 /// Writes a subscription with its carry space, if it has one.
 pub(crate) async fn write(
-    store: &dyn Subscriptions,
+    store: &dyn SubscriptionStore,
     subscription: &Subscription,
     replaces: Option<u64>,
     request: Option<&AcceptedRequest>,
-) -> Result<Written, StoreError> {
+) -> Result<WriteOutcome, StoreError> {
     let carry_space = subscription.carry.as_ref().map(|carry| NewSpace {
         space: carry.space,
         constitution: b"{}".to_vec(),
@@ -100,111 +100,118 @@ pub(crate) async fn write(
     });
     let change = SubscriptionChange {
         request,
-        asked: carry_space.as_ref(),
+        space: carry_space.as_ref(),
         ..SubscriptionChange::new(subscription, replaces)
     };
     store.write_subscription(&change).await
 }
 
-pub(crate) async fn a_subscription_comes_back_as_it_was_written(store: &dyn Subscriptions) {
+pub(crate) async fn a_subscription_round_trips(store: &dyn SubscriptionStore) {
     assert_eq!(store.subscription(&id(0)).await.unwrap(), None);
-    for subscription in [full(0), full(1), at_revision(2, 0)] {
+    for subscription in [fully_populated(0), fully_populated(1), at_revision(2, 0)] {
         let written = write(store, &subscription, None, None).await;
-        assert_eq!(written.unwrap(), Written::Now);
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
         let read = store.subscription(&subscription.id).await.unwrap();
         assert_eq!(read, Some(subscription));
     }
-    let less = at_revision(0, 8);
-    let written = write(store, &less, Some(7), None).await;
-    assert_eq!(written.unwrap(), Written::Now);
-    assert_eq!(store.subscription(&id(0)).await.unwrap(), Some(less));
-    assert_eq!(store.subscription(&id(1)).await.unwrap(), Some(full(1)));
+    let minimal = at_revision(0, 8);
+    let written = write(store, &minimal, Some(7), None).await;
+    assert_eq!(written.unwrap(), WriteOutcome::Written);
+    assert_eq!(store.subscription(&id(0)).await.unwrap(), Some(minimal));
+    assert_eq!(
+        store.subscription(&id(1)).await.unwrap(),
+        Some(fully_populated(1))
+    );
 }
 
-pub(crate) async fn a_subscription_that_changed_meanwhile_is_left_as_it_is(
-    store: &dyn Subscriptions,
-) {
-    let asked = request(1, NOW);
+pub(crate) async fn a_write_with_a_stale_revision_conflicts(store: &dyn SubscriptionStore) {
+    let accepted = request(1, NOW);
     let change = async |revision, replaces| {
         let subscription = at_revision(1, revision);
-        let written = write(store, &subscription, replaces, Some(&asked));
+        let written = write(store, &subscription, replaces, Some(&accepted));
         written.await.unwrap()
     };
-    assert_eq!(change(1, Some(0)).await, Written::Changed, "it is gone");
-    let there = at_revision(1, 4);
-    write(store, &there, None, None).await.unwrap();
-    for (revision, replaces, why) in [
-        (5, None, "somebody made it"),
-        (5, Some(3), "somebody changed it"),
-        (5, Some(5), "it went back"),
-        (4, Some(4), "the revision doesn't grow"),
+    assert_eq!(
+        change(1, Some(0)).await,
+        WriteOutcome::Conflict,
+        "the subscription does not exist"
+    );
+    let existing = at_revision(1, 4);
+    write(store, &existing, None, None).await.unwrap();
+    for (revision, replaces, case) in [
+        (5, None, "it was created concurrently"),
+        (5, Some(3), "it was changed concurrently"),
+        (5, Some(5), "the stored revision is older"),
+        (4, Some(4), "the revision does not increase"),
     ] {
-        assert_eq!(change(revision, replaces).await, Written::Changed, "{why}");
+        assert_eq!(
+            change(revision, replaces).await,
+            WriteOutcome::Conflict,
+            "{case}"
+        );
     }
-    assert_eq!(store.subscription(&id(1)).await.unwrap(), Some(there));
-    // What changed nothing is not remembered.
-    assert!(!store.has_accepted(&asked.key, NOW).await.unwrap());
-    assert_eq!(change(5, Some(4)).await, Written::Now);
+    assert_eq!(store.subscription(&id(1)).await.unwrap(), Some(existing));
+    // A request whose write conflicted is not recorded.
+    assert!(!store.has_accepted(&accepted.key, NOW).await.unwrap());
+    assert_eq!(change(5, Some(4)).await, WriteOutcome::Written);
 }
 
-pub(crate) async fn a_request_is_done_once_for_as_long_as_it_is_remembered(
-    store: &dyn Subscriptions,
-) {
-    let change = async |revision: u64, replaces, asked: &AcceptedRequest| {
+pub(crate) async fn a_replayed_request_is_rejected_until_it_expires(store: &dyn SubscriptionStore) {
+    let change = async |revision: u64, replaces, accepted: &AcceptedRequest| {
         let subscription = at_revision(1, revision);
-        let written = write(store, &subscription, replaces, Some(asked));
+        let written = write(store, &subscription, replaces, Some(accepted));
         written.await.unwrap()
     };
     let first = request(1, NOW);
-    assert_eq!(change(0, None, &first).await, Written::Now);
-    let again = AcceptedRequest {
-        now: first.remember_until,
+    assert_eq!(change(0, None, &first).await, WriteOutcome::Written);
+    let replay = AcceptedRequest {
+        now: first.expires_at,
         ..first
     };
-    // Whatever else would stand in its way.
+    // Replay detection takes precedence over revision conflicts.
     for replaces in [None, Some(0), Some(9)] {
-        assert_eq!(change(1, replaces, &again).await, Written::Before);
+        assert_eq!(change(1, replaces, &replay).await, WriteOutcome::Replayed);
     }
     let revision = async || store.subscription(&id(1)).await.unwrap().unwrap().revision;
     assert_eq!(revision().await, 0);
     let is_known = async |now| store.has_accepted(&first.key, now).await.unwrap();
-    assert!(is_known(first.remember_until).await);
-    assert!(!is_known(first.remember_until + 1).await);
-    // Another that comes once it is over has it forgotten.
-    let later = request(2, first.remember_until + 1);
-    assert_eq!(change(1, Some(0), &later).await, Written::Now);
+    assert!(is_known(first.expires_at).await);
+    assert!(!is_known(first.expires_at + 1).await);
+    // A request that arrives after the expiry prunes the old one.
+    let later = request(2, first.expires_at + 1);
+    assert_eq!(change(1, Some(0), &later).await, WriteOutcome::Written);
     assert!(!is_known(0).await);
     assert_eq!(revision().await, 1);
-    // One that had nothing to change does nothing later either.
-    let idle = request(3, NOW);
-    store.accept_request(&idle).await.unwrap();
-    store.accept_request(&idle).await.unwrap();
-    assert_eq!(change(2, Some(1), &idle).await, Written::Before);
+    // A request accepted without a change cannot be replayed to make one later.
+    let no_op = request(3, NOW);
+    store.accept_request(&no_op).await.unwrap();
+    store.accept_request(&no_op).await.unwrap();
+    assert_eq!(change(2, Some(1), &no_op).await, WriteOutcome::Replayed);
     assert_eq!(revision().await, 1);
 }
 
-pub(crate) async fn of_two_who_change_a_subscription_at_once_one_does(store: &dyn Subscriptions) {
+pub(crate) async fn only_one_of_two_concurrent_writes_succeeds(store: &dyn SubscriptionStore) {
     let first = at_revision(1, 0);
     write(store, &first, None, None).await.unwrap();
     for round in 0..20 {
         let subscription = at_revision(1, round + 1);
-        // The same request at two processes, or two requests.
-        let asked = [request(2 * round, NOW), request(2 * round + round % 2, NOW)];
-        let change = |asked| write(store, &subscription, Some(round), Some(asked));
-        let (one, other) = tokio::join!(change(&asked[0]), change(&asked[1]));
+        // Alternate between one request sent to two processes and two distinct requests.
+        let accepted = [request(2 * round, NOW), request(2 * round + round % 2, NOW)];
+        let change = |accepted| write(store, &subscription, Some(round), Some(accepted));
+        let (one, other) = tokio::join!(change(&accepted[0]), change(&accepted[1]));
         let (one, other) = (one.unwrap(), other.unwrap());
-        let late = match round % 2 {
-            0 => Written::Before,
-            _ => Written::Changed,
+        let loser = match round % 2 {
+            0 => WriteOutcome::Replayed,
+            _ => WriteOutcome::Conflict,
         };
         assert!(
-            [(one, other), (other, one)].contains(&(Written::Now, late)),
+            [(one, other), (other, one)].contains(&(WriteOutcome::Written, loser)),
             "{one:?} {other:?}"
         );
     }
 }
 
-pub(crate) async fn subscriptions_come_in_pages_by_id(store: &dyn Subscriptions) {
+pub(crate) async fn subscriptions_are_paginated_by_id(store: &dyn SubscriptionStore) {
     let mut all: Vec<Subscription> = (0..10).map(|number| at_revision(number, 1)).collect();
     for subscription in &all {
         write(store, subscription, None, None).await.unwrap();
@@ -220,52 +227,62 @@ pub(crate) async fn subscriptions_come_in_pages_by_id(store: &dyn Subscriptions)
     }
     assert_eq!(found, all);
     let clock = store.database_clock().await.unwrap();
-    let here = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    assert!(clock.abs_diff(here.as_secs()) <= 5);
+    let local_time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    assert!(clock.abs_diff(local_time.as_secs()) <= 5);
 }
 
-pub(crate) async fn a_forgotten_subscriptions_document_is_deleted_unless_it_is_made_anew(
-    store: &dyn Subscriptions,
+pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recreated(
+    store: &dyn SubscriptionStore,
 ) {
-    let forget = async |number, revision| {
-        let forgotten = store.forget_subscription(&id(number), revision, NOW).await;
-        forgotten.unwrap()
+    let delete = async |number, revision| {
+        let deleted = store.delete_subscription(&id(number), revision, NOW).await;
+        deleted.unwrap()
     };
     for number in 1..4 {
         write(store, &at_revision(number, 5), None, None)
             .await
             .unwrap();
-        store.mark_documented(&id(number), 4).await.unwrap();
-        let is_documented = async |revision| store.is_documented(&id(number), revision).await;
-        assert!(is_documented(3).await.unwrap() && is_documented(4).await.unwrap());
-        assert!(!is_documented(5).await.unwrap());
-        assert!(!forget(number, 4).await);
-        assert!(forget(number, 5).await);
-        assert!(!forget(number, 5).await);
-        assert!(!is_documented(0).await.unwrap());
+        store
+            .mark_subscription_backed_up(&id(number), 4)
+            .await
+            .unwrap();
+        let is_backed_up =
+            async |revision| store.is_subscription_backed_up(&id(number), revision).await;
+        assert!(is_backed_up(3).await.unwrap() && is_backed_up(4).await.unwrap());
+        assert!(!is_backed_up(5).await.unwrap());
+        assert!(!delete(number, 4).await);
+        assert!(delete(number, 5).await);
+        assert!(!delete(number, 5).await);
+        assert!(!is_backed_up(0).await.unwrap());
         assert_eq!(store.subscription(&id(number)).await.unwrap(), None);
     }
-    let to_delete = async |limit| store.documents_to_delete(limit).await.unwrap();
+    let to_delete = async |limit| store.subscription_backups_to_delete(limit).await.unwrap();
     assert_eq!(to_delete(2).await.len(), 2);
     write(store, &at_revision(1, 6), None, None).await.unwrap();
-    store.mark_document_deleted(&id(2), 5).await.unwrap();
-    store.mark_document_deleted(&id(3), 4).await.unwrap();
+    store
+        .mark_subscription_backup_deleted(&id(2), 5)
+        .await
+        .unwrap();
+    store
+        .mark_subscription_backup_deleted(&id(3), 4)
+        .await
+        .unwrap();
     assert_eq!(to_delete(9).await, [(id(3), 5)]);
-    assert!(forget(1, 6).await);
+    assert!(delete(1, 6).await);
     assert!(to_delete(9).await.contains(&(id(1), 6)));
-    // One that is made anew is later than what the bucket may have yet.
+    // A recreated subscription gets a higher revision than any backup left in the bucket.
     write(store, &at_revision(1, 2), None, None).await.unwrap();
-    let anew = store.subscription(&id(1)).await.unwrap().unwrap();
-    assert_eq!(anew.revision, 7);
+    let recreated = store.subscription(&id(1)).await.unwrap().unwrap();
+    assert_eq!(recreated.revision, 7);
 }
 
-/// What a store of subscriptions holds, in the plainest way.
+/// A naive reference model of the subscription store.
 #[derive(Default)]
 struct Model {
     subscriptions: BTreeMap<String, Subscription>,
-    /// Until when each is remembered.
+    /// The expiry time of each accepted request.
     requests: BTreeMap<ReplayKey, u64>,
-    documented: BTreeMap<String, u64>,
+    backed_up: BTreeMap<String, u64>,
 }
 
 impl Model {
@@ -274,56 +291,60 @@ impl Model {
         subscription: &Subscription,
         replaces: Option<u64>,
         request: Option<&AcceptedRequest>,
-    ) -> Written {
+    ) -> WriteOutcome {
         let is_known = |request: &AcceptedRequest| {
             let until = self.requests.get(&request.key);
             until.is_some_and(|until| *until >= request.now)
         };
         if request.is_some_and(is_known) {
-            return Written::Before;
+            return WriteOutcome::Replayed;
         }
         let key = subscription.id.to_string();
-        let there = self.subscriptions.get(&key).map(|it| it.revision);
-        if there != replaces || there.is_some_and(|there| there >= subscription.revision) {
-            return Written::Changed;
+        let existing = self.subscriptions.get(&key).map(|entry| entry.revision);
+        if existing != replaces
+            || existing.is_some_and(|existing| existing >= subscription.revision)
+        {
+            return WriteOutcome::Conflict;
         }
         self.subscriptions.insert(key, subscription.clone());
-        let request = request.map(|request| (request.key, request.remember_until));
+        let request = request.map(|request| (request.key, request.expires_at));
         self.requests.extend(request);
-        Written::Now
+        WriteOutcome::Written
     }
 
     fn overdue(&self, policy: &Policy, now: u64) -> Vec<OverdueSubscription> {
         let all = self.subscriptions.values();
-        let overdue = all.filter(|it| Sweep::of(it, policy, now) != Sweep::Keep);
+        let overdue =
+            all.filter(|entry| SweepAction::decide(entry, policy, now) != SweepAction::Keep);
         let mut overdue: Vec<_> = overdue
-            .map(|it| OverdueSubscription {
-                id: it.id,
-                paid_until: it.paid_until,
+            .map(|entry| OverdueSubscription {
+                id: entry.id,
+                paid_until: entry.paid_until,
             })
             .collect();
-        overdue.sort_by_key(|it| (it.paid_until, it.id.to_string()));
+        overdue.sort_by_key(|entry| (entry.paid_until, entry.id.to_string()));
         overdue
     }
 
-    fn to_document(&self) -> Vec<Subscription> {
+    fn to_back_up(&self) -> Vec<Subscription> {
         let all = self.subscriptions.iter();
-        let behind = all.filter(|(key, it)| self.documented.get(*key) != Some(&it.revision));
-        let mut behind: Vec<_> = behind.map(|(_, it)| it.clone()).collect();
-        behind.sort_by_key(|it| (it.since, it.id.to_string()));
-        behind
+        let stale = all.filter(|(key, entry)| self.backed_up.get(*key) != Some(&entry.revision));
+        let mut stale: Vec<_> = stale.map(|(_, entry)| entry.clone()).collect();
+        stale.sort_by_key(|entry| (entry.created_at, entry.id.to_string()));
+        stale
     }
 
-    /// Requests are asked for at `asked`, no earlier than the last one came.
-    async fn check(&self, store: &dyn HostingStore, policy: &Policy, now: u64, asked: u64) {
+    /// Asserts that the store matches the model. Requests are looked up at `request_time`, which
+    /// must not precede the latest request.
+    async fn check(&self, store: &dyn HostingStore, policy: &Policy, now: u64, request_time: u64) {
         for number in 0..IDS {
             let expected = self.subscriptions.get(&id(number).to_string());
             let found = store.subscription(&id(number)).await.unwrap();
             assert_eq!(found.as_ref(), expected);
         }
         for (request, until) in &self.requests {
-            let found = store.has_accepted(request, asked).await.unwrap();
-            assert_eq!(found, *until >= asked);
+            let found = store.has_accepted(request, request_time).await.unwrap();
+            assert_eq!(found, *until >= request_time);
         }
         let was_free = Policy {
             charges_since: NOW - 14 * DAY,
@@ -333,11 +354,12 @@ impl Model {
             let totals = store.totals(policy, now).await.unwrap();
             let expected = [State::Active, State::Grace, State::Lapsed].map(|state| {
                 let all = self.subscriptions.values();
-                all.filter(|it| it.state(policy, now) == state).count() as u64
+                all.filter(|entry| entry.state(policy, now) == state)
+                    .count() as u64
             });
             assert_eq!([totals.active, totals.grace, totals.lapsed], expected);
         }
-        let times = Overdue::at(policy, now).unwrap();
+        let times = OverdueFilter::at(policy, now).unwrap();
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let page = store.overdue_subscriptions(&times, after.as_ref(), 3).await;
@@ -351,7 +373,7 @@ impl Model {
         assert_eq!(found, self.overdue(policy, now));
         let (mut found, mut after) = (Vec::new(), None);
         loop {
-            let page = store.subscriptions_to_document(after.as_ref(), 3).await;
+            let page = store.subscriptions_to_back_up(after.as_ref(), 3).await;
             let page = page.unwrap();
             after = page.last().cloned();
             found.extend(page);
@@ -359,72 +381,72 @@ impl Model {
                 break;
             }
         }
-        assert_eq!(found, self.to_document());
+        assert_eq!(found, self.to_back_up());
     }
 }
 
 const IDS: u32 = 24;
 
-/// At times where something begins or ends, or right beside them.
-fn some_time(random: &mut StdRng) -> u64 {
-    let days = [0, 7, 14, 30, 44][random.random_range(0..5_usize)];
-    NOW - days * DAY + random.random_range(0..3) - 1
+/// A random time within a second of a state boundary.
+fn boundary_time(rng: &mut StdRng) -> u64 {
+    let days = [0, 7, 14, 30, 44][rng.random_range(0..5_usize)];
+    NOW - days * DAY + rng.random_range(0..3) - 1
 }
 
-fn any_subscription(random: &mut StdRng, number: u32, revision: u64) -> Subscription {
+fn random_subscription(rng: &mut StdRng, number: u32, revision: u64) -> Subscription {
     let invoice = Invoice {
-        at: some_time(random),
+        issued_at: boundary_time(rng),
         json: json("{}"),
     };
     Subscription {
-        paid_until: if random.random_bool(0.4) {
+        paid_until: if rng.random_bool(0.4) {
             0
         } else {
-            some_time(random)
+            boundary_time(rng)
         },
         revision,
-        carry: random.random_bool(0.3).then(|| carry(number)),
-        invoice: random.random_bool(0.3).then_some(invoice),
-        ..Subscription::new(id(number), some_time(random))
+        carry: rng.random_bool(0.3).then(|| carry(number)),
+        invoice: rng.random_bool(0.3).then_some(invoice),
+        ..Subscription::new(id(number), boundary_time(rng))
     }
 }
 
-pub(crate) async fn whatever_is_written_of_subscriptions_gives_what_the_model_gives(
-    store: &dyn HostingStore,
-) {
-    let random = &mut StdRng::seed_from_u64(1);
+pub(crate) async fn random_subscription_writes_match_the_model(store: &dyn HostingStore) {
+    let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();
     let policy = Policy::paid();
     let mut overdue = 0;
     for round in 0..400 {
-        let number = random.random_range(0..IDS);
-        let there = model.subscriptions.get(&id(number).to_string());
-        let there = there.map(|it| it.revision);
-        let replaces = match random.random_bool(0.9) {
-            true => there,
-            false => [None, Some(0), Some(1)][random.random_range(0..3_usize)],
+        let number = rng.random_range(0..IDS);
+        let existing = model.subscriptions.get(&id(number).to_string());
+        let existing = existing.map(|entry| entry.revision);
+        let replaces = match rng.random_bool(0.9) {
+            true => existing,
+            false => [None, Some(0), Some(1)][rng.random_range(0..3_usize)],
         };
-        let revision = there.map_or(0, |it| it + random.random_range(0..3));
-        let subscription = any_subscription(random, number, revision);
-        let asked = request(random.random_range(0..300), NOW + round * 5);
-        let asked = random.random_bool(0.8).then_some(&asked);
-        let written = write(store, &subscription, replaces, asked);
-        let expected = model.write(&subscription, replaces, asked);
+        let revision = existing.map_or(0, |entry| entry + rng.random_range(0..3));
+        let subscription = random_subscription(rng, number, revision);
+        let accepted = request(rng.random_range(0..300), NOW + round * 5);
+        let accepted = rng.random_bool(0.8).then_some(&accepted);
+        let written = write(store, &subscription, replaces, accepted);
+        let expected = model.write(&subscription, replaces, accepted);
         assert_eq!(written.await.unwrap(), expected);
-        if random.random_bool(0.5) {
-            let noted = random.random_range(0..=revision);
-            let there = store.mark_documented(&subscription.id, noted).await;
-            there.unwrap();
+        if rng.random_bool(0.5) {
+            let backed_up = rng.random_range(0..=revision);
+            let marked = store
+                .mark_subscription_backed_up(&subscription.id, backed_up)
+                .await;
+            marked.unwrap();
             if model
                 .subscriptions
                 .contains_key(&subscription.id.to_string())
             {
                 let id = subscription.id.to_string();
-                model.documented.insert(id, noted);
+                model.backed_up.insert(id, backed_up);
             }
         }
         if round % 20 == 0 {
-            let now = NOW + random.random_range(0..3) - 1;
+            let now = NOW + rng.random_range(0..3) - 1;
             model.check(store, &policy, now, NOW + round * 5).await;
             overdue += model.overdue(&policy, now).len();
         }
@@ -432,13 +454,15 @@ pub(crate) async fn whatever_is_written_of_subscriptions_gives_what_the_model_gi
     assert!(overdue > 0);
 }
 
-pub(crate) async fn a_host_that_was_free_knows_since_when_it_charges(store: &dyn Subscriptions) {
-    let note = async |is_free, now| store.note_terms(is_free, now).await.unwrap();
-    assert_eq!(note(false, NOW).await, 0);
-    assert_eq!(note(true, NOW + 1).await, 0);
-    assert_eq!(note(true, NOW + 2).await, 0);
-    assert_eq!(note(false, NOW + 3).await, NOW + 3);
-    assert_eq!(note(false, NOW + 4).await, NOW + 3);
-    assert_eq!(note(true, NOW + 5).await, 0);
-    assert_eq!(note(false, NOW + 6).await, NOW + 6);
+pub(crate) async fn the_start_of_charging_is_recorded_when_a_free_host_turns_paid(
+    store: &dyn SubscriptionStore,
+) {
+    let record = async |is_free, now| store.record_billing_mode(is_free, now).await.unwrap();
+    assert_eq!(record(false, NOW).await, 0);
+    assert_eq!(record(true, NOW + 1).await, 0);
+    assert_eq!(record(true, NOW + 2).await, 0);
+    assert_eq!(record(false, NOW + 3).await, NOW + 3);
+    assert_eq!(record(false, NOW + 4).await, NOW + 3);
+    assert_eq!(record(true, NOW + 5).await, 0);
+    assert_eq!(record(false, NOW + 6).await, NOW + 6);
 }

@@ -1,31 +1,33 @@
-//! As `cuts`, for the operator's calls.
+//! Connection cuts (see `cuts`) during audit log writes.
 
-use super::cuts::Cuts;
-use crate::conformance::audit::{call, end};
+use super::cuts::CutHarness;
+use crate::conformance::audit::{call, outcome};
 
 #[tokio::test]
-async fn a_call_cut_at_any_statement_is_noted_or_not_and_so_is_its_end() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |_| {},
-        async |store, ()| store.begin_call(&call(1, 0)).await.map(drop),
-        async |store, ()| {
-            // Once more where the answer to the first was lost.
-            let noted = store.audited_calls(None, 9).await.unwrap();
-            assert!((1..=2).contains(&noted.len()));
-            assert!(noted.iter().all(|entry| entry.call == call(1, 0)));
-        },
-    )
-    .await;
+async fn audit_writes_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |_| {},
+            async |store, ()| store.begin_audit_entry(&call(1, 0)).await.map(drop),
+            async |store, ()| {
+                // The retry adds a second entry if the first response was lost.
+                let entries = store.audit_entries(None, 9).await.unwrap();
+                assert!((1..=2).contains(&entries.len()));
+                assert!(entries.iter().all(|entry| entry.call == call(1, 0)));
+            },
+        )
+        .await;
 
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| store.begin_call(&call(1, 0)).await.unwrap(),
-        async |store, &number| store.end_call(number, &end(5, false)).await,
-        async |store, _| {
-            let noted = store.audited_calls(None, 9).await.unwrap();
-            assert_eq!(noted[0].end, Some(end(5, false)));
-        },
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| store.begin_audit_entry(&call(1, 0)).await.unwrap(),
+            async |store, &number| store.finish_audit_entry(number, &outcome(5, false)).await,
+            async |store, _| {
+                let entries = store.audit_entries(None, 9).await.unwrap();
+                assert_eq!(entries[0].outcome, Some(outcome(5, false)));
+            },
+        )
+        .await;
 }

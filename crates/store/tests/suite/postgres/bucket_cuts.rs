@@ -1,14 +1,13 @@
-//! As `cuts`, for the steps that follow what is in the bucket: spaces read back, segments
-//! rewritten, spaces deleted.
+//! Connection cuts (see `cuts`) during restore, compaction and deletion bookkeeping.
 
 use std::time::Duration;
 
 use engine::rows::Batch;
-use store::{Lease, LostSpace, Replacement, SegmentKey, SegmentRow, StoreError};
+use store::{BackedUpSpace, Lease, SegmentKey, SegmentReplacement, SegmentRow, StoreError};
 
-use super::cuts::Cuts;
-use crate::conformance::model::{commit, keeping, version};
-use crate::conformance::{Database, carry, lease_for, new_space, space};
+use super::cuts::CutHarness;
+use crate::conformance::model::{commit, insert_batch, version};
+use crate::conformance::{Database, host_space, lease_for, new_space, space};
 
 fn segment(counter: u64) -> SegmentRow {
     SegmentRow {
@@ -20,185 +19,212 @@ fn segment(counter: u64) -> SegmentRow {
     }
 }
 
-fn lost() -> [LostSpace; 1] {
-    [LostSpace {
+fn backed_up_spaces() -> [BackedUpSpace; 1] {
+    [BackedUpSpace {
         space: new_space(1),
         revision: 3,
-        written: 4,
+        last_written_at: 4,
         by_operator: true,
     }]
 }
 
-/// A space with a segment, and a body that was dropped since.
+/// Sets up a space with a segment and a body that was dropped after the flush.
 async fn with_a_dropped_body(store: &dyn Database) -> Lease {
-    let (held, lease) = carry(store, 1).await;
-    commit(store, &lease, held, keeping(vec![version(1), version(2)])).await;
-    let recorded = store.record_segment(&lease, &held, &segment(1)).await;
+    let (space_id, lease) = host_space(store, 1).await;
+    commit(
+        store,
+        &lease,
+        space_id,
+        insert_batch(vec![version(1), version(2)]),
+    )
+    .await;
+    let recorded = store.record_segment(&lease, &space_id, &segment(1)).await;
     recorded.unwrap();
     let drops = Batch {
         drop_bodies: vec![version(1).id],
         ..Batch::default()
     };
-    commit(store, &lease, held, drops).await;
+    commit(store, &lease, space_id, drops).await;
     lease
 }
 
-fn replacement() -> Replacement {
-    Replacement {
+fn replacement() -> SegmentReplacement {
+    SegmentReplacement {
         new: vec![segment(2)],
         old: vec![SegmentKey::from(&segment(1))],
         dropped: vec![version(1).id],
     }
 }
 
-async fn held_no_more(store: &dyn Database) -> Lease {
+async fn unhosted_space(store: &dyn Database) -> Lease {
     let lease = with_a_dropped_body(store).await;
-    assert!(store.stop_carrying(&lease, &space(1)).await.unwrap());
+    assert!(store.unhost_space(&lease, &space(1)).await.unwrap());
     lease
 }
 
 #[tokio::test]
-async fn a_space_read_back_cut_at_any_statement_is_known_and_noted_or_not() {
-    let is_lost = async |store: &dyn Database, expected| {
-        let opened = store.open(&space(1)).await.unwrap().unwrap();
-        assert_eq!(opened.is_lost, expected);
+async fn restore_and_quarantine_writes_are_atomic_when_cut() {
+    let assert_needs_restore = async |store: &dyn Database, expected| {
+        let opened = store.open_space(&space(1)).await.unwrap().unwrap();
+        assert_eq!(opened.needs_restore, expected);
     };
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| lease_for(store, space(1)).await,
-        async |store, lease| store.carry_lost(lease, &lost(), false).await.map(drop),
-        async |store, _| is_lost(store, true).await,
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let lease = lease_for(store, space(1)).await;
-            store.carry_lost(&lease, &lost(), false).await.unwrap();
-            commit(store, &lease, space(1), keeping(vec![version(1)])).await;
-            lease
-        },
-        async |store, lease| store.mark_restored(lease, &space(1)).await,
-        async |store, _| is_lost(store, false).await,
-    )
-    .await;
-    cuts.everywhere(
-        with_a_dropped_body,
-        async |store, lease| store.set_aside(lease, &space(1)).await,
-        async |store, _| is_lost(store, true).await,
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let lease = with_a_dropped_body(store).await;
-            store.set_aside(&lease, &space(1)).await.unwrap();
-            let again = keeping(vec![version(1), version(2)]);
-            commit(store, &lease, space(1), again).await;
-            store.mark_restored(&lease, &space(1)).await.unwrap();
-            lease
-        },
-        async |store, lease| store.mark_proven(lease, &space(1), true).await,
-        async |store, lease| {
-            let set_aside = store.spaces_to_delete(lease.shard, 9).await.unwrap();
-            assert_eq!(set_aside.len(), 1);
-        },
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| lease_for(store, space(1)).await,
+            async |store, lease| {
+                store
+                    .schedule_restores(lease, &backed_up_spaces(), false)
+                    .await
+                    .map(drop)
+            },
+            async |store, _| assert_needs_restore(store, true).await,
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let lease = lease_for(store, space(1)).await;
+                store
+                    .schedule_restores(&lease, &backed_up_spaces(), false)
+                    .await
+                    .unwrap();
+                commit(store, &lease, space(1), insert_batch(vec![version(1)])).await;
+                lease
+            },
+            async |store, lease| store.mark_restored(lease, &space(1)).await,
+            async |store, _| assert_needs_restore(store, false).await,
+        )
+        .await;
+    harness
+        .assert_atomic(
+            with_a_dropped_body,
+            async |store, lease| store.quarantine(lease, &space(1)).await,
+            async |store, _| assert_needs_restore(store, true).await,
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let lease = with_a_dropped_body(store).await;
+                store.quarantine(&lease, &space(1)).await.unwrap();
+                let again = insert_batch(vec![version(1), version(2)]);
+                commit(store, &lease, space(1), again).await;
+                store.mark_restored(&lease, &space(1)).await.unwrap();
+                lease
+            },
+            async |store, lease| store.mark_scrubbed(lease, &space(1), true).await,
+            async |store, lease| {
+                let quarantined = store.spaces_to_delete(lease.shard, 9).await.unwrap();
+                assert_eq!(quarantined.len(), 1);
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn segments_rewritten_cut_at_any_statement_stand_in_the_place_of_others_or_do_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        with_a_dropped_body,
-        async |store, lease| {
-            // Whoever goes on looks at what there is first.
-            if store.segments(&space(1)).await? == [segment(2)] {
-                return Ok(());
-            }
-            store
-                .replace_segments(lease, &space(1), &replacement())
-                .await
-        },
-        async |store, _| {
-            let held = space(1);
-            assert_eq!(store.segments(&held).await.unwrap(), [segment(2)]);
-            let replaced = store.replaced_segments(&held).await.unwrap();
-            assert_eq!(replaced, replacement().old);
-            assert_eq!(store.dropped_bodies(&held).await.unwrap(), []);
-        },
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let lease = with_a_dropped_body(store).await;
-            store
-                .replace_segments(&lease, &space(1), &replacement())
-                .await
-                .unwrap();
-            lease
-        },
-        async |store, lease| store.mark_compacted(lease, &space(1)).await,
-        async |store, lease| {
-            assert_eq!(store.replaced_segments(&space(1)).await.unwrap(), []);
-            let waiting = store
-                .spaces_to_compact(lease.shard, Duration::ZERO, 9)
-                .await;
-            assert_eq!(waiting.unwrap(), []);
-        },
-    )
-    .await;
-    cuts.everywhere(
-        with_a_dropped_body,
-        async |store, lease| {
-            store
-                .segment_again(lease, &space(1), &[version(2).id])
-                .await
-        },
-        async |store, _| {
-            let waiting = store.unsegmented(&space(1), usize::MAX).await.unwrap();
-            let waiting: Vec<_> = waiting.iter().map(|version| version.id).collect();
-            assert_eq!(waiting, [version(2).id]);
-        },
-    )
-    .await;
+async fn compaction_writes_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_a_dropped_body,
+            async |store, lease| {
+                // A retrying caller checks the current state first.
+                if store.segments(&space(1)).await? == [segment(2)] {
+                    return Ok(());
+                }
+                store
+                    .replace_segments(lease, &space(1), &replacement())
+                    .await
+            },
+            async |store, _| {
+                let space_id = space(1);
+                assert_eq!(store.segments(&space_id).await.unwrap(), [segment(2)]);
+                let replaced = store.replaced_segments(&space_id).await.unwrap();
+                assert_eq!(replaced, replacement().old);
+                assert_eq!(store.dropped_bodies(&space_id).await.unwrap(), []);
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let lease = with_a_dropped_body(store).await;
+                store
+                    .replace_segments(&lease, &space(1), &replacement())
+                    .await
+                    .unwrap();
+                lease
+            },
+            async |store, lease| store.mark_compacted(lease, &space(1)).await,
+            async |store, lease| {
+                assert_eq!(store.replaced_segments(&space(1)).await.unwrap(), []);
+                let to_compact = store
+                    .spaces_to_compact(lease.shard, Duration::ZERO, 9)
+                    .await;
+                assert_eq!(to_compact.unwrap(), []);
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            with_a_dropped_body,
+            async |store, lease| {
+                store
+                    .requeue_for_flush(lease, &space(1), &[version(2).id])
+                    .await
+            },
+            async |store, _| {
+                let unflushed = store
+                    .unflushed_versions(&space(1), usize::MAX)
+                    .await
+                    .unwrap();
+                let unflushed: Vec<_> = unflushed.iter().map(|version| version.id).collect();
+                assert_eq!(unflushed, [version(2).id]);
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_space_deleted_cut_at_any_statement_is_gone_in_whole_pieces() {
-    let is_deleting = async |store: &dyn Database, lease: &Lease, expected: bool| {
-        let waiting = store.spaces_to_delete(lease.shard, 9).await.unwrap();
-        assert_eq!(!waiting.is_empty(), expected);
+async fn each_deletion_step_is_atomic_when_cut() {
+    let assert_deleting = async |store: &dyn Database, lease: &Lease, expected: bool| {
+        let deleting = store.spaces_to_delete(lease.shard, 9).await.unwrap();
+        assert_eq!(!deleting.is_empty(), expected);
     };
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        held_no_more,
-        async |store, lease| store.begin_deleting(lease, &space(1)).await.map(drop),
-        async |store, lease| is_deleting(store, lease, true).await,
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            unhosted_space,
+            async |store, lease| store.begin_deleting(lease, &space(1)).await.map(drop),
+            async |store, lease| assert_deleting(store, lease, true).await,
+        )
+        .await;
     let being_deleted = async |store: &dyn Database| {
-        let lease = held_no_more(store).await;
+        let lease = unhosted_space(store).await;
         assert!(store.begin_deleting(&lease, &space(1)).await.unwrap());
         lease
     };
-    cuts.everywhere(
-        being_deleted,
-        async |store, lease| store.delete_some(lease, &space(1)).await.map(drop),
-        async |store, _| assert_eq!(store.segments(&space(1)).await.unwrap(), []),
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let lease = being_deleted(store).await;
-            while !store.delete_some(&lease, &space(1)).await.unwrap() {}
-            lease
-        },
-        async |store, lease| match store.end_deleting(lease, &space(1)).await {
-            // It was gone already.
-            Err(StoreError::NotHeld) => Ok(()),
-            answer => answer,
-        },
-        async |store, lease| is_deleting(store, lease, false).await,
-    )
-    .await;
+    harness
+        .assert_atomic(
+            being_deleted,
+            async |store, lease| store.delete_rows(lease, &space(1)).await.map(drop),
+            async |store, _| assert_eq!(store.segments(&space(1)).await.unwrap(), []),
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let lease = being_deleted(store).await;
+                while !store.delete_rows(&lease, &space(1)).await.unwrap() {}
+                lease
+            },
+            async |store, lease| match store.finish_deleting(lease, &space(1)).await {
+                // Already deleted.
+                Err(StoreError::NotHosted) => Ok(()),
+                result => result,
+            },
+            async |store, lease| assert_deleting(store, lease, false).await,
+        )
+        .await;
 }

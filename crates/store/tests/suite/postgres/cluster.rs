@@ -10,23 +10,25 @@ use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
 
-use super::cuts::Cuts;
-use super::{Fresh, Meddler, batch_for, fresh, migrated, opened, options};
-use crate::conformance::cluster::{ALL, LOAD, acquire, expire, heartbeat, woken, worker};
-use crate::conformance::model::{keeping, version};
-use crate::conformance::{AN_HOUR, carry, holder};
+use super::cuts::CutHarness;
+use super::{Fixture, SqlSession, batch_for, migrate_and_open, open_store, options, setup};
+use crate::conformance::cluster::{
+    ALL, LOAD, acquire, expire, heartbeat, wait_for_notification, worker,
+};
+use crate::conformance::model::{insert_batch, version};
+use crate::conformance::{AN_HOUR, holder, host_space};
 
 #[tokio::test]
 async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool() {
     let server = Server::with_tls();
-    migrated(&server, 1).await.close().await;
+    migrate_and_open(&server, 1).await.close().await;
     let url = format!("{}?user=tls_user", server.url());
     let store =
-        opened(&PostgresOptions::new(&url, RESERVED_CONNECTIONS + 2, AN_HOUR).unwrap()).await;
-    let (space, lease) = carry(&*store, 1).await;
+        open_store(&PostgresOptions::new(&url, RESERVED_CONNECTIONS + 2, AN_HOUR).unwrap()).await;
+    let (space, lease) = host_space(&*store, 1).await;
     // Commits stall at their very end, holding all their row locks.
-    let mut meddler = Meddler::at(&server).await;
-    meddler
+    let mut session = SqlSession::connect(&server).await;
+    session
         .run(
             "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql
                 AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
@@ -37,50 +39,50 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
         .await;
     for number in 0..8 {
         let store = Arc::clone(&store);
-        let batches = batch_for(space, keeping(vec![version(number)]));
+        let batches = batch_for(space, insert_batch(vec![version(number)]));
         tokio::spawn(async move { store.commit(&lease, &batches).await });
     }
     let stuck = "SELECT count(*) = 2 FROM pg_locks WHERE NOT granted";
-    meddler.wait_until(stuck).await;
+    session.wait_until(stuck).await;
 
     let mut listener = store.listen(Topic::Cluster, AN_HOUR);
-    woken(&mut listener).await;
+    wait_for_notification(&mut listener).await;
     let leases = acquire(&*store, 1, &ALL).await;
-    woken(&mut listener).await;
+    wait_for_notification(&mut listener).await;
     let snapshots = join_all((0..8).map(|_| store.cluster_snapshot()));
     let (snapshots, renewed) = tokio::join!(snapshots, heartbeat(&*store, 1, &leases));
     assert!(snapshots.iter().all(Result::is_ok));
     assert_eq!(renewed, [lease, leases[1]]);
     store.release_leases(&leases).await.unwrap();
-    assert!(meddler.is_true(stuck).await);
+    assert!(session.is_true(stuck).await);
     let at_limit = "SELECT count(*) = 5 FROM pg_stat_activity WHERE usename = 'tls_user'";
-    eventually!(meddler.is_true(at_limit).await);
+    eventually!(session.is_true(at_limit).await);
 
-    meddler.run("SELECT pg_advisory_unlock(1)").await;
+    session.run("SELECT pg_advisory_unlock(1)").await;
     store.close().await;
     let closed = "SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = 'tls_user'";
-    eventually!(meddler.is_true(closed).await);
+    eventually!(session.is_true(closed).await);
 }
 
 #[tokio::test]
 async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
-    let Fresh { server, .. } = fresh().await;
+    let Fixture { server, .. } = setup().await;
     server.run_sql(
         "CREATE ROLE limited LOGIN CONNECTION LIMIT 3;
          GRANT ALL ON ALL TABLES IN SCHEMA public TO limited",
     );
     let url = format!("{}&user=limited", server.url());
-    let store = opened(&PostgresOptions::new(&url, 12, AN_HOUR).unwrap()).await;
+    let store = open_store(&PostgresOptions::new(&url, 12, AN_HOUR).unwrap()).await;
     let leases = acquire(&*store, 1, &ALL).await;
     heartbeat(&*store, 1, &leases).await;
 
-    let mut meddler = Meddler::at(&server).await;
-    meddler.run("BEGIN; LOCK TABLE host_facts").await;
+    let mut session = SqlSession::connect(&server).await;
+    session.run("BEGIN; LOCK TABLE host_facts").await;
     for _ in 0..8 {
         let store = Arc::clone(&store);
-        tokio::spawn(async move { store.host_fact("blocked").await });
+        tokio::spawn(async move { store.host_property("blocked").await });
     }
-    let mut observer = Meddler::at(&server).await;
+    let mut observer = SqlSession::connect(&server).await;
     let full = "SELECT count(*) = 3 AND bool_or(wait_event_type = 'Lock') IS TRUE
         FROM pg_stat_activity WHERE usename = 'limited'";
     eventually!(observer.is_true(full).await);
@@ -90,17 +92,17 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
 
 #[tokio::test]
 async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
-    let Fresh { server, .. } = fresh().await;
+    let Fixture { server, .. } = setup().await;
     let store = PostgresStore::open(&options(&server)).await.unwrap();
-    let mut meddler = Meddler::at(&server).await;
-    meddler.run("BEGIN; SELECT FROM watermark FOR UPDATE").await;
+    let mut session = SqlSession::connect(&server).await;
+    session.run("BEGIN; SELECT FROM watermark FOR UPDATE").await;
     // Polled until the server has its UPDATE, and never again.
     let mut frozen = store.advance_checkpoint();
     tokio::select! {
         result = &mut frozen => panic!("the row was not locked: {result:?}"),
-        () = meddler.wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") => {}
+        () = session.wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") => {}
     }
-    meddler.run("ROLLBACK").await;
+    session.run("ROLLBACK").await;
     eventually_eq!(store.watermark().await.unwrap().checkpoint, 1);
     assert_eq!(store.advance_checkpoint().await.unwrap(), 2);
 }
@@ -108,28 +110,31 @@ async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
 #[tokio::test]
 async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
     let server = Server::start();
-    let store = migrated(&server, 4).await;
+    let store = migrate_and_open(&server, 4).await;
     let shards = [0, 1, 2, 3].map(Shard);
     let old = acquire(&*store, 1, &shards).await;
     expire(&*store, 1, &old[..3]).await;
 
     // Shard 3 has a live owner. The others' froze in a COPY (0) and in a renewal (1).
-    let mut live = Meddler::at(&server).await;
+    let mut live = SqlSession::connect(&server).await;
     live.run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 3)")
         .await;
-    let mut copying = Meddler::at(&server).await;
+    let mut copying = SqlSession::connect(&server).await;
     copying
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
     let copy = copying.0.copy_in_raw("COPY versions FROM STDIN").await;
-    let mut renewing = Meddler::at(&server).await;
+    let mut renewing = SqlSession::connect(&server).await;
     renewing
         .run("BEGIN; UPDATE leases SET renewed = DEFAULT WHERE shard = 1")
         .await;
 
     let take_over = async || -> Vec<_> {
         let leases = acquire(&*store, 2, &shards).await;
-        leases.iter().map(|it| (it.shard.0, it.term)).collect()
+        leases
+            .iter()
+            .map(|lease| (lease.shard.0, lease.term))
+            .collect()
     };
     assert_eq!(take_over().await, [(2, 2)]);
     eventually_eq!(take_over().await, [(0, 2), (1, 2), (2, 2)]);
@@ -140,7 +145,7 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
 #[tokio::test]
 async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
     let server = Server::start();
-    let store = migrated(&server, 64).await;
+    let store = migrate_and_open(&server, 64).await;
     let shards: Vec<_> = (0..64).map(Shard).collect();
     for _ in 0..10 {
         let mut leases = Vec::new();
@@ -165,53 +170,58 @@ async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
 
 #[tokio::test]
 async fn listeners_wake_after_a_half_open_connection_and_a_restart() {
-    let Fresh { mut server, .. } = fresh().await;
+    let Fixture { mut server, .. } = setup().await;
     let proxy = Proxy::start(&server);
     let lease = Duration::from_secs(3);
-    let store = opened(&PostgresOptions::new(&proxy.url(), 4, lease).unwrap()).await;
+    let store = open_store(&PostgresOptions::new(&proxy.url(), 4, lease).unwrap()).await;
     let mut listener = store.listen(Topic::Control, AN_HOUR);
-    woken(&mut listener).await;
-    proxy.strand();
-    woken(&mut listener).await;
+    wait_for_notification(&mut listener).await;
+    proxy.blackhole_existing();
+    wait_for_notification(&mut listener).await;
     server.crash();
     server.start_again();
-    woken(&mut listener).await;
-    let other = opened(&options(&server)).await;
+    wait_for_notification(&mut listener).await;
+    let other = open_store(&options(&server)).await;
     other.notify(Topic::Control).await.unwrap();
-    woken(&mut listener).await;
+    wait_for_notification(&mut listener).await;
 }
 
 #[tokio::test]
 async fn registry_changes_cut_at_any_statement_are_atomic() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| {
-            let leases = acquire(store, 1, &ALL).await;
-            expire(store, 1, &leases).await;
-            leases
-        },
-        async |store, leases| {
-            store
-                .heartbeat(&worker(1), LOAD, leases, AN_HOUR)
-                .await
-                .map(drop)
-        },
-        async |store, _| {
-            let snapshot = store.cluster_snapshot().await.unwrap();
-            assert!(ALL.iter().all(|shard| snapshot.owner(*shard).is_some()));
-        },
-    )
-    .await;
-    cuts.everywhere(
-        async |store| store.set_draining(holder(1), false).await.unwrap(),
-        async |store, _| store.set_draining(holder(1), true).await.map(drop),
-        async |store, _| assert!(store.cluster_snapshot().await.unwrap().workers[0].is_draining),
-    )
-    .await;
-    cuts.everywhere(
-        async |store| heartbeat(store, 1, &[]).await,
-        async |store, _| store.deregister(holder(1)).await,
-        async |store, _| assert_eq!(store.cluster_snapshot().await.unwrap().workers, []),
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let leases = acquire(store, 1, &ALL).await;
+                expire(store, 1, &leases).await;
+                leases
+            },
+            async |store, leases| {
+                store
+                    .heartbeat(&worker(1), LOAD, leases, AN_HOUR)
+                    .await
+                    .map(drop)
+            },
+            async |store, _| {
+                let snapshot = store.cluster_snapshot().await.unwrap();
+                assert!(ALL.iter().all(|shard| snapshot.owner(*shard).is_some()));
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| store.set_draining(holder(1), false).await.unwrap(),
+            async |store, _| store.set_draining(holder(1), true).await.map(drop),
+            async |store, _| {
+                assert!(store.cluster_snapshot().await.unwrap().workers[0].is_draining)
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| heartbeat(store, 1, &[]).await,
+            async |store, _| store.deregister(holder(1)).await,
+            async |store, _| assert_eq!(store.cluster_snapshot().await.unwrap().workers, []),
+        )
+        .await;
 }

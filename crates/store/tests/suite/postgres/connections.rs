@@ -6,9 +6,9 @@ use testkit::eventually;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 use testkit::postgres_server::{PgBouncer, Server};
 
-use super::{CONNECTIONS, Meddler, migrated, opened};
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, carry};
+use super::{CONNECTIONS, SqlSession, migrate_and_open, open_store};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, host_space};
 
 fn options(url: &str) -> PostgresOptions {
     PostgresOptions::new(url, CONNECTIONS, AN_HOUR).unwrap()
@@ -16,9 +16,9 @@ fn options(url: &str) -> PostgresOptions {
 
 async fn round_trip(url: &str) {
     migrate(&options(url), Some(1)).await.unwrap();
-    let store = opened(&options(url)).await;
-    let (space, lease) = carry(&*store, 1).await;
-    let batch = keeping((0..2_000).map(version).collect());
+    let store = open_store(&options(url)).await;
+    let (space, lease) = host_space(&*store, 1).await;
+    let batch = insert_batch((0..2_000).map(version).collect());
     let mut model = Model::default();
     model.apply(&batch);
     commit(&*store, &lease, space, batch).await;
@@ -37,7 +37,7 @@ async fn data_passes_over_tls_and_dropped_connections_are_closed() {
     let server = Server::with_tls();
     round_trip(&format!("{}?user=tls_user", server.url())).await;
     let closed = "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'tls_user')";
-    Meddler::at(&server).await.wait_until(closed).await;
+    SqlSession::connect(&server).await.wait_until(closed).await;
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn pgbouncer_works_in_session_mode_and_is_refused_in_the_others() {
 #[tokio::test]
 async fn new_connections_use_rotated_secrets() {
     let mut server = Server::with_tls();
-    migrated(&server, 1).await;
+    migrate_and_open(&server, 1).await;
     let directory = server.directory().to_owned();
     let trust = |name| std::fs::copy(directory.join(name), directory.join("root")).unwrap();
     trust("ca.crt");
@@ -89,7 +89,7 @@ async fn new_connections_use_rotated_secrets() {
     );
     server.write_secret("pgpass", "*:*:*:app:s3cret");
     let file = server.write_secret("url", &url);
-    let store = opened(&PostgresOptions::from_file(&file, 1, AN_HOUR).unwrap()).await;
+    let store = open_store(&PostgresOptions::from_file(&file, 1, AN_HOUR).unwrap()).await;
     store.probe().await.unwrap();
 
     for (password, file, prefix) in [
@@ -114,20 +114,20 @@ async fn new_connections_use_rotated_secrets() {
 async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
     let (old, new) = (Server::start(), Server::start());
     for (server, name) in [(&old, "old"), (&new, "new")] {
-        migrated(server, 1)
+        migrate_and_open(server, 1)
             .await
-            .keep_host_fact("server", name)
+            .init_host_property("server", name)
             .await
             .unwrap();
     }
-    let store = opened(&options(&format!(
+    let store = open_store(&options(&format!(
         "{},{}",
         old.url(),
         new.directory().display()
     )))
     .await;
     let all_reach = async |name| {
-        let reads = (0..CONNECTIONS).map(|_| store.host_fact("server"));
+        let reads = (0..CONNECTIONS).map(|_| store.host_property("server"));
         for read in futures::future::join_all(reads).await {
             assert_eq!(read.unwrap().as_deref(), Some(name));
         }
@@ -142,9 +142,9 @@ async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
 #[tokio::test]
 async fn an_interrupted_probe_leaves_no_row() {
     let server = Server::start();
-    migrated(&server, 1).await;
+    migrate_and_open(&server, 1).await;
     let proxy = Proxy::start(&server);
-    let store = opened(&options(&proxy.url())).await;
+    let store = open_store(&options(&proxy.url())).await;
     for step in [1, 2] {
         store.probe().await.unwrap();
         proxy.cut_at(step, Cut::After);

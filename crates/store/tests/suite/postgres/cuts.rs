@@ -1,28 +1,30 @@
-//! Every step of the store that writes, cut at every statement of it.
+//! Fault injection: cuts the connection at every statement of each write operation, and checks that
+//! the operation is atomic and can be retried.
 //!
-//! This stands for a process that is killed between any two statements as well: Postgres
-//! hears all that came before, and then that the connection is closed, whoever closed it.
+//! This also covers a process killed between two statements: either way, Postgres sees the earlier
+//! statements and then a closed connection.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use engine::rows::{Batch, VersionRow};
 use store::postgres::PostgresOptions;
-use store::{Lease, NewSpace, SegmentRow, StoreError, TakeLease};
+use store::{AcquireOutcome, Lease, NewSpace, SegmentRow, StoreError};
 
-use super::{Meddler, batch_for, migrated, opened};
-use crate::conformance::files_model::{file, names};
+use super::{SqlSession, batch_for, migrate_and_open, open_store};
+use crate::conformance::files_model::{file, version_files};
 use crate::conformance::model::{
-    Model, as_edit, commit, did, keeping, stub, version, waiting_writes,
+    Model, as_edit, commit, did, insert_batch, stub, version, waiting_writes,
 };
-use crate::conformance::{AN_HOUR, Database, carry, holder, lease_for, new_space, space};
+use crate::conformance::{AN_HOUR, Database, holder, host_space, lease_for, new_space, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 
 const WRITER: [u8; 16] = [5; 16];
 
-/// Gives all that is stored.
-const EVERYTHING: &str = "CREATE FUNCTION everything() RETURNS text LANGUAGE plpgsql AS $$
+/// Defines a function that dumps all tables as text.
+const CREATE_DUMP_FUNCTION: &str =
+    "CREATE FUNCTION everything() RETURNS text LANGUAGE plpgsql AS $$
     DECLARE name text; rows text; found text := '';
     BEGIN
         FOR name IN SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1 LOOP
@@ -33,8 +35,8 @@ const EVERYTHING: &str = "CREATE FUNCTION everything() RETURNS text LANGUAGE plp
         RETURN found;
     END $$";
 
-/// Takes away all but the leases, so that the next attempt finds nothing.
-const EMPTY: &str = "DO $$
+/// Clears the data, but not the leases, between attempts.
+const CLEAR_TABLES: &str = "DO $$
     DECLARE name text;
     BEGIN
         FOR name IN SELECT table_name FROM information_schema.columns
@@ -51,135 +53,139 @@ const EMPTY: &str = "DO $$
         DELETE FROM forgotten_subscriptions;
     END $$";
 
-/// A store, and the way to its server that is cut.
-pub(crate) struct Cuts {
+/// A store, and a proxy to its server that can cut connections.
+pub(crate) struct CutHarness {
     store: Arc<dyn Database>,
     proxy: Proxy,
-    meddler: Meddler,
+    session: SqlSession,
     _server: Server,
 }
 
-impl Cuts {
-    pub(crate) async fn start() -> Cuts {
+impl CutHarness {
+    pub(crate) async fn start() -> CutHarness {
         let server = Server::start();
-        let mut meddler = Meddler::at(&server).await;
-        let store = migrated(&server, 1).await;
-        meddler.run(EVERYTHING).await;
-        Cuts {
+        let mut session = SqlSession::connect(&server).await;
+        let store = migrate_and_open(&server, 1).await;
+        session.run(CREATE_DUMP_FUNCTION).await;
+        CutHarness {
             store,
             proxy: Proxy::start(&server),
-            meddler,
+            session,
             _server: server,
         }
     }
 
-    async fn everything(&mut self) -> String {
-        let found = sqlx::query_scalar("SELECT everything()").fetch_one(&mut self.meddler.0);
+    async fn dump(&mut self) -> String {
+        let found = sqlx::query_scalar("SELECT everything()").fetch_one(&mut self.session.0);
         found.await.unwrap()
     }
 
-    /// Makes a step with its connection cut before its first statement, before its second and
-    /// so on until none is left, and then after each. Each time everything is either as it was
-    /// or as `check` has it, and is so once the step is made again.
-    pub(crate) async fn everywhere<P>(
+    /// Runs `operation` with the connection cut before each of its statements in turn, and then
+    /// after each. Every time, the database must either be unchanged or pass `check`, and it must
+    /// pass `check` after a retry.
+    pub(crate) async fn assert_atomic<P>(
         &mut self,
         prepare: impl AsyncFn(&dyn Database) -> P,
-        step: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
+        operation: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
         check: impl AsyncFn(&dyn Database, &P),
     ) {
         for cut in [Cut::Before, Cut::After] {
-            let (landed, last) = self.at_each(cut, &prepare, &step, &check).await;
-            // The last statement does all of it, and only its answer can be lost.
+            let (changed_at, last) = self
+                .cut_each_statement(cut, &prepare, &operation, &check)
+                .await;
+            // Only the last statement commits, so only a lost response to it leaves changes.
             let expected: &[u32] = if cut == Cut::After { &[last] } else { &[] };
-            assert_eq!(landed, expected, "cut {cut:?}");
+            assert_eq!(changed_at, expected, "cut {cut:?}");
         }
     }
 
-    /// As [`Cuts::everywhere`], for a step of several transactions: what each of them leaves
-    /// passes `check` as well.
-    pub(crate) async fn between_and_within<P>(
+    /// Like [`CutHarness::assert_atomic`], for an operation of several transactions. The state
+    /// after each transaction must also pass `check`.
+    pub(crate) async fn assert_consistent<P>(
         &mut self,
         prepare: impl AsyncFn(&dyn Database) -> P,
-        step: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
+        operation: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
         check: impl AsyncFn(&dyn Database, &P),
     ) {
         for cut in [Cut::Before, Cut::After] {
-            let (landed, last) = self.at_each(cut, &prepare, &step, &check).await;
-            assert!(landed.len() > 1 && landed.iter().all(|cut| *cut <= last));
+            let (changed_at, last) = self
+                .cut_each_statement(cut, &prepare, &operation, &check)
+                .await;
+            assert!(changed_at.len() > 1 && changed_at.iter().all(|cut| *cut <= last));
         }
     }
 
-    /// Cuts the step off at each of its statements. Gives back those where something of it was
-    /// there afterwards, and the last of all.
-    async fn at_each<P>(
+    /// Cuts the operation at each statement. Returns the statement numbers at which the database
+    /// changed, and the number of the last statement.
+    async fn cut_each_statement<P>(
         &mut self,
         cut: Cut,
         prepare: &impl AsyncFn(&dyn Database) -> P,
-        step: &impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
+        operation: &impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
         check: &impl AsyncFn(&dyn Database, &P),
     ) -> (Vec<u32>, u32) {
         let store = Arc::clone(&self.store);
         let options = PostgresOptions::new(&self.proxy.url(), 1, AN_HOUR).unwrap();
-        let cut_off = opened(&options).await;
-        let mut landed = Vec::new();
+        let proxied = open_store(&options).await;
+        let mut changed_at = Vec::new();
         let mut statement = 1;
         loop {
-            self.meddler.run(EMPTY).await;
+            self.session.run(CLEAR_TABLES).await;
             let prepared = prepare(&*store).await;
-            // Has it make a connection, which is no part of the step.
-            cut_off.host_fact("any").await.unwrap();
-            let before = self.everything().await;
+            // Connect first, so that connection setup does not count as part of the operation.
+            proxied.host_property("any").await.unwrap();
+            let before = self.dump().await;
             self.proxy.cut_at(statement, cut);
-            let answer = step(&*cut_off, &prepared).await;
-            if !self.proxy.has_cut() {
-                answer.unwrap();
+            let result = operation(&*proxied, &prepared).await;
+            if !self.proxy.take_has_cut() {
+                result.unwrap();
                 check(&*store, &prepared).await;
                 break;
             }
             assert!(
-                matches!(answer, Err(StoreError::Unavailable(_))),
-                "cut {cut:?} {statement}: {answer:?}"
+                matches!(result, Err(StoreError::Unavailable(_))),
+                "cut {cut:?} {statement}: {result:?}"
             );
-            if self.everything().await != before {
-                landed.push(statement);
+            if self.dump().await != before {
+                changed_at.push(statement);
                 check(&*store, &prepared).await;
             }
-            step(&*store, &prepared).await.unwrap();
+            operation(&*store, &prepared).await.unwrap();
             check(&*store, &prepared).await;
             statement += 1;
         }
         assert!(statement > 1);
-        (landed, statement - 1)
+        (changed_at, statement - 1)
     }
 }
 
-/// Two spaces, and batches for them that write all that a batch can.
-struct Commit {
+/// Two spaces, and batches for them that use every kind of write.
+struct CommitFixture {
     lease: Lease,
     models: [Model; 2],
     batches: [Batch; 2],
 }
 
-/// `held` versions are there before, beside those that lose or gain a body.
-async fn prepare_commit(store: &dyn Database, held: u64) -> Commit {
+/// Stores `existing` versions in advance, besides those that lose or gain a body.
+async fn prepare_commit(store: &dyn Database, existing: u64) -> CommitFixture {
     let (mut models, mut lease) = ([Model::default(), Model::default()], None);
     for (number, model) in (0..).zip(&mut models) {
-        let (space, taken) = carry(store, number).await;
-        let held = (100..100 + held).map(version);
+        let (space, acquired) = host_space(store, number).await;
+        let existing = (100..100 + existing).map(version);
         let batch = Batch {
-            files: vec![names(version(1).id, &[file(1), file(2)])],
+            files: vec![version_files(version(1).id, &[file(1), file(2)])],
             waiting: waiting_writes(0, 2),
-            ..keeping(
+            ..insert_batch(
                 [version(1), stub(2)]
                     .map(as_edit)
                     .into_iter()
-                    .chain(held)
+                    .chain(existing)
                     .collect(),
             )
         };
         model.apply(&batch);
-        commit(store, &taken, space, batch).await;
-        lease = Some(taken);
+        commit(store, &acquired, space, batch).await;
+        lease = Some(acquired);
     }
     let with_a_note = VersionRow {
         collection: "tasks".to_owned(),
@@ -188,61 +194,63 @@ async fn prepare_commit(store: &dyn Database, held: u64) -> Commit {
         ..version(4)
     };
     let batch = Batch {
-        fill: vec![(version(2).id, b"body of 2".to_vec())],
+        add_bodies: vec![(version(2).id, b"body of 2".to_vec())],
         drop_bodies: vec![version(1).id],
         read_key: Some(did(0)),
-        files: vec![names(version(2).id, &[file(2), file(3)])],
+        files: vec![version_files(version(2).id, &[file(2), file(3)])],
         waiting: waiting_writes(1, 2),
-        ..keeping(vec![version(3), with_a_note])
+        ..insert_batch(vec![version(3), with_a_note])
     };
-    Commit {
+    CommitFixture {
         lease: lease.unwrap(),
         models,
-        batches: [batch, keeping(vec![version(5)])],
+        batches: [batch, insert_batch(vec![version(5)])],
     }
 }
 
-async fn cut_commits(held: u64) {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| prepare_commit(store, held).await,
-        async |store, Commit { lease, batches, .. }| {
-            let [one, other] = batches.clone();
-            let both = [batch_for(space(0), one), batch_for(space(1), other)].concat();
-            // One that landed and is told again is cut out as held already.
-            store.commit(lease, &both).await.map(drop)
-        },
-        async |store, prepared| {
-            for (number, (model, batch)) in (0..).zip(prepared.models.iter().zip(&prepared.batches))
-            {
-                let mut model = model.clone();
-                model.apply(batch);
-                model.check(store, space(number)).await;
-            }
-            let door = store.door(&space(0)).await.unwrap().unwrap();
-            assert_eq!(door.read_key, Some(did(0)));
-        },
-    )
-    .await;
+async fn cut_commits(existing: u64) {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| prepare_commit(store, existing).await,
+            async |store, CommitFixture { lease, batches, .. }| {
+                let [one, other] = batches.clone();
+                let both = [batch_for(space(0), one), batch_for(space(1), other)].concat();
+                // Retrying a batch that was committed is rejected as already stored.
+                store.commit(lease, &both).await.map(drop)
+            },
+            async |store, prepared| {
+                for (number, (model, batch)) in
+                    (0..).zip(prepared.models.iter().zip(&prepared.batches))
+                {
+                    let mut model = model.clone();
+                    model.apply(batch);
+                    model.check(store, space(number)).await;
+                }
+                let policy = store.read_policy(&space(0)).await.unwrap().unwrap();
+                assert_eq!(policy.read_key, Some(did(0)));
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_commit_cut_at_any_statement_is_there_whole_or_not_at_all() {
+async fn a_commit_is_atomic_when_cut() {
     cut_commits(0).await;
 }
 
-/// With as many versions as make the commit cut runs in two: a few statements more.
+/// Uses enough versions to split a run, which takes a few more statements.
 #[tokio::test]
-async fn a_commit_that_cuts_runs_cut_at_any_statement_is_there_whole_or_not_at_all() {
+async fn a_commit_that_splits_runs_is_atomic_when_cut() {
     if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
         return;
     }
-    cut_commits(minca_sync::run::RUN_ITEMS as u64).await;
+    cut_commits(minca_sync::run::MAX_RUN_ITEMS as u64).await;
 }
 
-async fn is_carried(store: &dyn Database, expected: Option<&NewSpace>) {
-    let carried = store.carried(None, 10).await.unwrap();
-    let found = carried.into_iter().map(|row| NewSpace {
+async fn assert_hosted(store: &dyn Database, expected: Option<&NewSpace>) {
+    let hosted = store.hosted_spaces(None, 10).await.unwrap();
+    let found = hosted.into_iter().map(|row| NewSpace {
         space: row.space,
         constitution: row.constitution,
         read_key: row.read_key,
@@ -251,62 +259,67 @@ async fn is_carried(store: &dyn Database, expected: Option<&NewSpace>) {
 }
 
 #[tokio::test]
-async fn holding_a_space_and_holding_it_no_more_cut_at_any_statement_is_done_or_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| lease_for(store, space(1)).await,
-        async |store, lease| store.carry(lease, &new_space(1)).await.map(drop),
-        async |store, _| is_carried(store, Some(&new_space(1))).await,
-    )
-    .await;
+async fn hosting_and_unhosting_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| lease_for(store, space(1)).await,
+            async |store, lease| store.host_space(lease, &new_space(1)).await.map(drop),
+            async |store, _| assert_hosted(store, Some(&new_space(1))).await,
+        )
+        .await;
     let changed = NewSpace {
         read_key: Some(did(1)),
         ..new_space(1)
     };
-    cuts.everywhere(
-        async |store| carry(store, 1).await.1,
-        async |store, lease| store.carry(lease, &changed).await.map(drop),
-        async |store, _| is_carried(store, Some(&changed)).await,
-    )
-    .await;
-    cuts.everywhere(
-        async |store| carry(store, 1).await.1,
-        async |store, lease| store.stop_carrying(lease, &space(1)).await.map(drop),
-        async |store, _| is_carried(store, None).await,
-    )
-    .await;
+    harness
+        .assert_atomic(
+            async |store| host_space(store, 1).await.1,
+            async |store, lease| store.host_space(lease, &changed).await.map(drop),
+            async |store, _| assert_hosted(store, Some(&changed)).await,
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| host_space(store, 1).await.1,
+            async |store, lease| store.unhost_space(lease, &space(1)).await.map(drop),
+            async |store, _| assert_hosted(store, None).await,
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_store_writer_cut_at_any_statement_is_made_and_announced_or_not() {
-    let is = async |store: &dyn Database, lease: &Lease, announced| {
+async fn creating_and_announcing_a_store_writer_are_atomic_when_cut() {
+    let assert_writer = async |store: &dyn Database, lease: &Lease, announced| {
         let found = store.store_writer(lease, &space(1), [6; 16]).await.unwrap();
         assert_eq!((found.id, found.announced), (WRITER, announced));
     };
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| carry(store, 1).await.1,
-        async |store, lease| {
-            let made = store.store_writer(lease, &space(1), WRITER).await;
-            made.map(drop)
-        },
-        async |store, lease| is(store, lease, false).await,
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let (held, lease) = carry(store, 1).await;
-            store.store_writer(&lease, &held, WRITER).await.unwrap();
-            lease
-        },
-        async |store, lease| store.mark_writer_announced(lease, &space(1), WRITER).await,
-        async |store, lease| is(store, lease, true).await,
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| host_space(store, 1).await.1,
+            async |store, lease| {
+                let created = store.store_writer(lease, &space(1), WRITER).await;
+                created.map(drop)
+            },
+            async |store, lease| assert_writer(store, lease, false).await,
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let (space_id, lease) = host_space(store, 1).await;
+                store.store_writer(&lease, &space_id, WRITER).await.unwrap();
+                lease
+            },
+            async |store, lease| store.mark_writer_announced(lease, &space(1), WRITER).await,
+            async |store, lease| assert_writer(store, lease, true).await,
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_segment_cut_at_any_statement_is_recorded_or_not_and_all_it_lacks_waits_for_another() {
+async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
     let segment = SegmentRow {
         writer: WRITER,
         counter: 1,
@@ -314,44 +327,48 @@ async fn a_segment_cut_at_any_statement_is_recorded_or_not_and_all_it_lacks_wait
         bytes: 1_000,
         versions: vec![version(1).id, version(2).id],
     };
-    let mut cuts = Cuts::start().await;
-    cuts.between_and_within(
-        async |store| {
-            let (held, lease) = carry(store, 1).await;
-            store.store_writer(&lease, &held, WRITER).await.unwrap();
-            let versions = vec![version(1), stub(2), version(3)];
-            commit(store, &lease, held, keeping(versions)).await;
-            // Its segment has the stub, so it waits for another.
-            let fill = Batch {
-                fill: vec![(version(2).id, b"body of 2".to_vec())],
-                ..Batch::default()
-            };
-            commit(store, &lease, held, fill).await;
-            lease
-        },
-        async |store, lease| store.record_segment(lease, &space(1), &segment).await,
-        async |store, lease| {
-            let held = space(1);
-            let waiting = store.unsegmented(&held, usize::MAX).await.unwrap();
-            let mut waiting: Vec<_> = waiting.iter().map(|version| version.id).collect();
-            // Cut after it was recorded, what it has may go into another too.
-            waiting.retain(|id| *id != version(1).id);
-            assert_eq!(waiting, [version(2).id, version(3).id]);
-            assert_eq!(
-                store.spaces_to_segment(lease.shard, 9).await.unwrap(),
-                [held]
-            );
-            let segments = store.segments(&held).await.unwrap();
-            assert_eq!(segments, std::slice::from_ref(&segment));
-            let writer = store.store_writer(lease, &held, WRITER).await.unwrap();
-            assert_eq!(writer.last_counter, 1);
-        },
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_consistent(
+            async |store| {
+                let (space_id, lease) = host_space(store, 1).await;
+                store.store_writer(&lease, &space_id, WRITER).await.unwrap();
+                let versions = vec![version(1), stub(2), version(3)];
+                commit(store, &lease, space_id, insert_batch(versions)).await;
+                // The segment contains only the stub, so this version must be flushed again.
+                let fill = Batch {
+                    add_bodies: vec![(version(2).id, b"body of 2".to_vec())],
+                    ..Batch::default()
+                };
+                commit(store, &lease, space_id, fill).await;
+                lease
+            },
+            async |store, lease| store.record_segment(lease, &space(1), &segment).await,
+            async |store, lease| {
+                let space_id = space(1);
+                let unflushed = store
+                    .unflushed_versions(&space_id, usize::MAX)
+                    .await
+                    .unwrap();
+                let mut unflushed: Vec<_> = unflushed.iter().map(|version| version.id).collect();
+                // After a cut, a version in the recorded segment may be flushed a second time.
+                unflushed.retain(|id| *id != version(1).id);
+                assert_eq!(unflushed, [version(2).id, version(3).id]);
+                assert_eq!(
+                    store.spaces_to_flush(lease.shard, 9).await.unwrap(),
+                    [space_id]
+                );
+                let segments = store.segments(&space_id).await.unwrap();
+                assert_eq!(segments, std::slice::from_ref(&segment));
+                let writer = store.store_writer(lease, &space_id, WRITER).await.unwrap();
+                assert_eq!(writer.last_counter, 1);
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_space_whose_last_segment_was_cut_off_stops_waiting_for_another() {
+async fn the_flush_state_can_be_refreshed_after_a_cut() {
     let segment = SegmentRow {
         writer: WRITER,
         counter: 1,
@@ -359,89 +376,97 @@ async fn a_space_whose_last_segment_was_cut_off_stops_waiting_for_another() {
         bytes: 1_000,
         versions: vec![version(1).id],
     };
-    let mut cuts = Cuts::start().await;
-    cuts.between_and_within(
-        async |store| {
-            let (held, lease) = carry(store, 1).await;
-            store.store_writer(&lease, &held, WRITER).await.unwrap();
-            commit(store, &lease, held, keeping(vec![version(1)])).await;
-            lease
-        },
-        async |store, lease| store.record_segment(lease, &space(1), &segment).await,
-        async |store, lease| {
-            let waiting = store.unsegmented(&space(1), usize::MAX).await.unwrap();
-            store.none_to_segment(lease, &space(1)).await.unwrap();
-            let listed = store.spaces_to_segment(lease.shard, 9).await.unwrap();
-            assert_eq!(listed.is_empty(), waiting.is_empty());
-        },
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_consistent(
+            async |store| {
+                let (space_id, lease) = host_space(store, 1).await;
+                store.store_writer(&lease, &space_id, WRITER).await.unwrap();
+                commit(store, &lease, space_id, insert_batch(vec![version(1)])).await;
+                lease
+            },
+            async |store, lease| store.record_segment(lease, &space(1), &segment).await,
+            async |store, lease| {
+                let unflushed = store
+                    .unflushed_versions(&space(1), usize::MAX)
+                    .await
+                    .unwrap();
+                store.refresh_flush_state(lease, &space(1)).await.unwrap();
+                let queued = store.spaces_to_flush(lease.shard, 9).await.unwrap();
+                assert_eq!(queued.is_empty(), unflushed.is_empty());
+            },
+        )
+        .await;
 }
 
-/// Takes a lease that nobody has, for an hour.
-async fn take(store: &dyn Database, number: u8) -> Result<Lease, StoreError> {
+/// Acquires a free lease for an hour.
+async fn acquire(store: &dyn Database, number: u8) -> Result<Lease, StoreError> {
     let shard = store.shard_of(&space(1));
-    match store.take_lease(shard, holder(number), AN_HOUR).await? {
-        TakeLease::Taken(lease) => Ok(lease),
+    match store.acquire_lease(shard, holder(number), AN_HOUR).await? {
+        AcquireOutcome::Acquired(lease) => Ok(lease),
         other => panic!("expected a lease, got {other:?}"),
     }
 }
 
-fn is_equal<T: PartialEq + Debug>(found: T, expected: T) {
+fn assert_equal<T: PartialEq + Debug>(found: T, expected: T) {
     assert_eq!(found, expected);
 }
 
 #[tokio::test]
-async fn a_lease_cut_at_any_statement_is_taken_prolonged_and_given_back_or_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |store| {
-            let before = take(store, 1).await.unwrap();
-            store.release_lease(&before).await.unwrap();
-            before.term
-        },
-        async |store, _| take(store, 1).await.map(drop),
-        // Whoever has it is given it again under its term.
-        async |store, before| is_equal(take(store, 1).await.unwrap().term, before + 1),
-    )
-    .await;
-    cuts.everywhere(
-        async |store| take(store, 1).await.unwrap(),
-        async |store, lease| store.renew_lease(lease, 3 * AN_HOUR).await,
-        async |store, lease| {
-            let asked = store.take_lease(lease.shard, holder(2), AN_HOUR).await;
-            let Ok(TakeLease::HeldByOther { runs_out_in }) = asked else {
-                panic!("expected another's, got {asked:?}");
-            };
-            assert!(runs_out_in > 2 * AN_HOUR);
-        },
-    )
-    .await;
-    cuts.everywhere(
-        async |store| take(store, 1).await.unwrap(),
-        async |store, lease| match store.release_lease(lease).await {
-            // Given back already.
-            Err(StoreError::Fenced) => Ok(()),
-            other => other,
-        },
-        async |store, _| {
-            let others = take(store, 2).await.unwrap();
-            store.release_lease(&others).await.unwrap();
-        },
-    )
-    .await;
+async fn lease_operations_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let before = acquire(store, 1).await.unwrap();
+                store.release_lease(&before).await.unwrap();
+                before.term
+            },
+            async |store, _| acquire(store, 1).await.map(drop),
+            // Acquiring again returns the holder's current term.
+            async |store, before| assert_equal(acquire(store, 1).await.unwrap().term, before + 1),
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| acquire(store, 1).await.unwrap(),
+            async |store, lease| store.renew_lease(lease, 3 * AN_HOUR).await,
+            async |store, lease| {
+                let outcome = store.acquire_lease(lease.shard, holder(2), AN_HOUR).await;
+                let Ok(AcquireOutcome::HeldByOther { expires_in }) = outcome else {
+                    panic!("expected another holder, got {outcome:?}");
+                };
+                assert!(expires_in > 2 * AN_HOUR);
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| acquire(store, 1).await.unwrap(),
+            async |store, lease| match store.release_lease(lease).await {
+                // Already released.
+                Err(StoreError::Fenced) => Ok(()),
+                other => other,
+            },
+            async |store, _| {
+                let others = acquire(store, 2).await.unwrap();
+                store.release_lease(&others).await.unwrap();
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_fact_about_the_host_cut_at_any_statement_is_kept_or_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        async |_| (),
-        async |store, ()| store.keep_host_fact("name", "value").await.map(drop),
-        async |store, ()| {
-            let kept = store.host_fact("name").await.unwrap();
-            assert_eq!(kept.as_deref(), Some("value"));
-        },
-    )
-    .await;
+async fn writing_a_host_property_is_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |_| (),
+            async |store, ()| store.init_host_property("name", "value").await.map(drop),
+            async |store, ()| {
+                let value = store.host_property("name").await.unwrap();
+                assert_eq!(value.as_deref(), Some("value"));
+            },
+        )
+        .await;
 }

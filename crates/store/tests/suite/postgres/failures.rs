@@ -1,4 +1,4 @@
-//! What fails while the store is used: connections, the server, values.
+//! Runtime failures: lost connections, server crashes, exhausted pools and rejected values.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,51 +9,51 @@ use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{BatchError, Lease, SpaceBatch, Store, StoreError};
 
-use super::{CONNECTIONS, Fresh, Meddler, UNRESERVED, batch_for, fresh, opened};
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, carry};
+use super::{CONNECTIONS, Fixture, SqlSession, UNRESERVED, batch_for, open_store, setup};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, host_space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 
-fn is_unavailable<T>(answer: &Result<T, StoreError>) -> bool {
-    matches!(answer, Err(StoreError::Unavailable(_)))
+fn is_unavailable<T>(result: &Result<T, StoreError>) -> bool {
+    matches!(result, Err(StoreError::Unavailable(_)))
 }
 
 #[tokio::test]
-async fn a_connection_ended_in_mid_commit_leaves_nothing_and_the_next_one_lands() {
-    let Fresh { store, server } = fresh().await;
-    let (held, lease) = carry(&*store, 1).await;
-    let mut meddler = Meddler::at(&server).await;
-    meddler.hold_up_commits().await;
+async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeeds() {
+    let Fixture { store, server } = setup().await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let mut session = SqlSession::connect(&server).await;
+    session.block_commits().await;
     let committing = tokio::spawn({
         let store = Arc::clone(&store);
-        let batches = batch_for(held, keeping(vec![version(1)]));
+        let batches = batch_for(space_id, insert_batch(vec![version(1)]));
         async move { store.commit(&lease, &batches).await }
     });
-    meddler.wait_for_a_held_commit().await;
-    meddler
+    session.wait_for_blocked_commit().await;
+    session
         .run(
             "SELECT pg_terminate_backend(pid) FROM pg_locks
               WHERE NOT granted AND relation = 'to_segment'::regclass",
         )
         .await;
-    let answer = committing.await.unwrap();
-    assert!(is_unavailable(&answer), "{answer:?}");
-    meddler.let_commits_go().await;
+    let result = committing.await.unwrap();
+    assert!(is_unavailable(&result), "{result:?}");
+    session.unblock_commits().await;
 
-    Model::default().check(&*store, held).await;
-    let batch = keeping(vec![version(1)]);
+    Model::default().check(&*store, space_id).await;
+    let batch = insert_batch(vec![version(1)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, held, batch).await;
-    model.check(&*store, held).await;
+    commit(&*store, &lease, space_id, batch).await;
+    model.check(&*store, space_id).await;
 }
 
-/// Tries until the server has been found again: each connection made before has to fail
-/// once to be given up.
-async fn find_again(store: &dyn Store) {
+/// Retries until the server is reachable. Each stale connection must fail once before the pool
+/// discards it.
+async fn wait_for_reconnect(store: &dyn Store) {
     loop {
-        match store.host_fact("any").await {
+        match store.host_property("any").await {
             Ok(_) => return,
             Err(StoreError::Unavailable(_)) => {}
             Err(other) => panic!("expected unavailable, got {other}"),
@@ -61,26 +61,26 @@ async fn find_again(store: &dyn Store) {
     }
 }
 
-/// Tries as the committer does: again where the store was unavailable, once it was found
-/// out whether it landed all the same.
-async fn commit_in_the_end(
+/// Retries like the worker's committer: after `Unavailable`, it first checks whether the batch was
+/// committed anyway.
+async fn commit_with_retry(
     store: &dyn Store,
     lease: &Lease,
-    held: ContentId,
+    space_id: ContentId,
     batch: &Batch,
-    between: impl AsyncFn(&StoreError),
+    on_error: impl AsyncFn(&StoreError),
 ) {
-    let batches = batch_for(held, batch.clone());
-    let first = batch.keep[0].id;
+    let batches = batch_for(space_id, batch.clone());
+    let first = batch.inserts[0].id;
     loop {
         match store.commit(lease, &batches).await {
-            Ok(answers) => return answers.into_iter().for_each(Result::unwrap),
-            Err(error @ StoreError::Unavailable(_)) => between(&error).await,
+            Ok(results) => return results.into_iter().for_each(Result::unwrap),
+            Err(error @ StoreError::Unavailable(_)) => on_error(&error).await,
             Err(other) => panic!("expected unavailable, got {other}"),
         }
-        find_again(store).await;
-        let landed = store.versions(&held, &[first], usize::MAX).await;
-        match landed {
+        wait_for_reconnect(store).await;
+        let stored = store.versions(&space_id, &[first], usize::MAX).await;
+        match stored {
             Ok(versions) if versions.is_empty() => {}
             Ok(_) => return,
             Err(error) => assert!(matches!(error, StoreError::Unavailable(_)), "{error}"),
@@ -89,131 +89,139 @@ async fn commit_in_the_end(
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_where_the_server_crashes() {
+async fn acknowledged_commits_survive_a_server_crash() {
     const ROUNDS: u64 = 4;
-    let Fresh { store, mut server } = fresh().await;
-    let (held, lease) = carry(&*store, 1).await;
+    let Fixture { store, mut server } = setup().await;
+    let (space_id, lease) = host_space(&*store, 1).await;
     let mut model = Model::default();
     for round in 0..ROUNDS {
-        // Between commits.
-        let batch = keeping((0..50).map(|n| version(round * 1_000 + n)).collect());
+        // Crash between commits.
+        let batch = insert_batch((0..50).map(|n| version(round * 1_000 + n)).collect());
         model.apply(&batch);
-        commit(&*store, &lease, held, batch).await;
+        commit(&*store, &lease, space_id, batch).await;
         server.crash();
-        let answer = store.host_fact("any").await;
-        assert!(is_unavailable(&answer), "{answer:?}");
+        let result = store.host_property("any").await;
+        assert!(is_unavailable(&result), "{result:?}");
         server.start_again();
-        find_again(&*store).await;
+        wait_for_reconnect(&*store).await;
 
-        // In the midst of them.
-        let last = keeping(vec![version(round * 1_000 + 999)]);
+        // Crash during commits.
+        let last = insert_batch(vec![version(round * 1_000 + 999)]);
         let committing = tokio::spawn({
             let (store, last) = (Arc::clone(&store), last.clone());
             async move {
                 for number in 100..140 {
-                    let batch = keeping(vec![version(round * 1_000 + number)]);
-                    commit_in_the_end(&*store, &lease, held, &batch, async |_| {}).await;
+                    let batch = insert_batch(vec![version(round * 1_000 + number)]);
+                    commit_with_retry(&*store, &lease, space_id, &batch, async |_| {}).await;
                 }
-                commit_in_the_end(&*store, &lease, held, &last, async |_| {}).await;
+                commit_with_retry(&*store, &lease, space_id, &last, async |_| {}).await;
             }
         });
         let seen = version(round * 1_000 + 100 + round * 5).id;
-        while store.versions(&held, &[seen], 0).await.unwrap().is_empty() {}
+        while store
+            .versions(&space_id, &[seen], 0)
+            .await
+            .unwrap()
+            .is_empty()
+        {}
         server.crash();
         server.start_again();
         committing.await.unwrap();
         for number in 100..140 {
-            model.apply(&keeping(vec![version(round * 1_000 + number)]));
+            model.apply(&insert_batch(vec![version(round * 1_000 + number)]));
         }
         model.apply(&last);
-        find_again(&*store).await;
+        wait_for_reconnect(&*store).await;
         for _ in 0..CONNECTIONS {
-            let _ = store.host_fact("any").await;
+            let _ = store.host_property("any").await;
         }
-        model.check(&*store, held).await;
+        model.check(&*store, space_id).await;
     }
 }
 
 #[tokio::test]
-async fn a_full_pool_is_unavailable_and_passes() {
+async fn an_exhausted_pool_is_a_transient_error() {
     let server = Server::start();
     let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
     migrate(&options, None).await.unwrap();
-    let store = opened(&options).await;
-    let (held, lease) = carry(&*store, 1).await;
-    let mut meddler = Meddler::at(&server).await;
-    meddler.hold_up_commits().await;
+    let store = open_store(&options).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let mut session = SqlSession::connect(&server).await;
+    session.block_commits().await;
     let committing = tokio::spawn({
         let store = Arc::clone(&store);
-        let batches = batch_for(held, keeping(vec![version(1)]));
+        let batches = batch_for(space_id, insert_batch(vec![version(1)]));
         async move { store.commit(&lease, &batches).await }
     });
-    meddler.wait_for_a_held_commit().await;
-    let answer = store.host_fact("any").await.unwrap_err();
-    assert!(answer.to_string().contains("are busy"), "{answer}");
-    meddler.let_commits_go().await;
+    session.wait_for_blocked_commit().await;
+    let error = store.host_property("any").await.unwrap_err();
+    assert!(error.to_string().contains("are busy"), "{error}");
+    session.unblock_commits().await;
     committing.await.unwrap().unwrap().pop().unwrap().unwrap();
-    assert_eq!(store.host_fact("any").await.unwrap(), None);
+    assert_eq!(store.host_property("any").await.unwrap(), None);
 }
 
 #[tokio::test]
-async fn a_server_that_lets_nobody_in_is_asked_again_for_a_moment_and_then_unavailable() {
-    let Fresh {
+async fn refused_connections_are_retried_briefly_and_then_reported_as_unavailable() {
+    let Fixture {
         store: _store,
         server,
-    } = fresh().await;
+    } = setup().await;
     let proxy = Proxy::start(&server);
-    // A fifth of it is how long a server is asked again.
+    // Connecting is retried for a fifth of the lease TTL.
     let lease = Duration::from_secs(10);
     let options = PostgresOptions::new(&proxy.url(), CONNECTIONS, lease).unwrap();
-    let store = opened(&options).await;
+    let store = open_store(&options).await;
     proxy.refuse();
     let admitted = async {
         proxy.until_refused().await;
-        proxy.admit();
+        proxy.stop_refusing();
     };
-    let (answer, ()) = tokio::join!(store.host_fact("any"), admitted);
-    assert_eq!(answer.unwrap(), None);
+    let (result, ()) = tokio::join!(store.host_property("any"), admitted);
+    assert_eq!(result.unwrap(), None);
 
     proxy.refuse();
-    let answers = [store.host_fact("any").await, store.host_fact("any").await];
-    assert!(answers.iter().all(is_unavailable), "{answers:?}");
-    proxy.admit();
-    assert_eq!(store.host_fact("any").await.unwrap(), None);
+    let results = [
+        store.host_property("any").await,
+        store.host_property("any").await,
+    ];
+    assert!(results.iter().all(is_unavailable), "{results:?}");
+    proxy.stop_refusing();
+    assert_eq!(store.host_property("any").await.unwrap(), None);
 }
 
-/// As when a machine is gone, and another has the server's address.
+/// Simulates a machine that disappears while another takes over its address.
 #[tokio::test]
-async fn connections_that_say_nothing_any_more_are_given_up_for_new_ones() {
-    let Fresh {
+async fn unresponsive_connections_are_replaced() {
+    let Fixture {
         store: _store,
         server,
-    } = fresh().await;
+    } = setup().await;
     let proxy = Proxy::start(&server);
-    // A step takes at most four times as long.
+    // The operation timeout is four times the lease TTL.
     let lease = Duration::from_secs(1);
     let options = PostgresOptions::new(&proxy.url(), CONNECTIONS, lease).unwrap();
-    let store = opened(&options).await;
-    let (held, lease) = carry(&*store, 1).await;
-    let read = async |at_once| {
-        let reading = (0..at_once).map(|_| store.host_fact("any"));
-        futures::future::join_all(reading).await
+    let store = open_store(&options).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let read = async |concurrency| {
+        let reads = (0..concurrency).map(|_| store.host_property("any"));
+        futures::future::join_all(reads).await
     };
     assert!(read(UNRESERVED).await.iter().all(Result::is_ok));
 
-    proxy.strand();
-    let batches = batch_for(held, keeping(vec![version(1)]));
+    proxy.blackhole_existing();
+    let batches = batch_for(space_id, insert_batch(vec![version(1)]));
     let committing = store.commit(&lease, &batches);
     let (committed, others) = tokio::join!(committing, read(UNRESERVED - 1));
     assert!(is_unavailable(&committed), "{committed:?}");
     assert!(others.iter().all(is_unavailable), "{others:?}");
     assert!(read(UNRESERVED).await.iter().all(Result::is_ok));
-    commit(&*store, &lease, held, keeping(vec![version(1)])).await;
+    commit(&*store, &lease, space_id, insert_batch(vec![version(1)])).await;
 }
 
 #[tokio::test]
-async fn a_server_with_no_connection_left_is_unavailable() {
-    let server = Server::with(&["max_connections=2", "superuser_reserved_connections=0"]);
+async fn a_server_at_its_connection_limit_is_unavailable() {
+    let server = Server::with_settings(&["max_connections=2", "superuser_reserved_connections=0"]);
     let url = server.url();
     let options = PostgresOptions::new(&url, 1, AN_HOUR).unwrap();
     let one = PgConnection::connect(&url).await.unwrap();
@@ -228,33 +236,33 @@ async fn a_server_with_no_connection_left_is_unavailable() {
 }
 
 #[tokio::test]
-async fn a_value_that_only_postgres_refuses_is_cut_out_and_the_rest_lands() {
-    let Fresh {
+async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
+    let Fixture {
         store,
         server: _server,
-    } = fresh().await;
-    let (held, lease) = carry(&*store, 1).await;
-    let (other, _) = carry(&*store, 2).await;
-    // Texts of Postgres hold no U+0000. No version of the protocol's has one there.
+    } = setup().await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let (other, _) = host_space(&*store, 2).await;
+    // Postgres text cannot contain U+0000. No valid version has one in its key.
     let refused = VersionRow {
         key: "no\0tes".to_owned(),
         ..version(2)
     };
-    let good = [version(1), version(3), version(4)].map(|row| keeping(vec![row]));
+    let good = [version(1), version(3), version(4)].map(|row| insert_batch(vec![row]));
     let batches: Vec<SpaceBatch> = [
-        batch_for(held, good[0].clone()),
-        batch_for(held, keeping(vec![version(8), refused])),
+        batch_for(space_id, good[0].clone()),
+        batch_for(space_id, insert_batch(vec![version(8), refused])),
         batch_for(other, good[1].clone()),
-        batch_for(held, good[2].clone()),
+        batch_for(space_id, good[2].clone()),
     ]
     .concat();
-    let answers = store.commit(&lease, &batches).await.unwrap();
-    assert!(answers[0].is_ok() && answers[2].is_ok() && answers[3].is_ok());
-    assert!(matches!(answers[1], Err(BatchError::DoesNotFit(_))));
+    let results = store.commit(&lease, &batches).await.unwrap();
+    assert!(results[0].is_ok() && results[2].is_ok() && results[3].is_ok());
+    assert!(matches!(results[1], Err(BatchError::Conflict(_))));
     let (mut model, mut other_model) = (Model::default(), Model::default());
     model.apply(&good[0]);
     model.apply(&good[2]);
     other_model.apply(&good[1]);
-    model.check(&*store, held).await;
+    model.check(&*store, space_id).await;
     other_model.check(&*store, other).await;
 }

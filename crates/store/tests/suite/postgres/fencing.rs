@@ -1,136 +1,141 @@
-//! A takeover and a commit that has passed the fence before it.
+//! Races between commits and lease takeovers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{StoreError, TakeLease};
+use store::{AcquireOutcome, StoreError};
 
-use super::{Meddler, batch_for, fresh, opened, options};
+use super::{SqlSession, batch_for, open_store, options, setup};
 use crate::conformance::cluster::acquire;
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, carry, holder, lease_by};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, holder, host_space, lease_for_holder};
 
-/// Ends a lease's time, though not its term.
-pub(crate) async fn let_run_out(meddler: &mut Meddler) {
-    meddler
+/// Expires all leases without ending their terms.
+pub(crate) async fn expire_leases(session: &mut SqlSession) {
+    session
         .run("UPDATE leases SET runs_out = clock_timestamp()")
         .await;
 }
 
 #[tokio::test]
-async fn a_commit_in_flight_at_release_lands_before_the_next_term_or_never() {
-    let fresh = fresh().await;
-    let (held, old) = carry(&*fresh.store, 1).await;
-    let mut meddler = Meddler::at(&fresh.server).await;
-    let successor = opened(&options(&fresh.server)).await;
+async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never() {
+    let fixture = setup().await;
+    let (space_id, old) = host_space(&*fixture.store, 1).await;
+    let mut session = SqlSession::connect(&fixture.server).await;
+    let successor = open_store(&options(&fixture.server)).await;
 
-    meddler.hold_up_commits().await;
+    session.block_commits().await;
     let committing = tokio::spawn({
-        let store = Arc::clone(&fresh.store);
+        let store = Arc::clone(&fixture.store);
         async move {
-            let batches = batch_for(held, keeping(vec![version(1)]));
+            let batches = batch_for(space_id, insert_batch(vec![version(1)]));
             store.commit(&old, &batches).await
         }
     });
-    meddler.wait_for_a_held_commit().await;
-    fresh.store.release_leases(&[old]).await.unwrap();
+    session.wait_for_blocked_commit().await;
+    fixture.store.release_leases(&[old]).await.unwrap();
     assert_eq!(acquire(&*successor, 2, &[old.shard]).await, []);
 
-    meddler.let_commits_go().await;
+    session.unblock_commits().await;
     let mut model = Model::default();
     // On a slow machine the commit was old enough to be terminated.
     if committing.await.unwrap().is_ok() {
-        model.apply(&keeping(vec![version(1)]));
+        model.apply(&insert_batch(vec![version(1)]));
     }
-    let new = lease_by(&*successor, held, holder(2)).await;
+    let new = lease_for_holder(&*successor, space_id, holder(2)).await;
     assert_eq!(new.term, old.term + 1);
-    model.check(&*successor, held).await;
+    model.check(&*successor, space_id).await;
 
-    let late = batch_for(held, keeping(vec![version(2)]));
-    let refused = fresh.store.commit(&old, &late).await;
+    let late = batch_for(space_id, insert_batch(vec![version(2)]));
+    let refused = fixture.store.commit(&old, &late).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
-    let batch = keeping(vec![version(3)]);
+    let batch = insert_batch(vec![version(3)]);
     model.apply(&batch);
-    commit(&*successor, &new, held, batch).await;
-    model.check(&*successor, held).await;
+    commit(&*successor, &new, space_id, batch).await;
+    model.check(&*successor, space_id).await;
 }
 
 #[tokio::test]
 async fn a_commit_that_starts_during_a_takeover_is_fenced() {
-    let fresh = fresh().await;
-    let (held, old) = carry(&*fresh.store, 1).await;
-    let mut meddler = Meddler::at(&fresh.server).await;
-    let_run_out(&mut meddler).await;
+    let fixture = setup().await;
+    let (space_id, old) = host_space(&*fixture.store, 1).await;
+    let mut session = SqlSession::connect(&fixture.server).await;
+    expire_leases(&mut session).await;
 
     // The commit queues behind a takeover that has the lock but has not committed.
-    meddler
+    session
         .run(
             "BEGIN; SELECT pg_advisory_xact_lock(x'73687264'::int, 0);
             UPDATE leases SET term = term + 1",
         )
         .await;
-    let batches = batch_for(held, keeping(vec![version(1)]));
-    let (refused, ()) = tokio::join!(fresh.store.commit(&old, &batches), async {
-        meddler
+    let batches = batch_for(space_id, insert_batch(vec![version(1)]));
+    let (refused, ()) = tokio::join!(fixture.store.commit(&old, &batches), async {
+        session
             .wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)")
             .await;
-        meddler.run("COMMIT").await;
+        session.run("COMMIT").await;
     });
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
 
     // An earlier transaction blocks the takeover, which still revokes the lease.
-    let old = lease_by(&*fresh.store, held, holder(1)).await;
-    let_run_out(&mut meddler).await;
-    meddler
+    let old = lease_for_holder(&*fixture.store, space_id, holder(1)).await;
+    expire_leases(&mut session).await;
+    session
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
-    assert_eq!(acquire(&*fresh.store, 2, &[old.shard]).await, []);
-    let refused = fresh.store.commit(&old, &batches).await;
+    assert_eq!(acquire(&*fixture.store, 2, &[old.shard]).await, []);
+    let refused = fixture.store.commit(&old, &batches).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
-    Model::default().check(&*fresh.store, held).await;
+    Model::default().check(&*fixture.store, space_id).await;
 }
 
 #[tokio::test]
-async fn asking_for_a_lease_that_another_has_keeps_nobody_from_writing() {
-    let fresh = fresh().await;
-    let (_, lease) = carry(&*fresh.store, 1).await;
-    let mut passed = Meddler::at(&fresh.server).await;
-    passed
+async fn a_failed_acquisition_does_not_block_writers() {
+    let fixture = setup().await;
+    let (_, lease) = host_space(&*fixture.store, 1).await;
+    let mut writer = SqlSession::connect(&fixture.server).await;
+    writer
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
-    let asked = fresh
+    let outcome = fixture
         .store
-        .take_lease(lease.shard, holder(2), AN_HOUR)
+        .acquire_lease(lease.shard, holder(2), AN_HOUR)
         .await
         .unwrap();
-    let TakeLease::HeldByOther { runs_out_in } = asked else {
-        panic!("expected another's lease, got {asked:?}");
+    let AcquireOutcome::HeldByOther { expires_in } = outcome else {
+        panic!("expected another holder, got {outcome:?}");
     };
-    assert!(runs_out_in > Duration::ZERO && runs_out_in <= AN_HOUR);
-    passed.run("ROLLBACK").await;
+    assert!(expires_in > Duration::ZERO && expires_in <= AN_HOUR);
+    writer.run("ROLLBACK").await;
 }
 
 #[tokio::test]
-async fn a_lease_renewed_in_the_future_is_taken_over_and_late_listings_are_redone() {
-    let fresh = fresh().await;
-    let store = &fresh.store;
-    let (space, old) = carry(&**store, 1).await;
-    let mut meddler = Meddler::at(&fresh.server).await;
-    meddler
+async fn a_lease_renewed_in_the_future_is_taken_over_and_late_metadata_backups_are_redone() {
+    let fixture = setup().await;
+    let store = &fixture.store;
+    let (space, old) = host_space(&**store, 1).await;
+    let mut session = SqlSession::connect(&fixture.server).await;
+    session
         .run("UPDATE leases SET renewed = renewed + '400 days', runs_out = runs_out + '400 days'")
         .await;
-    let taken = store.take_lease(old.shard, holder(2), AN_HOUR).await;
-    let TakeLease::Taken(new) = taken.unwrap() else {
+    let outcome = store.acquire_lease(old.shard, holder(2), AN_HOUR).await;
+    let AcquireOutcome::Acquired(new) = outcome.unwrap() else {
         panic!("the lease outlived the clock correction");
     };
-    let third = store.take_lease(old.shard, holder(3), AN_HOUR).await;
-    assert!(matches!(third, Ok(TakeLease::HeldByOther { .. })));
+    let third = store.acquire_lease(old.shard, holder(3), AN_HOUR).await;
+    assert!(matches!(third, Ok(AcquireOutcome::HeldByOther { .. })));
 
-    let pending = async || store.spaces_to_list(new.shard, 9).await.unwrap();
+    let pending = async || store.pending_metadata_backups(new.shard, 9).await.unwrap();
     let revision = pending().await[0].row.revision;
-    store.mark_listed(&new, &space, revision).await.unwrap();
+    store
+        .mark_metadata_backed_up(&new, &space, revision)
+        .await
+        .unwrap();
     assert!(pending().await.is_empty());
-    let late = store.mark_listed(&old, &space, revision - 1).await;
+    let late = store
+        .mark_metadata_backed_up(&old, &space, revision - 1)
+        .await;
     assert!(matches!(late, Err(StoreError::Fenced)));
     assert_eq!(pending().await.len(), 1);
 }

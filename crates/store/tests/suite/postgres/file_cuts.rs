@@ -1,4 +1,4 @@
-//! As `cuts`, for the steps that follow a file into the bucket and out of it.
+//! Connection cuts (see `cuts`) during file upload and deletion bookkeeping.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use engine::rows::Batch;
 use store::postgres::PostgresOptions;
 use store::{FileUpload, Lease};
 
-use super::cuts::Cuts;
-use super::{migrated, opened};
-use crate::conformance::files::{dropping, naming};
-use crate::conformance::files_model::{file, other_size};
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, Database, carry, space};
+use super::cuts::CutHarness;
+use super::{migrate_and_open, open_store};
+use crate::conformance::files::{batch_with_files, drop_body_batch};
+use crate::conformance::files_model::{file, with_wrong_size};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, Database, host_space, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 
@@ -26,176 +26,188 @@ fn upload() -> FileUpload {
     }
 }
 
-/// A space with two files that are wanted, the first in another size as well; of the first a
-/// part is in the bucket.
-async fn with_a_part(store: &dyn Database) -> (Lease, Model) {
-    let (held, lease) = carry(store, 1).await;
+/// Sets up a space with two wanted files. The first is also referenced with a wrong size, and has
+/// one part uploaded.
+async fn with_partial_upload(store: &dyn Database) -> (Lease, Model) {
+    let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     for batch in [
-        naming(1, &[file(1), file(2)]),
-        naming(2, &[other_size(file(1))]),
+        batch_with_files(1, &[file(1), file(2)]),
+        batch_with_files(2, &[with_wrong_size(file(1))]),
     ] {
         model.apply(&batch);
-        commit(store, &lease, held, batch).await;
+        commit(store, &lease, space_id, batch).await;
     }
     let one = file(1);
-    let begun = store.begin_file(&lease, &held, &one, WRITER, Some(UPLOAD));
-    assert!(begun.await.unwrap() && model.files.begin(file(1), upload()));
-    let noted = store.note_file_part(&lease, &held, &one, UPLOAD, 0, "tag");
-    assert!(noted.await.unwrap() && model.files.note_part(file(1), UPLOAD, 0, "tag"));
+    let started = store.begin_file_upload(&lease, &space_id, &one, WRITER, Some(UPLOAD));
+    assert!(started.await.unwrap() && model.files.begin_upload(file(1), upload()));
+    let recorded = store.record_file_part(&lease, &space_id, &one, UPLOAD, 0, "tag");
+    assert!(recorded.await.unwrap() && model.files.record_part(file(1), UPLOAD, 0, "tag"));
     (lease, model)
 }
 
-/// As [`with_a_part`], with that file whole since.
-async fn with_a_file(store: &dyn Database) -> (Lease, Model) {
-    let (lease, mut model) = with_a_part(store).await;
-    let kept = store.keep_file(&lease, &space(1), &file(1), WRITER).await;
-    assert!(kept.unwrap() && model.files.keep(file(1), WRITER));
+/// Like [`with_partial_upload`], with the upload finished.
+async fn with_stored_file(store: &dyn Database) -> (Lease, Model) {
+    let (lease, mut model) = with_partial_upload(store).await;
+    let stored = store
+        .finish_file_upload(&lease, &space(1), &file(1), WRITER)
+        .await;
+    assert!(stored.unwrap() && model.files.finish_upload(file(1), WRITER));
     (lease, model)
 }
 
 #[tokio::test]
-async fn what_is_put_of_a_file_cut_at_any_statement_is_noted_or_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        with_a_part,
-        async |store, (lease, _)| {
-            let (held, one) = (space(1), file(1));
-            let begun = store.begin_file(lease, &held, &one, [6; 16], None);
-            begun.await.map(drop)
-        },
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            let anew = FileUpload {
-                writer: [6; 16],
-                upload: None,
-                ..upload()
-            };
-            assert!(files.begin(file(1), anew));
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
-    cuts.everywhere(
-        with_a_part,
-        async |store, (lease, _)| {
-            let (held, one) = (space(1), file(1));
-            let noted = store.note_file_part(lease, &held, &one, UPLOAD, 1, "tag");
-            noted.await.map(drop)
-        },
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            assert!(files.note_part(file(1), UPLOAD, 1, "tag"));
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
+async fn upload_progress_writes_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_partial_upload,
+            async |store, (lease, _)| {
+                let (space_id, one) = (space(1), file(1));
+                let started = store.begin_file_upload(lease, &space_id, &one, [6; 16], None);
+                started.await.map(drop)
+            },
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                let restarted = FileUpload {
+                    writer: [6; 16],
+                    upload: None,
+                    ..upload()
+                };
+                assert!(files.begin_upload(file(1), restarted));
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            with_partial_upload,
+            async |store, (lease, _)| {
+                let (space_id, one) = (space(1), file(1));
+                let recorded = store.record_file_part(lease, &space_id, &one, UPLOAD, 1, "tag");
+                recorded.await.map(drop)
+            },
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                assert!(files.record_part(file(1), UPLOAD, 1, "tag"));
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_file_cut_at_any_statement_is_kept_and_lost_or_not() {
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        with_a_part,
-        async |store, (lease, _)| {
-            let kept = store.keep_file(lease, &space(1), &file(1), WRITER).await;
-            kept.map(drop)
-        },
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            assert!(files.keep(file(1), WRITER));
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
-    cuts.everywhere(
-        with_a_file,
-        async |store, (lease, _)| store.lose_file(lease, &space(1), &file(1).id).await,
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            files.lose(file(1).id);
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
+async fn finishing_an_upload_and_marking_a_file_lost_are_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_partial_upload,
+            async |store, (lease, _)| {
+                let stored = store
+                    .finish_file_upload(lease, &space(1), &file(1), WRITER)
+                    .await;
+                stored.map(drop)
+            },
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                assert!(files.finish_upload(file(1), WRITER));
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            with_stored_file,
+            async |store, (lease, _)| store.mark_file_lost(lease, &space(1), &file(1).id).await,
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                files.mark_lost(file(1).id);
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_deletion_of_files_cut_at_any_statement_is_begun_and_ended_or_not() {
+async fn file_deletion_steps_are_atomic_when_cut() {
     let dropped = async |store: &dyn Database| {
-        let (lease, mut model) = with_a_file(store).await;
-        model.apply(&dropping(1));
-        commit(store, &lease, space(1), dropping(1)).await;
+        let (lease, mut model) = with_stored_file(store).await;
+        model.apply(&drop_body_batch(1));
+        commit(store, &lease, space(1), drop_body_batch(1)).await;
         (lease, model)
     };
-    let mut cuts = Cuts::start().await;
-    cuts.everywhere(
-        dropped,
-        async |store, (lease, _)| {
-            let begun = store
-                .begin_deleting_files(lease, &space(1), u64::MAX, 9)
-                .await;
-            begun.map(|files| assert_eq!(files.len(), 1))
-        },
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            files.begin_deleting(&files.dropped());
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
-    cuts.everywhere(
-        async |store| {
-            let (lease, mut model) = dropped(store).await;
-            let begun = store
-                .begin_deleting_files(&lease, &space(1), u64::MAX, 9)
-                .await;
-            model.files.begin_deleting(&begun.unwrap());
-            (lease, model)
-        },
-        async |store, (lease, _)| {
-            let gone = [file(1)];
-            store.end_deleting_files(lease, &space(1), &gone).await
-        },
-        async |store, (_, model)| {
-            let mut files = model.files.clone();
-            files.end_deleting(&[file(1)]);
-            assert!(files.dropped().is_empty());
-            files.check(store, space(1)).await;
-        },
-    )
-    .await;
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            dropped,
+            async |store, (lease, _)| {
+                let started = store
+                    .begin_deleting_files(lease, &space(1), u64::MAX, 9)
+                    .await;
+                started.map(|files| assert_eq!(files.len(), 1))
+            },
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                files.begin_deleting(&files.dropped());
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
+    harness
+        .assert_atomic(
+            async |store| {
+                let (lease, mut model) = dropped(store).await;
+                let started = store
+                    .begin_deleting_files(&lease, &space(1), u64::MAX, 9)
+                    .await;
+                model.files.begin_deleting(&started.unwrap());
+                (lease, model)
+            },
+            async |store, (lease, _)| {
+                let deleted = [file(1)];
+                store
+                    .finish_deleting_files(lease, &space(1), &deleted)
+                    .await
+            },
+            async |store, (_, model)| {
+                let mut files = model.files.clone();
+                files.finish_deleting(&[file(1)]);
+                assert!(files.dropped().is_empty());
+                files.check(store, space(1)).await;
+            },
+        )
+        .await;
 }
 
 #[tokio::test]
-async fn a_commit_looks_at_files_only_where_there_can_be_any() {
+async fn a_commit_queries_files_only_when_needed() {
     let server = Server::start();
-    migrated(&server, 1).await.close().await;
+    migrate_and_open(&server, 1).await.close().await;
     let proxy = Proxy::start(&server);
     let options = PostgresOptions::new(&proxy.url(), 1, AN_HOUR).unwrap();
-    let store = opened(&options).await;
-    let (held, lease) = carry(&*store, 1).await;
-    let keeping_and_dropping = |number| Batch {
+    let store = open_store(&options).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let insert_and_drop = |number| Batch {
         drop_bodies: vec![version(number - 1).id],
-        ..keeping(vec![version(number)])
+        ..insert_batch(vec![version(number)])
     };
-    // What was never run on a connection takes a round trip more.
-    commit(&*store, &lease, held, naming(1, &[file(1)])).await;
+    // A statement's first use on a connection costs an extra round trip, so warm up first.
+    commit(&*store, &lease, space_id, batch_with_files(1, &[file(1)])).await;
     for number in 2..4 {
-        commit(&*store, &lease, held, keeping_and_dropping(number)).await;
+        commit(&*store, &lease, space_id, insert_and_drop(number)).await;
     }
-    for (what, batch, round_trips) in [
-        ("keeps a version", keeping(vec![version(4)]), 10),
+    for (case, batch, round_trips) in [
+        ("inserts a version", insert_batch(vec![version(4)]), 10),
         (
-            "drops a body where no file is named",
-            keeping_and_dropping(5),
+            "drops a body while no file is referenced",
+            insert_and_drop(5),
             11,
         ),
-        ("names a file", naming(6, &[file(1)]), 12),
-        ("drops the body that names it", keeping_and_dropping(7), 13),
+        ("references a file", batch_with_files(6, &[file(1)]), 12),
+        ("drops the body that references it", insert_and_drop(7), 13),
     ] {
         proxy.cut_at(round_trips + 1, Cut::Before);
-        commit(&*store, &lease, held, batch).await;
-        assert!(!proxy.has_cut(), "{what}");
+        commit(&*store, &lease, space_id, batch).await;
+        assert!(!proxy.take_has_cut(), "{case}");
     }
 }

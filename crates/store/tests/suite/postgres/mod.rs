@@ -1,4 +1,5 @@
-//! Postgres does what every store does, and what only Postgres must do.
+//! Runs the conformance suite against Postgres, and holds the fixtures for the Postgres-specific
+//! tests.
 
 mod audit_cuts;
 mod bucket_cuts;
@@ -8,12 +9,12 @@ mod cuts;
 mod failures;
 mod fencing;
 mod file_cuts;
-mod opening;
 mod plans;
 mod processes;
-mod reason_cuts;
-mod reason_races;
+mod reference_cuts;
+mod reference_races;
 mod shards;
+mod startup;
 mod subscription_cuts;
 
 use std::sync::Arc;
@@ -27,33 +28,33 @@ use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, SpaceBatch};
 use testkit::postgres_server::Server;
 
-/// The unreserved connections of a store in a test, and its total.
+/// A test store's unreserved connections, and its total.
 const UNRESERVED: u32 = 4;
 const CONNECTIONS: u32 = UNRESERVED + store::postgres::RESERVED_CONNECTIONS;
 
-/// A store on a server of its own, which goes with it.
-struct Fresh {
+/// A store with its own server, which stops on drop.
+struct Fixture {
     store: Arc<dyn Database>,
     server: Server,
 }
 
-async fn fresh() -> Fresh {
+async fn setup() -> Fixture {
     let server = Server::start();
-    let store = migrated(&server, 1).await;
-    Fresh { store, server }
+    let store = migrate_and_open(&server, 1).await;
+    Fixture { store, server }
 }
 
 fn options(server: &Server) -> PostgresOptions {
     PostgresOptions::new(&server.url(), CONNECTIONS, AN_HOUR).unwrap()
 }
 
-/// A store on a server whose database is divided into `shards`.
-async fn migrated(server: &Server, shards: u32) -> Arc<dyn Database> {
+/// Migrates the server's database with `shards` shards, and opens a store on it.
+async fn migrate_and_open(server: &Server, shards: u32) -> Arc<dyn Database> {
     migrate(&options(server), Some(shards)).await.unwrap();
-    opened(&options(server)).await
+    open_store(&options(server)).await
 }
 
-async fn opened(options: &PostgresOptions) -> Arc<dyn Database> {
+async fn open_store(options: &PostgresOptions) -> Arc<dyn Database> {
     Arc::new(PostgresStore::open(options).await.unwrap())
 }
 
@@ -64,29 +65,29 @@ fn batch_for(space: ContentId, batch: Batch) -> [SpaceBatch; 1] {
     }]
 }
 
-/// Somebody else at the database.
-struct Meddler(PgConnection);
+/// A direct database connection, for inspecting and interfering with the store under test.
+struct SqlSession(PgConnection);
 
-impl Meddler {
-    async fn at(server: &Server) -> Meddler {
-        Meddler(PgConnection::connect(&server.url()).await.unwrap())
+impl SqlSession {
+    async fn connect(server: &Server) -> SqlSession {
+        SqlSession(PgConnection::connect(&server.url()).await.unwrap())
     }
 
     async fn run(&mut self, sql: &'static str) {
         sqlx::raw_sql(sql).execute(&mut self.0).await.unwrap();
     }
 
-    /// Has every commit that keeps versions stand still once it passed the fence.
-    async fn hold_up_commits(&mut self) {
+    /// Blocks every commit that inserts versions, after it has passed the fence.
+    async fn block_commits(&mut self) {
         self.run("BEGIN; LOCK TABLE to_segment").await;
     }
 
-    async fn let_commits_go(&mut self) {
+    async fn unblock_commits(&mut self) {
         self.run("ROLLBACK").await;
     }
 
-    /// Waits until a commit stands still.
-    async fn wait_for_a_held_commit(&mut self) {
+    /// Waits until a commit is blocked.
+    async fn wait_for_blocked_commit(&mut self) {
         self.wait_until(
             "SELECT EXISTS (SELECT FROM pg_locks
                             WHERE NOT granted AND relation = 'to_segment'::regclass)",
@@ -108,4 +109,4 @@ impl Meddler {
     }
 }
 
-crate::conformance_tests!(fresh);
+crate::conformance_tests!(setup);

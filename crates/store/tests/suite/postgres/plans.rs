@@ -1,66 +1,74 @@
-//! Tests that no statement has to go through a table: there is an index for each, and it is
-//! the one used, whatever Postgres thought of the tables when it planned.
+//! Query plans: every statement must use an index instead of a sequential scan, whatever the table
+//! statistics were when it was planned.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use engine::rows::{Batch, Wanted};
+use engine::rows::{Batch, RowQuery};
 use hosting::policy::Policy;
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use hosting::subscription::Subscription;
-use hosting::sweep::Overdue;
+use hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, NamedFile};
+use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    AUDIT_SECONDS, AskedSpace, AuditTrail, Lease, LostSpace, Replacement, SegmentKey, SegmentRow,
-    Store, Subscriptions, Suspended, Written,
+    AUDIT_RETENTION_SECONDS, AuditStore, BackedUpSpace, Lease, PassTarget, SegmentKey,
+    SegmentReplacement, SegmentRow, Store, SubscriptionStore, SuspensionTarget, WriteOutcome,
 };
 
-use super::{Meddler, migrated, opened};
-use crate::conformance::audit::{call, end};
-use crate::conformance::files_model::names;
-use crate::conformance::hosting::{ask, ask_no_more, asked, attached, noted, pass, read};
-use crate::conformance::model::{commit, keeping, stub, version, waiting_writes};
+use super::{SqlSession, migrate_and_open, open_store};
+use crate::conformance::audit::{call, outcome};
+use crate::conformance::files_model::version_files;
+use crate::conformance::hosting_helpers::{
+    add_pass, apply_pass, attach_and_lease, changed_pass, pass_target, pass_version, remove_pass,
+};
+use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
-use crate::conformance::{AN_HOUR, Database, carry, holder, new_space, space};
+use crate::conformance::{AN_HOUR, Database, holder, host_space, new_space, space};
 use testkit::postgres_server::Server;
 
-/// Runs every statement there is about a space, naming `count` versions from `from` on.
-async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from: u64, count: u64) {
+/// Runs every statement on spaces, using `count` versions starting at number `from`.
+async fn exercise_spaces(
+    store: &dyn Store,
+    space_id: ContentId,
+    lease: &Lease,
+    from: u64,
+    count: u64,
+) {
     let mut rows: Vec<_> = (from..from + count).map(version).collect();
-    let a_stub = stub(from + count);
-    rows.push(a_stub.clone());
+    let stub_row = stub(from + count);
+    rows.push(stub_row.clone());
     rows[1].proof = Some(b"note".to_vec());
     let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
     let keys: Vec<_> = rows.iter().map(|row| row.key.clone()).collect();
     let dropped = rows[0].id;
-    let wanted = Wanted {
+    let wanted = RowQuery {
         versions: ids.clone(),
         records: keys,
         bodies: ids.clone(),
-        ..Wanted::default()
+        ..RowQuery::default()
     };
-    // As a host does, and so that the first plans are made while there is nothing at all.
-    store.open(&held).await.unwrap();
-    store.read(&held, &wanted).await.unwrap();
-    store.versions(&held, &ids, 1_000).await.unwrap();
-    commit(store, lease, held, keeping(rows)).await;
+    // Read first, as a host does, so that the first plans are made for empty tables.
+    store.open_space(&space_id).await.unwrap();
+    store.read(&space_id, &wanted).await.unwrap();
+    store.versions(&space_id, &ids, 1_000).await.unwrap();
+    commit(store, lease, space_id, insert_batch(rows)).await;
     let changes = Batch {
-        fill: vec![(a_stub.id, b"body".to_vec())],
+        add_bodies: vec![(stub_row.id, b"body".to_vec())],
         drop_bodies: vec![dropped],
-        ..keeping(vec![version(from + count + 1)])
+        ..insert_batch(vec![version(from + count + 1)])
     };
-    commit(store, lease, held, changes).await;
-    store.carry(lease, &new_space(1)).await.unwrap();
-    store.carried(Some(held), 10).await.unwrap();
-    store.door(&held).await.unwrap();
-    store.open(&held).await.unwrap();
-    store.read(&held, &wanted).await.unwrap();
+    commit(store, lease, space_id, changes).await;
+    store.host_space(lease, &new_space(1)).await.unwrap();
+    store.hosted_spaces(Some(space_id), 10).await.unwrap();
+    store.read_policy(&space_id).await.unwrap();
+    store.open_space(&space_id).await.unwrap();
+    store.read(&space_id, &wanted).await.unwrap();
     let at = |timestamp| Item {
         timestamp: 1_700_000_000 + timestamp,
         id: [0; 32],
@@ -71,34 +79,46 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
     };
     let spans = [span(from, from + count), span(from + 2, from + 5)];
     for depth in Depth::ALL {
-        store.items(&held, "notes", depth, &spans).await.unwrap();
+        store
+            .items(&space_id, "notes", depth, &spans)
+            .await
+            .unwrap();
     }
     store
-        .runs(&held, &["notes".to_owned()], Depth::Full)
+        .runs(&space_id, &["notes".to_owned()], Depth::Full)
         .await
         .unwrap();
-    store.versions(&held, &ids, 1_000).await.unwrap();
-    store.spaces_to_segment(lease.shard, 10).await.unwrap();
-    store.behind(&[lease.shard], 10).await.unwrap();
-    let lost = LostSpace {
+    store.versions(&space_id, &ids, 1_000).await.unwrap();
+    store.spaces_to_flush(lease.shard, 10).await.unwrap();
+    store.backup_lag(&[lease.shard], 10).await.unwrap();
+    let backed_up = BackedUpSpace {
         space: new_space(from as u32 + 2),
         revision: 1,
-        written: from,
+        last_written_at: from,
         by_operator: true,
     };
-    let lost_id = lost.space.space;
-    store.carry_lost(lease, &[lost], false).await.unwrap();
-    store.spaces_to_restore(lease.shard, 10).await.unwrap();
-    store.spaces_to_list(lease.shard, 10).await.unwrap();
-    store.mark_listed(lease, &held, from).await.unwrap();
-    store.mark_restored(lease, &lost_id).await.unwrap();
-    store.mark_proven(lease, &held, true).await.unwrap();
-    store.backlog(&held).await.unwrap();
-    store.unlisted(&held).await.unwrap();
-    store.unsegmented(&held, 1_000).await.unwrap();
-    store.store_writer(lease, &held, [7; 16]).await.unwrap();
+    let restored_id = backed_up.space.space;
     store
-        .mark_writer_announced(lease, &held, [7; 16])
+        .schedule_restores(lease, &[backed_up], false)
+        .await
+        .unwrap();
+    store.spaces_to_restore(lease.shard, 10).await.unwrap();
+    store
+        .pending_metadata_backups(lease.shard, 10)
+        .await
+        .unwrap();
+    store
+        .mark_metadata_backed_up(lease, &space_id, from)
+        .await
+        .unwrap();
+    store.mark_restored(lease, &restored_id).await.unwrap();
+    store.mark_scrubbed(lease, &space_id, true).await.unwrap();
+    store.flush_backlog(&space_id).await.unwrap();
+    store.pending_metadata_backup(&space_id).await.unwrap();
+    store.unflushed_versions(&space_id, 1_000).await.unwrap();
+    store.store_writer(lease, &space_id, [7; 16]).await.unwrap();
+    store
+        .mark_writer_announced(lease, &space_id, [7; 16])
         .await
         .unwrap();
     let segment = SegmentRow {
@@ -108,11 +128,14 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
         bytes: 1,
         versions: ids,
     };
-    store.record_segment(lease, &held, &segment).await.unwrap();
-    store.store_writers(&held).await.unwrap();
-    store.segments(&held).await.unwrap();
-    store.segment_keys(&held).await.unwrap();
-    let replacement = Replacement {
+    store
+        .record_segment(lease, &space_id, &segment)
+        .await
+        .unwrap();
+    store.store_writers(&space_id).await.unwrap();
+    store.segments(&space_id).await.unwrap();
+    store.segment_keys(&space_id).await.unwrap();
+    let replacement = SegmentReplacement {
         new: vec![SegmentRow {
             counter: from + 2,
             ..segment.clone()
@@ -122,227 +145,271 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
             counter: segment.counter,
             name: segment.name,
         }],
-        dropped: store.dropped_bodies(&held).await.unwrap(),
+        dropped: store.dropped_bodies(&space_id).await.unwrap(),
     };
-    let no_time = Duration::ZERO;
-    let waiting = store.spaces_to_compact(lease.shard, no_time, 10).await;
-    assert!(waiting.unwrap().contains(&held));
+    let min_age = Duration::ZERO;
+    let to_compact = store.spaces_to_compact(lease.shard, min_age, 10).await;
+    assert!(to_compact.unwrap().contains(&space_id));
     store
-        .replace_segments(lease, &held, &replacement)
+        .replace_segments(lease, &space_id, &replacement)
         .await
         .unwrap();
-    store.replaced_segments(&held).await.unwrap();
-    store.mark_compacted(lease, &held).await.unwrap();
-    store.keep_host_fact("did", "one").await.unwrap();
+    store.replaced_segments(&space_id).await.unwrap();
+    store.mark_compacted(lease, &space_id).await.unwrap();
+    store.init_host_property("did", "one").await.unwrap();
     store.renew_lease(lease, AN_HOUR).await.unwrap();
 }
 
-/// A file by a number, of any number a different one.
-fn file(number: u64) -> NamedFile {
+/// A distinct file for each number.
+fn file(number: u64) -> FileRef {
     let id = ContentId::of(&number.to_be_bytes());
-    NamedFile {
+    FileRef {
         id: FileId::from_bytes(*id.digest()),
         size: 1 + number,
     }
 }
 
-/// Keeps versions that name a file each.
-fn naming(versions: Range<u64>) -> Batch {
+/// A batch that inserts versions, each referencing one file.
+fn batch_with_files(versions: Range<u64>) -> Batch {
     let files = versions.clone();
-    let files = files.map(|number| names(version(number).id, &[file(number)]));
+    let files = files.map(|number| version_files(version(number).id, &[file(number)]));
     Batch {
         files: files.collect(),
-        ..keeping(versions.map(version).collect())
+        ..insert_batch(versions.map(version).collect())
     }
 }
 
-/// Runs every statement there is about files, for `count` versions from `from` on.
-async fn take_every_step_of_files(
+/// Runs every statement on files, using `count` versions starting at number `from`.
+async fn exercise_files(
     store: &dyn Store,
-    held: ContentId,
+    space_id: ContentId,
     lease: &Lease,
     from: u64,
     count: u64,
 ) {
     let (writer, upload) = ([7; 16], "upload");
-    store.files_to_fetch(&held, None, 10).await.unwrap();
-    commit(store, lease, held, naming(from..from + count)).await;
+    store.files_to_fetch(&space_id, None, 10).await.unwrap();
+    commit(store, lease, space_id, batch_with_files(from..from + count)).await;
     for number in from..from + count {
         let file = file(number);
-        let begun = store.begin_file(lease, &held, &file, writer, Some(upload));
-        assert!(begun.await.unwrap());
-        let noted = store.note_file_part(lease, &held, &file, upload, 0, "tag");
-        assert!(noted.await.unwrap());
-        assert!(store.file_upload(&held, &file).await.unwrap().is_some());
+        let started = store.begin_file_upload(lease, &space_id, &file, writer, Some(upload));
+        assert!(started.await.unwrap());
+        let recorded = store.record_file_part(lease, &space_id, &file, upload, 0, "tag");
+        assert!(recorded.await.unwrap());
+        assert!(store.file_upload(&space_id, &file).await.unwrap().is_some());
     }
-    let wanted = store.files_to_fetch(&held, None, 5).await.unwrap();
+    let wanted = store.files_to_fetch(&space_id, None, 5).await.unwrap();
     let after = wanted.files.last();
-    store.files_to_fetch(&held, after, 5).await.unwrap();
+    store.files_to_fetch(&space_id, after, 5).await.unwrap();
     for number in from..from + count {
         let file = file(number);
-        let kept = store.keep_file(lease, &held, &file, writer).await;
-        assert!(kept.unwrap());
-        assert!(store.kept_file(&held, &file.id).await.unwrap().is_some());
+        let stored = store
+            .finish_file_upload(lease, &space_id, &file, writer)
+            .await;
+        assert!(stored.unwrap());
+        assert!(
+            store
+                .stored_file(&space_id, &file.id)
+                .await
+                .unwrap()
+                .is_some()
+        );
     }
-    withhold_and_release(store, held, lease, from + 1_000_000, count).await;
-    let kept = store.kept_files(&held, None, 5).await.unwrap();
-    let after = kept.last().map(|kept| kept.named.id);
-    store.kept_files(&held, after, 5).await.unwrap();
+    withhold_and_release(store, space_id, lease, from + 1_000_000, count).await;
+    let stored = store.stored_files(&space_id, None, 5).await.unwrap();
+    let after = stored.last().map(|stored| stored.named.id);
+    store.stored_files(&space_id, after, 5).await.unwrap();
     let lost = file(from);
-    store.lose_file(lease, &held, &lost.id).await.unwrap();
+    store
+        .mark_file_lost(lease, &space_id, &lost.id)
+        .await
+        .unwrap();
     let drops = Batch {
-        drop_bodies: (from..from + count).map(|it| version(it).id).collect(),
+        drop_bodies: (from..from + count)
+            .map(|number| version(number).id)
+            .collect(),
         ..Batch::default()
     };
-    commit(store, lease, held, drops).await;
-    let waiting = store
+    commit(store, lease, space_id, drops).await;
+    let spaces = store
         .spaces_with_dropped_files(lease.shard, u64::MAX, 10)
         .await;
-    assert_eq!(waiting.unwrap(), [held]);
-    let begun = store
-        .begin_deleting_files(lease, &held, u64::MAX, 1_000)
+    assert_eq!(spaces.unwrap(), [space_id]);
+    let started = store
+        .begin_deleting_files(lease, &space_id, u64::MAX, 1_000)
         .await;
-    let gone: Vec<_> = begun.unwrap().iter().map(|file| file.named).collect();
-    assert_eq!(gone.len() as u64, count);
-    let ended = store.end_deleting_files(lease, &held, &gone).await;
-    ended.unwrap();
+    let deleted: Vec<_> = started.unwrap().iter().map(|file| file.named).collect();
+    assert_eq!(deleted.len() as u64, count);
+    let finished = store
+        .finish_deleting_files(lease, &space_id, &deleted)
+        .await;
+    finished.unwrap();
 }
 
-/// The same about versions whose files are withheld.
+/// Runs every statement on versions with withheld files.
 async fn withhold_and_release(
     store: &dyn Store,
-    held: ContentId,
+    space_id: ContentId,
     lease: &Lease,
     from: u64,
     count: u64,
 ) {
     let numbers = from..from + count;
-    let ids: Vec<ContentId> = numbers.clone().map(|it| version(it).id).collect();
+    let ids: Vec<ContentId> = numbers.clone().map(|number| version(number).id).collect();
     let withheld = Batch {
         withheld: ids.clone(),
         waiting: waiting_writes(from / count, count),
-        ..keeping(numbers.clone().map(version).collect())
+        ..insert_batch(numbers.clone().map(version).collect())
     };
-    commit(store, lease, held, withheld).await;
-    let wanted = Wanted {
+    commit(store, lease, space_id, withheld).await;
+    let wanted = RowQuery {
         waiting: ids.clone(),
-        ..Wanted::default()
+        ..RowQuery::default()
     };
-    assert!(!store.read(&held, &wanted).await.unwrap().waiting.is_empty());
-    let page = store.withheld(&held, None, 5).await.unwrap();
+    assert!(
+        !store
+            .read(&space_id, &wanted)
+            .await
+            .unwrap()
+            .waiting
+            .is_empty()
+    );
+    let page = store.withheld_versions(&space_id, None, 5).await.unwrap();
     assert_eq!(page, ids[..5]);
-    let page = store.withheld(&held, page.last(), 5).await.unwrap();
+    let page = store
+        .withheld_versions(&space_id, page.last(), 5)
+        .await
+        .unwrap();
     assert_eq!(page, ids[5..10]);
-    let released = numbers.map(|it| names(version(it).id, &[file(it)]));
+    let released = numbers.map(|number| version_files(version(number).id, &[file(number)]));
     let released = Batch {
         released: released.collect(),
         ..Batch::default()
     };
-    commit(store, lease, held, released).await;
+    commit(store, lease, space_id, released).await;
     let drops = Batch {
         drop_bodies: ids,
         ..Batch::default()
     };
-    commit(store, lease, held, drops).await;
+    commit(store, lease, space_id, drops).await;
 }
 
-/// Runs every statement there is about subscriptions, for `count` from number `from` on.
-async fn take_every_step_of_subscriptions(store: &dyn Subscriptions, from: u32, count: u32) {
+/// Runs every statement on subscriptions, using `count` of them starting at number `from`.
+async fn exercise_subscriptions(store: &dyn SubscriptionStore, from: u32, count: u32) {
     let policy = Policy::paid();
-    let times = Overdue::at(&policy, policy.grace_seconds + 1).unwrap();
-    let times = Overdue {
-        made_before: u64::MAX,
+    let times = OverdueFilter::at(&policy, policy.grace_seconds + 1).unwrap();
+    let times = OverdueFilter {
+        created_before: u64::MAX,
         ..times
     };
     for number in from..from + count {
-        let asked = request(number.into(), number.into());
-        let known = store.has_accepted(&asked.key, 0).await;
+        let accepted = request(number.into(), number.into());
+        let known = store.has_accepted(&accepted.key, 0).await;
         assert!(!known.unwrap());
         for (revision, replaces) in [(0, None), (1, Some(0))] {
             let next = at_revision(number, revision);
-            let asked = replaces.map(|_| &asked);
-            let written = write(store, &next, replaces, asked).await;
-            assert_eq!(written.unwrap(), Written::Now);
+            let accepted = replaces.map(|_| &accepted);
+            let written = write(store, &next, replaces, accepted).await;
+            assert_eq!(written.unwrap(), WriteOutcome::Written);
         }
         assert!(store.subscription(&id(number)).await.unwrap().is_some());
         let page = store.overdue_subscriptions(&times, None, 3).await.unwrap();
         let page = store.overdue_subscriptions(&times, page.last(), 3).await;
         page.unwrap();
-        store.subscriptions_to_document(None, 3).await.unwrap();
-        store.mark_documented(&id(number), 1).await.unwrap();
+        store.subscriptions_to_back_up(None, 3).await.unwrap();
+        store
+            .mark_subscription_backed_up(&id(number), 1)
+            .await
+            .unwrap();
     }
 }
 
-/// Runs every statement there is about the operator's calls, `count` times.
-async fn take_every_step_of_the_audit(store: &dyn AuditTrail, count: u64) {
+/// Runs every statement on the audit log `count` times.
+async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
     for number in 0..count {
-        // Each has one forgotten.
-        let asked = call(number, number * 2 * AUDIT_SECONDS);
-        let begun = store.begin_call(&asked).await.unwrap();
-        store.end_call(begun, &end(0, true)).await.unwrap();
-        store.audited_calls(Some(begun), 5).await.unwrap();
+        // Each call prunes the previous one.
+        let audited_call = call(number, number * 2 * AUDIT_RETENTION_SECONDS);
+        let started = store.begin_audit_entry(&audited_call).await.unwrap();
+        store
+            .finish_audit_entry(started, &outcome(0, true))
+            .await
+            .unwrap();
+        store.audit_entries(Some(started), 5).await.unwrap();
     }
 }
 
-/// Runs every statement there is about who asks for what: one carry space, number `from`, with passes
-/// for `count` spaces after it.
-async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32) {
-    let lease = attached(store, from, from).await;
+/// Runs every statement on references, using carry space number `from` with passes for the next
+/// `count` spaces.
+async fn exercise_hosting(store: &dyn Database, from: u32, count: u32) {
+    let lease = attach_and_lease(store, from, from).await;
     let carry_space = space(from);
     let passed = from + 1..from + 1 + count;
     for number in passed {
-        let written = keeping(vec![pass(number, number.into())]);
+        let written = insert_batch(vec![pass_version(number, number.into())]);
         commit(store, &lease, carry_space, written).await;
-        let note = noted(from, number, number.into());
-        let waits = (number - from).is_multiple_of(3);
-        let asked = AskedSpace {
-            waits,
-            ..asked(number)
+        let changed = changed_pass(from, number, number.into());
+        let is_waiting = (number - from).is_multiple_of(3);
+        let target = PassTarget {
+            is_waiting,
+            ..pass_target(number)
         };
-        let pending = store.changed_passes_of(&carry_space, 3).await.unwrap();
-        assert_eq!(pending, std::slice::from_ref(&note));
+        let pending = store.changed_passes_in(&carry_space, 3).await.unwrap();
+        assert_eq!(pending, std::slice::from_ref(&changed));
         assert_eq!(
             store
-                .space_by_pass_key(&carry_space, &note.key)
+                .space_by_pass_key(&carry_space, &changed.key)
                 .await
                 .unwrap(),
             None
         );
-        read(store, &lease, &note, Some(asked)).await;
+        apply_pass(store, &lease, &changed, Some(target)).await;
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
-        assert!(store.why_held(&space(number)).await.unwrap().is_some());
+        assert!(store.references(&space(number)).await.unwrap().is_some());
     }
-    narrow(store, &lease, from, count).await;
-    let of = store.subscriptions_of(&carry_space).await.unwrap();
-    assert_eq!(of.len(), 1);
-    let taken = store.room_taken(&carry_space).await.unwrap();
-    assert_eq!(taken.passed.len(), count as usize);
-    let place = |is_carried| {
-        let mut passed = taken.passed.iter();
-        passed.find(|it| it.is_carried == is_carried).unwrap().space
+    exercise_pruning(store, &lease, from, count).await;
+    let subscriptions = store.subscriptions_for(&carry_space).await.unwrap();
+    assert_eq!(subscriptions.len(), 1);
+    let usage = store.usage(&carry_space).await.unwrap();
+    assert_eq!(usage.passed.len(), count as usize);
+    let find_passed = |is_hosted| {
+        let mut passed = usage.passed.iter();
+        passed
+            .find(|passed| passed.is_hosted == is_hosted)
+            .unwrap()
+            .space
     };
-    let (frozen, waiting) = ([place(true)], [place(false)]);
-    assert_eq!(store.with_room(&place(true)).await.unwrap().len(), 1);
-    let written = store.write_room(&carry_space, &waiting, &frozen, Fullness::FarOver);
+    let (frozen, waiting) = ([find_passed(true)], [find_passed(false)]);
+    assert_eq!(
+        store
+            .carry_spaces_under_quota(&find_passed(true))
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    let written = store.set_quota_state(&carry_space, &waiting, &frozen, QuotaLevel::FarOver);
     written.await.unwrap();
     for quota in [None, Some(1)] {
         let page = store.carry_spaces_to_measure(quota, None, 3).await;
         page.unwrap();
     }
-    for whom in [
-        Suspended::Space(space(from + 1)),
-        Suspended::Address([10, 0, 0, 1].into()),
+    for target in [
+        SuspensionTarget::Space(space(from + 1)),
+        SuspensionTarget::Address([10, 0, 0, 1].into()),
     ] {
         for is_suspended in [true, false] {
-            assert!(store.suspend(&whom, is_suspended).await.unwrap());
-            assert_eq!(store.is_suspended(&whom).await.unwrap(), is_suspended);
-            store.suspended(None, 3).await.unwrap();
+            assert!(store.set_suspended(&target, is_suspended).await.unwrap());
+            assert_eq!(store.is_suspended(&target).await.unwrap(), is_suspended);
+            store.suspensions(None, 3).await.unwrap();
         }
     }
-    store.track_full(&carry_space, true, 1).await.unwrap();
-    store.has_unexplained().await.unwrap();
-    store.knows_all_reasons().await.unwrap();
-    store.give_up_unexplained(0, 3).await.unwrap();
+    store
+        .track_quota_reached(&carry_space, true, 1)
+        .await
+        .unwrap();
+    store.has_unclaimed_spaces().await.unwrap();
+    store.are_references_current().await.unwrap();
+    store.orphan_unclaimed_spaces(0, 3).await.unwrap();
     let limit = store::RateLimit::per_day(9);
     store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
     let control = store.control();
@@ -359,46 +426,53 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
             .unwrap();
         control.complete_changes(&[changes[0].id]).await.unwrap();
     }
-    ask_no_more(store, &lease, from, from + 1, 0).await;
-    let there = store.subscription(&id(from)).await.unwrap().unwrap();
-    let forgotten = store.forget_subscription(&there.id, there.revision, 0);
-    assert!(forgotten.await.unwrap());
-    for space in store.spaces_given_up(lease.shard, 0, 1_000).await.unwrap() {
-        let begun = store.begin_deleting_given_up(&lease, &space, 0).await;
-        assert!(begun.unwrap());
-        while !store.delete_some(&lease, &space).await.unwrap() {}
-        store.end_deleting(&lease, &space).await.unwrap();
+    remove_pass(store, &lease, from, from + 1, 0).await;
+    let existing = store.subscription(&id(from)).await.unwrap().unwrap();
+    let deleted = store.delete_subscription(&existing.id, existing.revision, 0);
+    assert!(deleted.await.unwrap());
+    for space in store.orphaned_spaces(lease.shard, 0, 1_000).await.unwrap() {
+        let started = store.begin_deleting_orphan(&lease, &space, 0).await;
+        assert!(started.unwrap());
+        while !store.delete_rows(&lease, &space).await.unwrap() {}
+        store.finish_deleting(&lease, &space).await.unwrap();
     }
-    assert!(!store.documents_to_delete(3).await.unwrap().is_empty());
+    assert!(
+        !store
+            .subscription_backups_to_delete(3)
+            .await
+            .unwrap()
+            .is_empty()
+    );
     store
-        .mark_document_deleted(&there.id, there.revision)
+        .mark_subscription_backup_deleted(&existing.id, existing.revision)
         .await
         .unwrap();
-    let documented = [(Subscription::new(there.id, 0), None)];
-    store.restore_subscriptions(&documented).await.unwrap();
+    let backups = [(Subscription::new(existing.id, 0), None)];
+    store.restore_subscriptions(&backups).await.unwrap();
 }
 
-/// Has a carry space passed by another, and then no more, and removes what is in it beside its own.
-async fn narrow(store: &dyn Database, lease: &Lease, from: u32, count: u32) {
-    let (held, other) = (space(from), from + count + 2);
-    attached(store, other, other).await;
-    ask(store, lease, other, &asked(from)).await;
+/// Adds and removes a pass for a carry space, and then prunes its non-system collections.
+async fn exercise_pruning(store: &dyn Database, lease: &Lease, from: u32, count: u32) {
+    let (space_id, other) = (space(from), from + count + 2);
+    attach_and_lease(store, other, other).await;
+    add_pass(store, lease, other, &pass_target(from)).await;
     let number = u64::from(from) * 1_000;
     let others = (number..number + 5).map(version);
-    commit(store, lease, held, keeping(others.collect())).await;
-    store.bytes_taken(&held).await.unwrap();
-    ask_no_more(store, lease, other, from, 0).await;
-    let found = store.spaces_to_narrow(lease.shard, 0, 9).await;
-    assert_eq!(found.unwrap(), [held]);
-    store.bytes_taken(&held).await.unwrap();
-    while !store.narrow(lease, &held, 0).await.unwrap() {}
-    assert_eq!(store.removed_versions(&held).await.unwrap().len(), 5);
+    commit(store, lease, space_id, insert_batch(others.collect())).await;
+    store.bytes_used(&space_id).await.unwrap();
+    remove_pass(store, lease, other, from, 0).await;
+    let found = store.spaces_to_prune(lease.shard, 0, 9).await;
+    assert_eq!(found.unwrap(), [space_id]);
+    store.bytes_used(&space_id).await.unwrap();
+    while !store.prune(lease, &space_id, 0).await.unwrap() {}
+    assert_eq!(store.removed_versions(&space_id).await.unwrap().len(), 5);
 }
 
-/// Counts reach the views at the latest when the connections end.
-async fn let_counts_arrive(store: &dyn Store, meddler: &mut Meddler) {
+/// Closes the store, because statistics are only guaranteed to reach the views once their
+/// connection ends.
+async fn flush_statistics(store: &dyn Store, session: &mut SqlSession) {
     store.close().await;
-    meddler
+    session
         .wait_until(
             "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'holdfast')",
         )
@@ -406,60 +480,61 @@ async fn let_counts_arrive(store: &dyn Store, meddler: &mut Meddler) {
 }
 
 #[tokio::test]
-async fn every_table_of_entries_is_searched_by_an_index() {
+async fn every_data_table_is_accessed_by_index() {
     let server = Server::start();
-    let store = migrated(&server, 1).await;
-    let mut meddler = Meddler::at(&server).await;
-    let (held, lease) = carry(&*store, 1).await;
-    take_every_step(&*store, held, &lease, 0, 1_500).await;
-    take_every_step_of_files(&*store, held, &lease, 5_000, 20).await;
-    take_every_step_of_subscriptions(&*store, 0, 20).await;
-    take_every_step_of_the_audit(&*store, 20).await;
-    take_every_step_of_hosting(&*store, 6_000, 20).await;
-    store.stop_carrying(&lease, &held).await.unwrap();
+    let store = migrate_and_open(&server, 1).await;
+    let mut session = SqlSession::connect(&server).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    exercise_spaces(&*store, space_id, &lease, 0, 1_500).await;
+    exercise_files(&*store, space_id, &lease, 5_000, 20).await;
+    exercise_subscriptions(&*store, 0, 20).await;
+    exercise_audit_log(&*store, 20).await;
+    exercise_hosting(&*store, 6_000, 20).await;
+    store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
-        .take_lease(lease.shard, holder(2), AN_HOUR)
+        .acquire_lease(lease.shard, holder(2), AN_HOUR)
         .await
         .unwrap();
-    let_counts_arrive(&*store, &mut meddler).await;
+    flush_statistics(&*store, &mut session).await;
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
              'schema_compatibility', 'workers',
              'bucket_pause', 'flush_requests')",
     )
-    .fetch_all(&mut meddler.0)
+    .fetch_all(&mut session.0)
     .await
     .unwrap();
     assert_eq!(searched.len(), 33);
     for row in searched {
         let table: String = row.get(0);
-        let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));
-        // Making an index goes through the table once.
+        let (seq_scans, index_scans): (i64, i64) = (row.get(1), row.get(2));
+        // Building an index scans the table once.
         assert!(
-            gone_through <= indexes_of(&table),
-            "{table} is gone through {gone_through} times"
+            seq_scans <= migration_scans(&table),
+            "{table} was scanned {seq_scans} times"
         );
-        assert!(by_index > 0, "{table} was not searched at all");
+        assert!(index_scans > 0, "{table} was never accessed by index");
     }
 }
 
-/// How many indexes the migrations make.
-fn indexes_of(table: &str) -> i64 {
+/// The number of sequential scans that the migrations cause: one per index, plus the extras noted
+/// below.
+fn migration_scans(table: &str) -> i64 {
     match table {
         "versions" => 3,
-        // One migration goes through what is there, to check it and to fill a column,
-        // one to find files, and one to check it again.
+        // One migration scans to validate and to backfill a column, one to find files, and one to
+        // validate again.
         "spaces" => 14 + 4,
         "subscriptions" => 5,
-        // One finds those of which parts are there.
+        // One migration finds files with uploaded parts.
         "files" => 4 + 1,
-        // One checks a new column.
+        // One migration validates a new column.
         "carry_spaces" => 4 + 1,
         "passes" => 3,
         "outbox" => 4,
-        // One copies the write counts.
+        // One migration copies the write counts.
         "leases" => 1 + 1,
         "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" => 2,
         "collections" | "accounts" | "notes" | "store_writers" | "replaced_segments" => 2,
@@ -468,54 +543,63 @@ fn indexes_of(table: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn what_was_planned_for_empty_tables_reads_no_more_once_they_are_full() {
-    const NAMED: u64 = 10;
+async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
+    const TOUCHED: u64 = 10;
     const STORED: u64 = 5_000;
-    // What waits for a segment is read by pages of 1,000, for each of which some versions of Postgres
-    // look up the space's row.
-    const MOST_READ: i64 = 1_000 + 50 * NAMED as i64;
-    let server = Server::with(&["autovacuum=off"]);
-    // One connection keeps what it planned first.
+    // Unflushed versions are read in pages of 1,000, and some Postgres versions look up the space's
+    // row for each of them.
+    const MAX_TUPLES_READ: i64 = 1_000 + 50 * TOUCHED as i64;
+    let server = Server::with_settings(&["autovacuum=off"]);
+    // A single connection, so that its first plans stay cached.
     let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
     migrate(&options, Some(1)).await.unwrap();
-    let store = opened(&options).await;
-    let mut meddler = Meddler::at(&server).await;
-    let (held, lease) = carry(&*store, 1).await;
+    let store = open_store(&options).await;
+    let mut session = SqlSession::connect(&server).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
     for other in 2..200 {
-        store.carry(&lease, &new_space(other)).await.unwrap();
+        store.host_space(&lease, &new_space(other)).await.unwrap();
     }
     for round in 0..2 {
-        take_every_step(&*store, held, &lease, round * 100, NAMED).await;
-        take_every_step_of_files(&*store, held, &lease, 500 + round * 100, NAMED).await;
+        exercise_spaces(&*store, space_id, &lease, round * 100, TOUCHED).await;
+        exercise_files(&*store, space_id, &lease, 500 + round * 100, TOUCHED).await;
     }
-    take_every_step_of_subscriptions(&*store, 0, 2_000).await;
-    take_every_step_of_hosting(&*store, 5_000, NAMED as u32).await;
-    // Others ask for much, and one carry space for 200 spaces.
-    let lease_of_many = attached(&*store, 6_000, 6_000).await;
+    exercise_subscriptions(&*store, 0, 2_000).await;
+    exercise_hosting(&*store, 5_000, TOUCHED as u32).await;
+    // Add background data: one carry space with passes for 200 spaces.
+    let lease_of_many = attach_and_lease(&*store, 6_000, 6_000).await;
     for passed in 6_001..6_201 {
-        ask(&*store, &lease_of_many, 6_000, &asked(passed)).await;
+        add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;
     }
-    commit(&*store, &lease, held, naming(1_000..1_000 + STORED)).await;
-    // What was counted so far arrives within a second of the next statement at the latest.
+    commit(
+        &*store,
+        &lease,
+        space_id,
+        batch_with_files(1_000..1_000 + STORED),
+    )
+    .await;
+    // Pending statistics are flushed by the first statement that runs at least a second later.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
-    store.host_fact("did").await.unwrap();
+    store.host_property("did").await.unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    meddler.run("SELECT pg_stat_reset()").await;
-    take_every_step(&*store, held, &lease, 10_000, NAMED).await;
-    take_every_step_of_files(&*store, held, &lease, 11_000, NAMED).await;
-    take_every_step_of_subscriptions(&*store, 3_000, NAMED as u32).await;
-    take_every_step_of_hosting(&*store, 5_500, NAMED as u32).await;
-    for passed in 6_100..6_100 + NAMED as u32 {
-        ask(&*store, &lease_of_many, 6_000, &asked(passed)).await;
+    session.run("SELECT pg_stat_reset()").await;
+    exercise_spaces(&*store, space_id, &lease, 10_000, TOUCHED).await;
+    exercise_files(&*store, space_id, &lease, 11_000, TOUCHED).await;
+    exercise_subscriptions(&*store, 3_000, TOUCHED as u32).await;
+    exercise_hosting(&*store, 5_500, TOUCHED as u32).await;
+    for passed in 6_100..6_100 + TOUCHED as u32 {
+        add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;
     }
-    let_counts_arrive(&*store, &mut meddler).await;
+    flush_statistics(&*store, &mut session).await;
     let read: Vec<(String, i64)> = sqlx::query_as(
         "SELECT indexrelname::text, idx_tup_read FROM pg_stat_user_indexes WHERE idx_scan > 0",
     )
-    .fetch_all(&mut meddler.0)
+    .fetch_all(&mut session.0)
     .await
     .unwrap();
     assert!(read.len() > 10);
-    let too_much: Vec<_> = read.iter().filter(|(_, it)| *it > MOST_READ).collect();
-    assert!(too_much.is_empty(), "read too many entries: {too_much:?}");
+    let excessive: Vec<_> = read
+        .iter()
+        .filter(|(_, tuples)| *tuples > MAX_TUPLES_READ)
+        .collect();
+    assert!(excessive.is_empty(), "read too many entries: {excessive:?}");
 }

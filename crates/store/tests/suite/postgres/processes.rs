@@ -1,37 +1,39 @@
-//! Other processes: ones that are killed while they write, and one that is stopped between the
-//! fence and its COMMIT. Each is this test program again, told by variables what to be.
+//! Child processes that are killed while they write, or stopped between the fence and their
+//! `COMMIT`. The child is this test binary, configured through environment variables.
 
 use std::io::Write;
 use std::process::{Command as Program, Stdio};
 use std::time::Duration;
 
 use store::postgres::{PostgresOptions, migrate};
-use store::{Lease, StoreError, TakeLease};
+use store::{AcquireOutcome, Lease, StoreError};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::fencing::let_run_out;
-use super::{CONNECTIONS, Meddler, batch_for, opened};
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, carry, holder, space};
-use crate::killing::{commit_until_killed, has_time, kill_again_and_again, told};
+use super::fencing::expire_leases;
+use super::{CONNECTIONS, SqlSession, batch_for, open_store};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, holder, host_space, space};
+use crate::crash::{
+    child_store_location, commit_until_killed, kill_repeatedly, slow_tests_enabled,
+};
 use testkit::postgres_server::Server;
 
-/// The address of the database a child is to commit to.
+/// The variable that holds the child's database URL.
 const CHILD: &str = "HOLDFAST_TEST_CHILD_POSTGRES";
-/// The term it is to do it under.
+/// The variable that holds the child's lease term.
 const TERM: &str = "HOLDFAST_TEST_CHILD_TERM";
 const REPORT: &str = "commit: ";
-/// A third of it is how long a transaction stands still before it is ended.
+/// An idle transaction is terminated after a third of this.
 const SHORT_LEASE: Duration = Duration::from_secs(3);
 
 fn options(url: &str) -> PostgresOptions {
     PostgresOptions::new(url, CONNECTIONS, SHORT_LEASE).unwrap()
 }
 
-/// What a child does: commits twice, and says what came of it.
+/// The child's task: commits twice and prints each outcome.
 async fn commit_twice(url: &str) {
-    let store = opened(&options(url)).await;
+    let store = open_store(&options(url)).await;
     let term = std::env::var(TERM).unwrap().parse().unwrap();
     let lease = Lease {
         shard: store.shard_of(&space(1)),
@@ -40,14 +42,14 @@ async fn commit_twice(url: &str) {
     };
     let mut out = std::io::stdout();
     for number in [1, 2] {
-        let batches = batch_for(space(1), keeping(vec![version(number)]));
-        let said = match store.commit(&lease, &batches).await {
-            Ok(_) => "landed",
+        let batches = batch_for(space(1), insert_batch(vec![version(number)]));
+        let outcome = match store.commit(&lease, &batches).await {
+            Ok(_) => "committed",
             Err(StoreError::Unavailable(_)) => "unavailable",
             Err(StoreError::Fenced) => "fenced",
             Err(_) => "something else",
         };
-        writeln!(out, "\n{REPORT}{said}").unwrap();
+        writeln!(out, "\n{REPORT}{outcome}").unwrap();
     }
 }
 
@@ -58,23 +60,21 @@ fn signal(name: &str, process: u32) {
 }
 
 #[tokio::test]
-async fn a_process_stopped_in_mid_commit_is_outlived_and_commits_nothing_afterwards() {
+async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     if let Ok(url) = std::env::var(CHILD) {
         return commit_twice(&url).await;
     }
     let server = Server::start();
     migrate(&options(&server.url()), None).await.unwrap();
-    let store = opened(&options(&server.url())).await;
-    let (held, old) = carry(&*store, 1).await;
-    let mut meddler = Meddler::at(&server).await;
-    let_run_out(&mut meddler).await;
+    let store = open_store(&options(&server.url())).await;
+    let (space_id, old) = host_space(&*store, 1).await;
+    let mut session = SqlSession::connect(&server).await;
+    expire_leases(&mut session).await;
 
-    meddler.hold_up_commits().await;
+    session.block_commits().await;
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "--nocapture"])
-        .arg(
-            "postgres::processes::a_process_stopped_in_mid_commit_is_outlived_and_commits_nothing_afterwards",
-        )
+        .arg("postgres::processes::a_process_stopped_mid_commit_is_taken_over_and_fenced")
         .env(CHILD, server.url())
         .env(TERM, old.term.to_string())
         .stdin(Stdio::null())
@@ -82,23 +82,23 @@ async fn a_process_stopped_in_mid_commit_is_outlived_and_commits_nothing_afterwa
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    meddler.wait_for_a_held_commit().await;
+    session.wait_for_blocked_commit().await;
     signal("-STOP", child.id().unwrap());
-    meddler.let_commits_go().await;
+    session.unblock_commits().await;
 
-    // Its transaction stands still now, past the fence, until Postgres ends it.
+    // The child's transaction is now idle, past the fence, until Postgres terminates it.
     let new = loop {
-        match store.take_lease(old.shard, holder(2), AN_HOUR).await {
-            Ok(TakeLease::Taken(lease)) => break lease,
+        match store.acquire_lease(old.shard, holder(2), AN_HOUR).await {
+            Ok(AcquireOutcome::Acquired(lease)) => break lease,
             Err(StoreError::Unavailable(_) | StoreError::Aborted(_)) => {}
-            other => panic!("expected to be given the lease, got {other:?}"),
+            other => panic!("expected to acquire the lease, got {other:?}"),
         }
     };
     assert_eq!(new.term, old.term + 1);
-    let batch = keeping(vec![version(1), version(7)]);
+    let batch = insert_batch(vec![version(1), version(7)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &new, held, batch).await;
+    commit(&*store, &new, space_id, batch).await;
 
     signal("-CONT", child.id().unwrap());
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -110,21 +110,21 @@ async fn a_process_stopped_in_mid_commit_is_outlived_and_commits_nothing_afterwa
     }
     assert_eq!(reports, ["unavailable", "fenced"]);
     assert!(child.wait().await.unwrap().success());
-    model.check(&*store, held).await;
+    model.check(&*store, space_id).await;
 }
 
 #[tokio::test]
-async fn what_was_committed_outlives_a_killed_process() {
+async fn committed_data_survives_a_killed_process() {
     let open = async |url: &str| {
         let options = PostgresOptions::new(url, CONNECTIONS, AN_HOUR).unwrap();
-        opened(&options).await
+        open_store(&options).await
     };
-    if let Some(url) = told() {
+    if let Some(url) = child_store_location() {
         return commit_until_killed(&*open(&url).await).await;
     }
     let server = Server::start();
     let url = server.url();
     migrate(&options(&url), Some(1)).await.unwrap();
-    let kills = if has_time() { 50 } else { 6 };
-    kill_again_and_again(kills, &url, async || open(&url).await).await;
+    let kills = if slow_tests_enabled() { 50 } else { 6 };
+    kill_repeatedly(kills, &url, async || open(&url).await).await;
 }

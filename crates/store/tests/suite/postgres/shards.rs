@@ -1,21 +1,21 @@
-//! A database that several workers share, a shard each.
+//! Sharding: mapping spaces to shards, and isolation between shard leases.
 
 use std::collections::BTreeSet;
 
 use store::{BatchError, Shard, StoreError};
 
 use super::batch_for;
-use super::migrated;
-use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{carry, holder, lease_by, new_space, space};
+use super::migrate_and_open;
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{holder, host_space, lease_for_holder, new_space, space};
 use testkit::postgres_server::Server;
 
 const SHARDS: u32 = 64;
 
 #[tokio::test]
-async fn a_spaces_shard_is_its_ids_first_bytes_and_every_shard_has_some() {
+async fn the_shard_is_derived_from_the_id_prefix_and_all_shards_are_used() {
     let server = Server::start();
-    let store = migrated(&server, SHARDS).await;
+    let store = migrate_and_open(&server, SHARDS).await;
     let id = minca_record::content_id::ContentId::from_digest;
     let mut digest = [0; 32];
     digest[7] = 65;
@@ -28,27 +28,30 @@ async fn a_spaces_shard_is_its_ids_first_bytes_and_every_shard_has_some() {
 }
 
 #[tokio::test]
-async fn each_shard_has_a_lease_of_its_own_which_writes_nothing_of_another() {
+async fn a_lease_cannot_write_to_another_shard() {
     let server = Server::start();
-    let store = migrated(&server, SHARDS).await;
-    let (held, lease) = carry(&*store, 1).await;
+    let store = migrate_and_open(&server, SHARDS).await;
+    let (space_id, lease) = host_space(&*store, 1).await;
     let elsewhere = (2..)
         .find(|number| store.shard_of(&space(*number)) != lease.shard)
         .unwrap();
-    let other = lease_by(&*store, space(elsewhere), holder(2)).await;
-    let refused = store.carry(&lease, &new_space(elsewhere)).await;
+    let other = lease_for_holder(&*store, space(elsewhere), holder(2)).await;
+    let refused = store.host_space(&lease, &new_space(elsewhere)).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
-    store.carry(&other, &new_space(elsewhere)).await.unwrap();
+    store
+        .host_space(&other, &new_space(elsewhere))
+        .await
+        .unwrap();
 
-    let batch = keeping(vec![version(1)]);
+    let batch = insert_batch(vec![version(1)]);
     let batches = [
-        batch_for(held, batch.clone()),
+        batch_for(space_id, batch.clone()),
         batch_for(space(elsewhere), batch.clone()),
     ]
     .concat();
-    let answers = store.commit(&lease, &batches).await.unwrap();
-    assert!(answers[0].is_ok());
-    assert!(matches!(answers[1], Err(BatchError::DoesNotFit(_))));
+    let results = store.commit(&lease, &batches).await.unwrap();
+    assert!(results[0].is_ok());
+    assert!(matches!(results[1], Err(BatchError::Conflict(_))));
     Model::default().check(&*store, space(elsewhere)).await;
     let writer = store.store_writer(&lease, &space(elsewhere), [1; 16]).await;
     assert!(matches!(writer, Err(StoreError::Fenced)), "{writer:?}");
@@ -56,10 +59,10 @@ async fn each_shard_has_a_lease_of_its_own_which_writes_nothing_of_another() {
     commit(&*store, &other, space(elsewhere), batch.clone()).await;
     let mut model = Model::default();
     model.apply(&batch);
-    model.check(&*store, held).await;
+    model.check(&*store, space_id).await;
     model.check(&*store, space(elsewhere)).await;
-    for (lease, space) in [(lease, held), (other, space(elsewhere))] {
-        let waiting = store.spaces_to_segment(lease.shard, 10).await.unwrap();
-        assert_eq!(waiting, [space]);
+    for (lease, space) in [(lease, space_id), (other, space(elsewhere))] {
+        let to_flush = store.spaces_to_flush(lease.shard, 10).await.unwrap();
+        assert_eq!(to_flush, [space]);
     }
 }

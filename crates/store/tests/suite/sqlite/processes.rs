@@ -1,5 +1,4 @@
-//! Other processes: one that has the folder open, and ones that are killed while
-//! they write.
+//! Child processes that hold the data folder open, or are killed while they write.
 
 use std::sync::Arc;
 
@@ -7,17 +6,18 @@ use store::{OpenError, SqliteStore};
 
 use crate::conformance::Database;
 
-use crate::killing::{
-    commit_until_killed, has_time, kill_again_and_again, next_report, start_child, told,
+use crate::crash::{
+    child_store_location, commit_until_killed, kill_repeatedly, next_report, slow_tests_enabled,
+    start_child,
 };
 
 #[tokio::test]
-async fn what_was_committed_outlives_a_killed_process() {
-    if let Some(folder) = told() {
+async fn committed_data_survives_a_killed_process() {
+    if let Some(folder) = child_store_location() {
         let store = SqliteStore::open(folder.as_ref()).await.unwrap();
         return commit_until_killed(&store).await;
     }
-    let folders = if has_time() { 15 } else { 1 };
+    let folders = if slow_tests_enabled() { 15 } else { 1 };
     for _ in 0..folders {
         let folder = tempfile::tempdir().unwrap();
         let open = async || {
@@ -25,12 +25,12 @@ async fn what_was_committed_outlives_a_killed_process() {
                 Arc::new(SqliteStore::open(folder.path()).await.unwrap());
             store
         };
-        kill_again_and_again(20, folder.path().to_str().unwrap(), open).await;
+        kill_repeatedly(20, folder.path().to_str().unwrap(), open).await;
     }
 }
 
 #[tokio::test]
-async fn a_folder_another_process_has_open_is_refused() {
+async fn a_folder_open_in_another_process_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut out) = start_child(folder.path().to_str().unwrap());
     next_report(&mut out).await.unwrap();

@@ -15,7 +15,7 @@ fn from_address(lane: Lane, space: u8, address: u64, peer: u64) -> Submitter {
     Submitter {
         lane,
         space: ContentId::from_digest(sha256(&[space])),
-        party: Party::Address(address),
+        principal: Principal::Address(address),
         peer: PeerId(peer),
     }
 }
@@ -33,26 +33,26 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(prop_oneof![push, Just(Step::Pop)], 0..200)
 }
 
-/// A node in the tree of lanes, spaces, parties and peers.
-type Node = (Lane, Option<ContentId>, Option<Party>, Option<PeerId>);
+/// A node in the tree of lanes, spaces, principals and peers.
+type Node = (Lane, Option<ContentId>, Option<Principal>, Option<PeerId>);
 
 fn parent_of(node: &Node) -> Option<Node> {
     match *node {
         (_, None, ..) => None,
         (lane, _, None, _) => Some((lane, None, None, None)),
         (lane, space, _, None) => Some((lane, space, None, None)),
-        (lane, space, party, _) => Some((lane, space, party, None)),
+        (lane, space, principal, _) => Some((lane, space, principal, None)),
     }
 }
 
 /// The nodes from a submitter's lane down to its peer.
 fn path(from: &Submitter) -> [Node; 4] {
-    let (space, party) = (Some(from.space), Some(from.party));
+    let (space, principal) = (Some(from.space), Some(from.principal));
     [
         (from.lane, None, None, None),
         (from.lane, space, None, None),
-        (from.lane, space, party, None),
-        (from.lane, space, party, Some(from.peer)),
+        (from.lane, space, principal, None),
+        (from.lane, space, principal, Some(from.peer)),
     ]
 }
 
@@ -68,7 +68,7 @@ struct Model {
 }
 
 impl Model {
-    fn waits_in(&self, node: Option<Node>) -> bool {
+    fn has_items_in(&self, node: Option<Node>) -> bool {
         let is_in = |from: &Submitter| node.is_none_or(|node| path(from).contains(&node));
         self.waiting.iter().any(|(from, ..)| is_in(from))
     }
@@ -76,7 +76,7 @@ impl Model {
     fn push(&mut self, from: Submitter, number: usize, cost: u64) {
         let mut parent = None;
         for node in path(&from) {
-            if !self.waits_in(Some(node)) {
+            if !self.has_items_in(Some(node)) {
                 let virtual_time = self.virtual_time.get(&parent).copied().unwrap_or_default();
                 let before = self.service.get(&node).map_or(0, |(service, _)| *service);
                 self.service
@@ -91,15 +91,16 @@ impl Model {
     fn pop(&mut self) -> Option<usize> {
         let priority = |from: &Submitter| path(from).map(|node| self.service[&node]);
         // `min_by_key` returns the first minimum, which is the submitter's oldest item.
-        let at = (0..self.waiting.len()).min_by_key(|at| priority(&self.waiting[*at].0))?;
-        let (from, number, cost) = self.waiting.remove(at);
+        let index =
+            (0..self.waiting.len()).min_by_key(|index| priority(&self.waiting[*index].0))?;
+        let (from, number, cost) = self.waiting.remove(index);
         let mut parent = None;
         for node in path(&from) {
             let (service, _) = self.service[&node];
             self.virtual_time.insert(parent, service);
             self.service
                 .insert(node, (service + cost.max(1), self.sequence));
-            if !self.waits_in(parent) {
+            if !self.has_items_in(parent) {
                 self.service.retain(|node, _| parent_of(node) != parent);
             }
             parent = Some(node);
@@ -172,21 +173,21 @@ proptest! {
         let newcomer = from(LANES[lane], if in_a_new_space { 9 } else { 0 }, 9);
         queue.push(newcomer, newcomer, cost);
         let mut spaces = Vec::new();
-        let mut parties = Vec::new();
+        let mut principals = Vec::new();
         while let Some(served) = queue.pop().filter(|served| *served != newcomer) {
             if served.lane == newcomer.lane {
                 spaces.push(served.space);
             }
             if (served.lane, served.space) == (newcomer.lane, newcomer.space) {
-                parties.push(served.party);
+                principals.push(served.principal);
             }
         }
-        let turns = if in_a_new_space { spaces.len() } else { parties.len() };
+        let turns = if in_a_new_space { spaces.len() } else { principals.len() };
         spaces.sort_unstable();
         spaces.dedup();
-        parties.sort_unstable();
-        parties.dedup();
-        let others = if in_a_new_space { spaces.len() } else { parties.len() };
+        principals.sort_unstable();
+        principals.dedup();
+        let others = if in_a_new_space { spaces.len() } else { principals.len() };
         prop_assert_eq!(turns, others);
     }
 

@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{DeletionKind, Objects};
+use bucket::{DeletionKind, ObjectBackend};
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    ClusterStore, Control, ControlError, Holder, NewSpace, PostgresStore, Reasons, Scope, Shard,
-    Store, SubscriptionChange, Subscriptions, Suspended,
+    ClusterStore, Control, ControlError, Holder, NewSpace, PostgresStore, Scope, Shard,
+    SpaceRefStore, Store, SubscriptionChange, SubscriptionStore, SuspensionTarget,
 };
-use testkit::bad_vendor::{BadVendor, PutFault};
-use testkit::pen::{Pen, key, space};
+use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
+use testkit::signer::{VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::{Hosting, Stores, WorkerConfig};
 
-use super::fixture::{Account, words};
+use super::fixture::{Account, new_record};
 use crate::support::{TestWorker, objects};
 
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_secs(3_600);
 const SHARDS: u32 = 4;
 
 struct Cluster {
     store: Arc<PostgresStore>,
     control: Control,
-    bucket: BadVendor<dyn Objects>,
+    bucket: FlakyBucket<dyn ObjectBackend>,
     options: PostgresOptions,
     server: Server,
     _folder: tempfile::TempDir,
@@ -36,13 +36,13 @@ struct Cluster {
 impl Cluster {
     async fn new() -> Cluster {
         let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
-        let options = PostgresOptions::new(&server.url(), 8, AN_HOUR).unwrap();
+        let options = PostgresOptions::new(&server.url(), 8, HOUR).unwrap();
         migrate(&options, Some(SHARDS)).await.unwrap();
         let store = Arc::new(PostgresStore::open(&options).await.unwrap());
         Cluster {
             control: Control::new(store.clone()),
             store,
-            bucket: BadVendor::without_faults(objects(&folder).await),
+            bucket: FlakyBucket::without_faults(objects(&folder).await),
             options,
             server,
             _folder: folder,
@@ -68,15 +68,22 @@ impl Cluster {
 
     async fn two_workers(&self) -> [TestWorker; 2] {
         let workers = [self.worker(1).await, self.worker(2).await];
-        eventually!(workers.iter().all(|it| it.metrics.owned_shards.get() == 2));
+        eventually!(
+            workers
+                .iter()
+                .all(|worker| worker.metrics.owned_shards.get() == 2)
+        );
         workers
     }
 
     /// Spaces in the matching shards, each with its founder's pen.
-    fn spaces<const N: usize>(&self, matches: impl Fn(Shard) -> bool) -> [(Constitution, Pen); N] {
+    fn spaces<const N: usize>(
+        &self,
+        matches: impl Fn(Shard) -> bool,
+    ) -> [(Constitution, VersionSigner); N] {
         let mut spaces = (1..).filter_map(|number| {
             let space = space(&[&key(number)], &[]);
-            let pen = Pen::new(key(number), &space);
+            let pen = VersionSigner::new(key(number), &space);
             matches(self.store.shard_of(&space.id())).then_some((space, pen))
         });
         std::array::from_fn(|_| spaces.next().unwrap())
@@ -90,31 +97,31 @@ async fn passes_suspension_and_detach_reach_another_workers_peers() {
     let mut workers = cluster.two_workers().await;
     let mut account = Account::new(1);
     let carry = NewSpace::from(&account.carry);
-    workers.sort_by_key(|it| it.worker.holds(store.shard_of(&carry.space)));
-    let [mut owner, mut carrier] = workers;
-    let [(club, _)] = cluster.spaces(|shard| owner.worker.holds(shard));
+    workers.sort_by_key(|worker| worker.worker.owns_shard(store.shard_of(&carry.space)));
+    let [mut owner, mut carry_owner] = workers;
+    let [(club, _)] = cluster.spaces(|shard| owner.worker.owns_shard(shard));
     let mut subscription = Subscription::new(SubscriptionId::Account(account.did()), 1);
     subscription.carry = Some(account.carry());
     let change = SubscriptionChange {
-        asked: Some(&carry),
+        space: Some(&carry),
         ..SubscriptionChange::new(&subscription, None)
     };
     store.write_subscription(&change).await.unwrap();
-    carrier
+    carry_owner
         .front
-        .admit_on(1, carry.space, account.did(), carry.read_key.unwrap())
+        .admit_with_key(1, carry.space, account.did(), carry.read_key.unwrap())
         .await;
-    carrier.front.next(1).await;
-    carrier.front.push(1, &account.pass(&club, None)).await;
-    carrier.front.next_stored(1).await;
+    carry_owner.front.next(1).await;
+    carry_owner.front.push(1, &account.pass(&club, None)).await;
+    carry_owner.front.next_stored(1).await;
     owner.front.join(2, club.id(), account.did()).await;
 
     // The handler crashes after its commit, so no notification is sent.
-    let target = Suspended::Account(account.did());
-    store.suspend(&target, true).await.unwrap();
-    assert_eq!(carrier.front.next_code(1).await, 4003);
+    let target = SuspensionTarget::Account(account.did());
+    store.set_suspended(&target, true).await.unwrap();
+    assert_eq!(carry_owner.front.next_code(1).await, 4003);
     assert_eq!(owner.front.next_code(2).await, 4003);
-    store.suspend(&target, false).await.unwrap();
+    store.set_suspended(&target, false).await.unwrap();
     control
         .wait_applied(Scope::Account(account.did()))
         .await
@@ -138,25 +145,28 @@ async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_w
     let cluster = Cluster::new().await;
     let (store, control) = (&cluster.store, &cluster.control);
     let dead = store
-        .acquire_leases(Holder([9; 16]), &[Shard(0)], AN_HOUR)
+        .acquire_leases(Holder([9; 16]), &[Shard(0)], HOUR)
         .await
         .unwrap();
     let worker = cluster.worker(1).await;
     let [(healthy, _)] = cluster.spaces(|shard| shard != Shard(0));
     let [(stranded, _)] = cluster.spaces(|shard| shard == Shard(0));
-    let impatient = control.clone().with_timeout(Duration::from_millis(100));
-    let result = impatient.carry(&NewSpace::from(&stranded)).await;
+    let short_timeout = control.clone().with_timeout(Duration::from_millis(100));
+    let result = short_timeout.host_space(&NewSpace::from(&stranded)).await;
     assert!(matches!(result, Err(ControlError::Pending)), "{result:?}");
-    control.carry(&NewSpace::from(&healthy)).await.unwrap();
+    control.host_space(&NewSpace::from(&healthy)).await.unwrap();
     assert!(control.delete(healthy.id()).await.unwrap());
     eventually_eq!(worker.metrics.deletions.count(DeletionKind::Space), 1);
 
-    let flush = tokio::spawn(async move { impatient.flush().await });
+    let flush = tokio::spawn(async move { short_timeout.flush().await });
     eventually_eq!(store.control().flush_status().await.unwrap().len(), 1);
     assert!(!flush.is_finished());
     store.release_leases(&dead).await.unwrap();
     flush.await.unwrap().unwrap();
-    assert_eq!(store.unlisted(&stranded.id()).await.unwrap(), None);
+    assert_eq!(
+        store.pending_metadata_backup(&stranded.id()).await.unwrap(),
+        None
+    );
     control
         .wait_applied(Scope::Space(stranded.id()))
         .await
@@ -169,25 +179,25 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     let (store, control) = (&cluster.store, &cluster.control);
     let mut workers = cluster.two_workers().await;
     for host in &mut workers {
-        let [(space, mut pen)] = cluster.spaces(|shard| host.worker.holds(shard));
-        control.carry(&NewSpace::from(&space)).await.unwrap();
+        let [(space, mut pen)] = cluster.spaces(|shard| host.worker.owns_shard(shard));
+        control.host_space(&NewSpace::from(&space)).await.unwrap();
         host.front.join(1, space.id(), key(1).did()).await;
-        host.front.push(1, &words(&mut pen, "a")).await;
+        host.front.push(1, &new_record(&mut pen, "a")).await;
         host.front.next_stored(1).await;
     }
     control.flush().await.unwrap();
     assert!(
         workers
             .iter()
-            .all(|it| it.metrics.segments_written.get() == 1)
+            .all(|worker| worker.metrics.segments_written.get() == 1)
     );
 
     let [first, mut second] = workers;
-    let [(deleted, _), (hung, _)] = cluster.spaces(|shard| second.worker.holds(shard));
+    let [(deleted, _), (hung, _)] = cluster.spaces(|shard| second.worker.owns_shard(shard));
     cluster
         .bucket
         .break_puts(&hung.id().to_string(), PutFault::Hang);
-    control.carry(&NewSpace::from(&hung)).await.unwrap();
+    control.host_space(&NewSpace::from(&hung)).await.unwrap();
     let (flusher, pauser) = (control.clone(), control.clone());
     let flush = tokio::spawn(async move { flusher.flush().await });
     eventually!(cluster.bucket.broken_puts() > 0);
@@ -213,9 +223,10 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
 
     let third = cluster.worker(3).await;
     assert!(third.worker.is_paused());
-    let deletions =
-        || [&first, &second, &third].map(|it| it.metrics.deletions.count(DeletionKind::Space));
+    let deletions = || {
+        [&first, &second, &third].map(|worker| worker.metrics.deletions.count(DeletionKind::Space))
+    };
     assert_eq!(deletions(), [0; 3]);
     control.resume().await.unwrap();
-    eventually_eq!(store.why_held(&deleted.id()).await.unwrap(), None);
+    eventually_eq!(store.references(&deleted.id()).await.unwrap(), None);
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::Objects;
-use hosting::names::PASSES;
+use bucket::ObjectBackend;
+use hosting::constants::PASSES;
 use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
-use hosting::room::Fullness;
+use hosting::quota::QuotaLevel;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
@@ -19,15 +19,15 @@ use minca_record::signing::SigningKey;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use store::{
-    Holder, HostingStore, NewSpace, Reasons, SqliteStore, Store, StoreMetrics, SubscriptionChange,
-    Subscriptions, Written,
+    Holder, HostingStore, NewSpace, SpaceRefStore, SqliteStore, Store, StoreMetrics,
+    SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 use tokio::time::timeout;
 use worker::{Hosting, Stores, WorkerConfig};
 
 use crate::support::{TestWorker, objects, open};
 use testkit::accounts;
-use testkit::pen::{Draft, Pen, id_of, key, text};
+use testkit::signer::{Draft, VersionSigner, key, text, version_id};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -63,14 +63,14 @@ impl Fixture {
         has_hosting: bool,
     ) -> Fixture {
         let objects = objects(&folder).await;
-        Fixture::start_through(folder, config, has_hosting, objects).await
+        Fixture::start_with_bucket(folder, config, has_hosting, objects).await
     }
 
-    pub(crate) async fn start_through(
+    pub(crate) async fn start_with_bucket(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         has_hosting: bool,
-        objects: Arc<dyn Objects>,
+        objects: Arc<dyn ObjectBackend>,
     ) -> Fixture {
         let store = Arc::new(open(&folder, "db").await);
         let store_metrics = StoreMetrics::register(&instrumentation::Registry::new()).unwrap();
@@ -101,8 +101,8 @@ impl Fixture {
     /// Sets the carry space of the account's subscription.
     pub(crate) async fn subscribe(&self, account: &Account, carry: Option<Carry>, delete_at: u64) {
         let id = SubscriptionId::Account(account.did());
-        let known = self.store.subscription(&id).await.unwrap();
-        let mut subscription = known.clone().unwrap_or_else(|| Subscription::new(id, 1));
+        let existing = self.store.subscription(&id).await.unwrap();
+        let mut subscription = existing.clone().unwrap_or_else(|| Subscription::new(id, 1));
         subscription.revision += 1;
         subscription.carry = carry;
         let carry_space = NewSpace {
@@ -111,12 +111,12 @@ impl Fixture {
             read_key: account.carry.read_key().copied(),
         };
         let change = SubscriptionChange {
-            asked: subscription.carry.as_ref().map(|_| &carry_space),
+            space: subscription.carry.as_ref().map(|_| &carry_space),
             delete_at,
-            ..SubscriptionChange::new(&subscription, known.map(|known| known.revision))
+            ..SubscriptionChange::new(&subscription, existing.map(|existing| existing.revision))
         };
         let written = self.store.write_subscription(&change).await;
-        assert_eq!(written.unwrap(), Written::Now);
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
         self.host
             .control
             .wait_applied(store::Scope::Subscription(id))
@@ -130,13 +130,13 @@ impl Fixture {
 
     /// Freezes exactly these spaces for the account, without notifying the worker.
     pub(crate) async fn freeze(&self, account: &Account, frozen: &[ContentId]) {
-        let fullness = match frozen {
-            [] => Fullness::HasRoom,
-            _ => Fullness::FarOver,
+        let level = match frozen {
+            [] => QuotaLevel::Under,
+            _ => QuotaLevel::FarOver,
         };
         let carry = account.carry.id();
-        let room = self.store.write_room(&carry, &[], frozen, fullness);
-        room.await.unwrap();
+        let update = self.store.set_quota_state(&carry, &[], frozen, level);
+        update.await.unwrap();
     }
 
     /// Hosts a space for an account and returns the pass.
@@ -156,7 +156,7 @@ impl Fixture {
     pub(crate) async fn write(&mut self, connection: u64, account: &Account, version: &Object) {
         self.push(connection, account, version).await;
         let front = &mut self.host.front;
-        assert_eq!(front.next_stored(connection).await, [id_of(version)]);
+        assert_eq!(front.next_stored(connection).await, [version_id(version)]);
         front.disconnect(connection).await;
     }
 
@@ -166,7 +166,7 @@ impl Fixture {
         let read_key = *account.carry.read_key().unwrap();
         let id = account.carry.id();
         front
-            .admit_on(connection, id, account.did(), read_key)
+            .admit_with_key(connection, id, account.did(), read_key)
             .await;
         let admitted = ToFront::Admitted {
             connection: ConnectionId(connection),
@@ -178,7 +178,8 @@ impl Fixture {
     /// Injects a database failure at `step`, runs `action`, and waits for the failure.
     pub(crate) async fn failing_at(&mut self, step: &str, action: impl AsyncFnOnce(&mut Fixture)) {
         let operations = self.store_metrics.operations.clone();
-        let failed = || ["subscriptions", "maintenance"].map(|it| operations.count(it, "error"));
+        let failed =
+            || ["subscriptions", "maintenance"].map(|kind| operations.count(kind, "error"));
         let before = failed();
         self.fail_at(step).await;
         action(self).await;
@@ -187,7 +188,9 @@ impl Fixture {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(TIMEOUT, wait).await.expect("it fails");
+        timeout(TIMEOUT, wait)
+            .await
+            .expect("the injected failure occurs");
     }
 
     /// Makes the database fail at a step until [`Fixture::clear_fault`].
@@ -206,16 +209,16 @@ impl Fixture {
         let file = self.host.folder.path().join("db/holdfast.sqlite");
         let options = SqliteConnectOptions::new().filename(file);
         let mut connection = options.connect().await.unwrap();
-        let changed = sqlx::query(AssertSqlSafe(statement));
-        changed.execute(&mut connection).await.unwrap();
+        let query = sqlx::query(AssertSqlSafe(statement));
+        query.execute(&mut connection).await.unwrap();
         connection.close().await.unwrap();
     }
 
     pub(crate) async fn is_hosted(&self, space: &Constitution) -> bool {
-        self.store.door(&space.id()).await.unwrap().is_some()
+        self.store.read_policy(&space.id()).await.unwrap().is_some()
     }
 
-    pub(crate) async fn until_hosted(&self, space: &Constitution, is_hosted: bool) {
+    pub(crate) async fn wait_until_hosted(&self, space: &Constitution, is_hosted: bool) {
         let wait = async {
             while self.is_hosted(space).await != is_hosted {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -227,7 +230,7 @@ impl Fixture {
     }
 
     /// How many passes were read with this result. A pass is counted before it is acknowledged.
-    pub(crate) fn read(&self, result: &str) -> u64 {
+    pub(crate) fn passes_read(&self, result: &str) -> u64 {
         let passes = &self.host.metrics.passes;
         passes.with_label_values(&[result]).get()
     }
@@ -238,7 +241,7 @@ pub(crate) struct Account {
     pub(crate) key: SigningKey,
     pub(crate) carry: Constitution,
     pub(crate) space_key: SpaceKey,
-    pub(crate) pen: Pen,
+    pub(crate) pen: VersionSigner,
 }
 
 impl Account {
@@ -247,7 +250,7 @@ impl Account {
         let space_key = SpaceKey::new([number; 32]);
         let carry = accounts::private_space(&[key.did()], &space_key);
         Account {
-            pen: Pen::new(key.clone(), &carry),
+            pen: VersionSigner::new(key.clone(), &carry),
             key,
             carry,
             space_key,
@@ -268,12 +271,12 @@ impl Account {
     }
 
     /// A sealed record in the carry space's passes collection.
-    pub(crate) fn record(&mut self, at: &str, body: Object) -> Object {
-        self.record_in(PASSES, at, body)
+    pub(crate) fn record(&mut self, record_key: &str, body: Object) -> Object {
+        self.record_in(PASSES, record_key, body)
     }
 
     /// As [`Account::record`], in any collection.
-    pub(crate) fn record_in(&mut self, collection: &str, at: &str, body: Object) -> Object {
+    pub(crate) fn record_in(&mut self, collection: &str, record_key: &str, body: Object) -> Object {
         let draft = Draft {
             collection,
             ..Draft::first("", "")
@@ -282,7 +285,7 @@ impl Account {
         seal(
             &mut self.pen,
             &draft,
-            (&self.space_key, carry, at),
+            (&self.space_key, carry, record_key),
             body,
             |_| {},
         )
@@ -294,19 +297,19 @@ impl Account {
 }
 
 pub(crate) fn seal(
-    pen: &mut Pen,
+    pen: &mut VersionSigner,
     draft: &Draft<'_>,
-    (space_key, carry, at): (&SpaceKey, ContentId, &str),
+    (space_key, carry, record_key): (&SpaceKey, ContentId, &str),
     body: Object,
     change: impl FnOnce(&mut Object),
 ) -> Object {
     let collection = draft
         .prev
         .map_or(draft.collection, |prev| text(prev, "collection"));
-    let sealed = accounts::sealed(space_key, carry, collection, at, body);
+    let sealed = accounts::sealed(space_key, carry, collection, record_key, body);
     let hash = ContentId::of(&sealed.canonical()).to_string();
     let mut version = pen.write_with(draft, |version| {
-        version.insert("key", at);
+        version.insert("key", record_key);
         version.insert("bodyHash", hash);
         change(version);
     });
@@ -314,7 +317,7 @@ pub(crate) fn seal(
     version
 }
 
-/// A version of a public space.
-pub(crate) fn words(pen: &mut Pen, name: &str) -> Object {
+/// The first version of a record in a public space.
+pub(crate) fn new_record(pen: &mut VersionSigner, name: &str) -> Object {
     pen.write(&Draft::first(name, "words"))
 }

@@ -1,33 +1,33 @@
 //! Passes that devices write, delete or forge, and the closing of a carry space.
 
-use hosting::names::{CARRY_CLOSED, PASSES};
+use hosting::constants::{CARRY_CLOSED, PASSES};
 use hosting::pass::{pass_body, pass_key};
 use hosting::subscription::SubscriptionId;
 use link::{ConnectionId, ReadPolicy, ToFront};
-use minca_access::keys;
+use minca_access::record_keys;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
-use store::{Store, Subscriptions};
+use store::{Store, SubscriptionStore};
 
-use super::fixture::{Account, Fixture, seal, words};
+use super::fixture::{Account, Fixture, new_record, seal};
 use testkit::accounts;
-use testkit::pen::{Draft, Pen, id_of, key, note, space};
+use testkit::signer::{Draft, VersionSigner, key, note, space, version_id};
 
 #[tokio::test]
 async fn a_space_is_served_while_its_pass_exists() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    let mut pen = Pen::new(key(1), &club);
+    let mut pen = VersionSigner::new(key(1), &club);
     let pass = fixture.host_space(&mut account, &club).await;
 
     let front = &mut fixture.host.front;
     front.join(2, club.id(), key(1).did()).await;
-    front.push(2, &words(&mut pen, "a")).await;
+    front.push(2, &new_record(&mut pen, "a")).await;
     front.next_stored(2).await;
-    let gone = account.pen.write(&Draft::after(&pass, None));
-    fixture.write(3, &account, &gone).await;
+    let deletion = account.pen.write(&Draft::after(&pass, None));
+    fixture.write(3, &account, &deletion).await;
     assert_eq!(
         fixture.host.front.next_code(2).await,
         Close::NotAReader.code()
@@ -35,20 +35,23 @@ async fn a_space_is_served_while_its_pass_exists() {
     assert!(!fixture.is_hosted(&club).await);
 
     // A new pass brings the space back with its data.
-    let at = pass_key(&club.id());
-    let place = (&account.space_key, account.carry.id(), &*at);
-    let draft = Draft::after(&gone, Some(""));
-    let again = seal(
+    let record_key = pass_key(&club.id());
+    let location = (&account.space_key, account.carry.id(), &*record_key);
+    let draft = Draft::after(&deletion, Some(""));
+    let renewed = seal(
         &mut account.pen,
         &draft,
-        place,
+        location,
         pass_body(&club, None),
         |_| {},
     );
-    fixture.write(4, &account, &again).await;
-    let opened = fixture.store.open(&club.id()).await.unwrap().unwrap();
+    fixture.write(4, &account, &renewed).await;
+    let opened = fixture.store.open_space(&club.id()).await.unwrap().unwrap();
     assert_eq!(opened.sums.len(), 1);
-    assert_eq!((fixture.read("valid"), fixture.read("removed")), (2, 1));
+    assert_eq!(
+        (fixture.passes_read("valid"), fixture.passes_read("removed")),
+        (2, 1)
+    );
 }
 
 #[tokio::test]
@@ -65,7 +68,7 @@ async fn a_pending_pass_is_applied_after_a_restart() {
     let folder = fixture.stop().await;
 
     let fixture = Fixture::start_in(folder, true).await;
-    fixture.until_hosted(&club, true).await;
+    fixture.wait_until_hosted(&club, true).await;
 }
 
 #[tokio::test]
@@ -79,10 +82,12 @@ async fn a_forged_pass_disconnects_no_peer() {
     }
     let pass = member.pass(&club, Some(&club_key));
     fixture.write(1, &member, &pass).await;
-    fixture.until_hosted(&club, true).await;
+    fixture.wait_until_hosted(&club, true).await;
     let read_key = *club.read_key().unwrap();
     let front = &mut fixture.host.front;
-    front.admit_on(2, club.id(), member.did(), read_key).await;
+    front
+        .admit_with_key(2, club.id(), member.did(), read_key)
+        .await;
     let connection = ConnectionId(2);
     assert_eq!(front.next(2).await, ToFront::Admitted { connection });
 
@@ -91,13 +96,22 @@ async fn a_forged_pass_disconnects_no_peer() {
     fixture.write(3, &stranger, &later).await;
     let broken = stranger.record(&pass_key(&club.id()), Object::new());
     fixture.write(4, &stranger, &broken).await;
-    let door = fixture.store.door(&club.id()).await.unwrap().unwrap();
-    assert_eq!(door.read_key, Some(read_key));
-    let mut pen = Pen::new(key(1), &club);
-    let version = words(&mut pen, "a");
+    let policy = fixture
+        .store
+        .read_policy(&club.id())
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(policy.read_key, Some(read_key));
+    let mut pen = VersionSigner::new(key(1), &club);
+    let version = new_record(&mut pen, "a");
     fixture.host.front.push(2, &version).await;
     let stored = fixture.host.front.next_stored(2).await;
-    assert_eq!(stored, [id_of(&version)], "still in, and served");
+    assert_eq!(
+        stored,
+        [version_id(&version)],
+        "the peer is still connected and served"
+    );
 }
 
 #[tokio::test]
@@ -105,8 +119,8 @@ async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     fixture.attach(&account).await;
-    let made_up = SpaceKey::new([8; 32]);
-    for (n, format, space_key) in [(2, 1u32, Some(&made_up)), (3, 1, None), (4, 2, None)] {
+    let wrong_key = SpaceKey::new([8; 32]);
+    for (n, format, space_key) in [(2, 1u32, Some(&wrong_key)), (3, 1, None), (4, 2, None)] {
         let club = accounts::private_space(&[key(n).did()], &SpaceKey::new([7; 32]));
         let mut body = pass_body(&club, space_key);
         body.insert("v", format);
@@ -149,7 +163,9 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
     let mut fixture = Fixture::start_in(fixture.stop().await, true).await;
     let (carry, read_key) = (account.carry.id(), *account.carry.read_key().unwrap());
     let front = &mut fixture.host.front;
-    front.admit_on(2, carry, account.did(), read_key).await;
+    front
+        .admit_with_key(2, carry, account.did(), read_key)
+        .await;
     let (connection, code) = (ConnectionId(2), Close::CouldNotOpen.code());
     assert_eq!(front.next(2).await, ToFront::Refused { connection, code });
     let opens = &fixture.host.metrics.space_opens;
@@ -165,7 +181,7 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     let mut account = Account::new(1);
     let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     let mut pass = fixture.host_space(&mut account, &club).await;
-    let at = pass_key(&club.id());
+    let record_key = pass_key(&club.id());
     let (known, unknown) = (account.space_key.clone(), SpaceKey::new([9; 32]));
     let future = |space| {
         let mut body = pass_body(space, None);
@@ -178,11 +194,11 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
         (4, &known, pass_body(&choir, None)),
         (5, &unknown, pass_body(&club, None)),
     ] {
-        let place = (seal_key, account.carry.id(), &*at);
+        let location = (seal_key, account.carry.id(), &*record_key);
         pass = seal(
             &mut account.pen,
             &Draft::after(&pass, Some("")),
-            place,
+            location,
             body,
             |_| {},
         );
@@ -192,13 +208,13 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     let new = account.record(&pass_key(&choir.id()), future(&choir));
     fixture.write(6, &account, &new).await;
     assert!(!fixture.is_hosted(&choir).await);
-    assert_eq!(fixture.read("unreadable"), 5);
+    assert_eq!(fixture.passes_read("unreadable"), 5);
 
     fixture.subscribe(&account, None, u32::MAX.into()).await;
     fixture.attach(&account).await;
-    fixture.until_hosted(&club, true).await;
-    let gone = account.pen.write(&Draft::after(&pass, None));
-    fixture.write(7, &account, &gone).await;
+    fixture.wait_until_hosted(&club, true).await;
+    let deletion = account.pen.write(&Draft::after(&pass, None));
+    fixture.write(7, &account, &deletion).await;
     assert!(!fixture.is_hosted(&club).await);
 }
 
@@ -217,10 +233,13 @@ async fn closing_a_carry_space_detaches_it_and_its_spaces() {
         fixture.host.front.next_code(2).await,
         Close::NotAReader.code()
     );
-    fixture.until_hosted(&account.carry, false).await;
+    fixture.wait_until_hosted(&account.carry, false).await;
     let id = SubscriptionId::Account(account.did());
     let subscription = fixture.store.subscription(&id).await.unwrap().unwrap();
-    assert_eq!(subscription.carry, None, "and the subscription stays");
+    assert_eq!(
+        subscription.carry, None,
+        "the subscription remains, without a carry space"
+    );
 }
 
 #[tokio::test]
@@ -232,25 +251,34 @@ async fn a_revoked_device_has_its_passes_withdrawn() {
     let own = account.pass(&choir, None);
     fixture.write(1, &account, &own).await;
     let device = key(5);
-    let mut pen = Pen::new(device.clone(), &account.carry);
+    let mut pen = VersionSigner::new(device.clone(), &account.carry);
     let note = note(&account.key, &device.did(), "/");
     let draft = Draft {
         collection: PASSES,
         ..Draft::first("", "")
     };
-    let at = pass_key(&club.id());
-    let place = (&account.space_key, account.carry.id(), &*at);
-    let pass = seal(&mut pen, &draft, place, pass_body(&club, None), |version| {
-        version.insert("proof", note);
-    });
+    let record_key = pass_key(&club.id());
+    let location = (&account.space_key, account.carry.id(), &*record_key);
+    let pass = seal(
+        &mut pen,
+        &draft,
+        location,
+        pass_body(&club, None),
+        |version| {
+            version.insert("proof", note);
+        },
+    );
     fixture.write(2, &account, &pass).await;
-    fixture.until_hosted(&club, true).await;
+    fixture.wait_until_hosted(&club, true).await;
 
     let stolen = device.did().to_string();
-    let record = keys::revoke(&stolen.as_str().into(), &account.did());
+    let record = record_keys::revoke(&stolen.as_str().into(), &account.did());
     let body = Object::from([("key", stolen)]);
     let revoke = account.pen.change("sys.revoke", &record, body, &[]);
     fixture.write(3, &account, &revoke).await;
-    fixture.until_hosted(&club, false).await;
-    assert!(fixture.is_hosted(&choir).await, "the account's own stands");
+    fixture.wait_until_hosted(&club, false).await;
+    assert!(
+        fixture.is_hosted(&choir).await,
+        "the account's own pass still stands"
+    );
 }

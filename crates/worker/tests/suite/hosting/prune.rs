@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{Bucket, BucketError, Pace, Progress, prove_space};
-use engine::rows::Takes;
+use bucket::{Bucket, BucketError, ScrubProgress, ScrubThrottle, scrub_space};
+use engine::rows::IngestMode;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
-use store::{Reasons, Store};
+use store::{SpaceRefStore, Store};
 use tokio::time::timeout;
 
 use super::fixture::{Account, Fixture, TIMEOUT};
 use crate::support::objects;
-use testkit::pen::Draft;
+use testkit::signer::Draft;
 
-async fn until(condition: impl AsyncFn() -> bool) {
+async fn wait_until(condition: impl AsyncFn() -> bool) {
     let wait = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -59,11 +59,11 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     let pass = other.pass(&owner.carry, Some(&owner.space_key));
     fixture.write(1, &other, &pass).await;
     let store = Arc::clone(&fixture.store);
-    let takes_all = async || {
-        let opened = store.open(&hosted).await.unwrap().unwrap();
-        opened.terms.takes == Takes::All
+    let ingests_all = async || {
+        let opened = store.open_space(&hosted).await.unwrap().unwrap();
+        opened.policy.mode == IngestMode::All
     };
-    until(&takes_all).await;
+    wait_until(&ingests_all).await;
     let key = owned_key(&owner.pen.did.to_string(), "note");
     let note = owner.record_in("app.notes", &key, Object::new());
     fixture.write(2, &owner, &note).await;
@@ -73,26 +73,33 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     let bucket = Bucket::new(objects(&fixture.host.folder).await, "").unwrap();
     assert!(segments(&bucket, &hosted).await.contains("app.notes"));
 
-    let gone = other.pen.write(&Draft::after(&pass, None));
-    fixture.write(4, &other, &gone).await;
-    until(async || !takes_all().await).await;
+    let deletion = other.pen.write(&Draft::after(&pass, None));
+    fixture.write(4, &other, &deletion).await;
+    wait_until(async || !ingests_all().await).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(store.removed_versions(&hosted).await.unwrap(), []);
     assert!(
         segments(&bucket, &hosted).await.contains("app.notes"),
-        "yet"
+        "pruned before the retention period ended"
     );
 
     // A month later.
     let due = "UPDATE spaces SET delete_at = 1, keep_until = 1 WHERE delete_at IS NOT NULL";
     fixture.change_schema(due.to_owned()).await;
-    until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
-    until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;
+    wait_until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
+    wait_until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;
     assert!(segments(&bucket, &hosted).await.contains("sys.pass"));
-    let progress = Progress::default();
-    let proof = prove_space(&*store, &bucket, &hosted, Pace::full(), &progress).await;
-    let proof = proof.unwrap().unwrap();
-    assert_eq!((proof.versions, proof.differences), (1, Vec::new()));
-    let why = store.why_held(&hosted).await.unwrap().unwrap();
-    assert!(why.is_held);
+    let progress = ScrubProgress::default();
+    let report = scrub_space(
+        &*store,
+        &bucket,
+        &hosted,
+        ScrubThrottle::unlimited(),
+        &progress,
+    )
+    .await;
+    let report = report.unwrap().unwrap();
+    assert_eq!((report.versions, report.inconsistencies), (1, Vec::new()));
+    let references = store.references(&hosted).await.unwrap().unwrap();
+    assert!(references.is_hosted);
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hosting::names::CARRY_CLOSED;
+use hosting::constants::CARRY_CLOSED;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
-use store::Reasons;
+use store::SpaceRefStore;
 use tokio::time::timeout;
 use worker::WorkerConfig;
 
-use super::fixture::{Account, Fixture, TIMEOUT, config, words};
+use super::fixture::{Account, Fixture, TIMEOUT, config, new_record};
 use crate::support::objects;
-use testkit::bad_vendor::BadVendor;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::flaky_bucket::FlakyBucket;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 #[tokio::test]
 async fn an_orphaned_space_is_deleted_only_after_its_retention_period() {
@@ -32,13 +32,13 @@ async fn an_orphaned_space_is_deleted_only_after_its_retention_period() {
                 }
             };
             timeout(TIMEOUT, wait).await.expect("both are deleted");
-            let known = fixture.store.why_held(&club.id()).await.unwrap();
-            assert_eq!(known, None);
+            let references = fixture.store.references(&club.id()).await.unwrap();
+            assert_eq!(references, None);
         } else {
             tokio::time::sleep(Duration::from_millis(500)).await;
             assert_eq!(deleted.count(bucket::DeletionKind::Space), 0);
             fixture.attach(&account).await;
-            fixture.until_hosted(&club, true).await;
+            fixture.wait_until_hosted(&club, true).await;
         }
     }
 }
@@ -48,7 +48,7 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    let mut pen = Pen::new(key(1), &club);
+    let mut pen = VersionSigner::new(key(1), &club);
     fixture.host_space(&mut account, &club).await;
     for (connection, frozen) in [(2, vec![club.id()]), (3, Vec::new())] {
         let is_frozen = !frozen.is_empty();
@@ -61,9 +61,9 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
             front.next_code(connection).await,
             Close::TryAgainLater.code()
         );
-        let again = connection + 10;
-        front.join(again, club.id(), key(1).did()).await;
-        let note = words(&mut pen, &format!("r{connection}"));
+        let redial = connection + 10;
+        front.join(redial, club.id(), key(1).did()).await;
+        let note = new_record(&mut pen, &format!("r{connection}"));
         let name = format!("p{connection}");
         let profile = Draft {
             collection: "sys.profile",
@@ -71,12 +71,12 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
         };
         let profile = pen.write(&profile);
         front
-            .send_versions(again, &[note.clone(), profile.clone()])
+            .send_versions(redial, &[note.clone(), profile.clone()])
             .await;
-        let stored = front.next_stored(again).await;
-        assert_eq!(stored.contains(&id_of(&note)), !is_frozen);
-        assert!(stored.contains(&id_of(&profile)));
-        front.disconnect(again).await;
+        let stored = front.next_stored(redial).await;
+        assert_eq!(stored.contains(&version_id(&note)), !is_frozen);
+        assert!(stored.contains(&version_id(&profile)));
+        front.disconnect(redial).await;
     }
 }
 
@@ -116,7 +116,7 @@ async fn hosting_changes_are_retried_after_database_failures() {
     assert!(!fixture.is_hosted(&club).await);
     fixture.clear_fault().await;
     // The acknowledgement waits for the retry.
-    assert_eq!(fixture.host.front.next_stored(1).await, [id_of(&pass)]);
+    assert_eq!(fixture.host.front.next_stored(1).await, [version_id(&pass)]);
     assert!(fixture.is_hosted(&club).await);
 
     let body = Object::from([("v", Value::from(1u32)), ("closed", true.into())]);
@@ -125,7 +125,10 @@ async fn hosting_changes_are_retried_after_database_failures() {
     fixture.failing_at("UPDATE ON subscriptions", write).await;
     assert!(fixture.is_hosted(&club).await);
     fixture.clear_fault().await;
-    assert_eq!(fixture.host.front.next_stored(2).await, [id_of(&closed)]);
+    assert_eq!(
+        fixture.host.front.next_stored(2).await,
+        [version_id(&closed)]
+    );
     assert!(!fixture.is_hosted(&club).await);
 
     let other = Account::new(2);
@@ -153,7 +156,7 @@ async fn hosting_changes_are_retried_after_database_failures() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(TIMEOUT, wait).await.expect("it is deleted");
+    timeout(TIMEOUT, wait).await.expect("the space is deleted");
 }
 
 #[tokio::test]
@@ -161,36 +164,41 @@ async fn a_subscription_keeps_a_space_that_the_operator_stops_carrying() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    fixture.host.carry(&club).await;
+    fixture.host.host_space(&club).await;
     fixture.attach(&account).await;
     let pass = account.pass(&club, None);
     fixture.write(1, &account, &pass).await;
     fixture.host.front.join(2, club.id(), key(1).did()).await;
-    assert!(fixture.host.control.stop_carrying(club.id()).await.unwrap());
-    let version = words(&mut Pen::new(key(1), &club), "a");
+    assert!(fixture.host.control.unhost_space(club.id()).await.unwrap());
+    let version = new_record(&mut VersionSigner::new(key(1), &club), "a");
     fixture.host.front.push(2, &version).await;
-    assert_eq!(fixture.host.front.next_stored(2).await, [id_of(&version)]);
+    assert_eq!(
+        fixture.host.front.next_stored(2).await,
+        [version_id(&version)]
+    );
 }
 
 #[tokio::test]
 async fn a_hung_bucket_does_not_delay_disconnects() {
     let folder = tempfile::tempdir().unwrap();
-    let provider = BadVendor::without_faults(objects(&folder).await);
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
     let objects = Arc::new(provider.clone());
-    let mut fixture = Fixture::start_through(folder, config(), true, objects).await;
+    let mut fixture = Fixture::start_with_bucket(folder, config(), true, objects).await;
     let mut account = Account::new(1);
     let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(1), &key(2)], &[]));
     let pass = fixture.host_space(&mut account, &club).await;
     fixture.host.front.join(2, club.id(), key(1).did()).await;
-    provider.fall_silent_after(0, false);
-    fixture.host.carry(&choir).await;
-    provider.is_silent().await;
+    provider.hang_after(0, false);
+    fixture.host.host_space(&choir).await;
+    provider.until_hung().await;
 
-    let gone = account.pen.write(&Draft::after(&pass, None));
-    fixture.write(3, &account, &gone).await;
+    let deletion = account.pen.write(&Draft::after(&pass, None));
+    fixture.write(3, &account, &deletion).await;
     let code = fixture.host.front.next_code(2).await;
     assert_eq!(code, Close::NotAReader.code());
     let detached = fixture.subscribe(&account, None, 0);
-    timeout(TIMEOUT, detached).await.expect("it returns");
+    timeout(TIMEOUT, detached)
+        .await
+        .expect("the detach completes");
     assert!(!fixture.is_hosted(&account.carry).await);
 }

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::Objects;
-use engine::rows::Wanted;
+use bucket::ObjectBackend;
+use engine::rows::RowQuery;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use store::{LostSpace, NewSpace, Shard, Store};
+use store::{BackedUpSpace, NewSpace, Shard, Store};
 use worker::WorkerConfig;
 
-use crate::support::{TestWorker, files, objects, open, take_lease};
+use crate::support::{TestWorker, acquire_lease, files, objects, open};
 use testkit::eventually;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 /// One segment per version, so that they can be restored in any order.
 pub(crate) fn config() -> WorkerConfig {
@@ -33,27 +33,30 @@ pub(crate) struct LostData {
     pub(crate) superseded: (ContentId, ContentId),
 }
 
-pub(crate) async fn lose_a_database() -> (tempfile::TempDir, LostData) {
-    lose_a_database_of(10, 30).await
+pub(crate) async fn simulate_database_loss() -> (tempfile::TempDir, LostData) {
+    simulate_database_loss_with(10, 30).await
 }
 
 /// Writes role assignments, records that depend on a role, and one edit.
-pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::TempDir, LostData) {
+pub(crate) async fn simulate_database_loss_with(
+    guests: u64,
+    notes: usize,
+) -> (tempfile::TempDir, LostData) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut founder = Pen::new(founder, &space);
-    let mut member = Pen::new(key(2), &space);
+    let mut founder = VersionSigner::new(founder, &space);
+    let mut member = VersionSigner::new(key(2), &space);
     let mut versions = Vec::new();
     let mut seen = Vec::new();
     for number in 10..10 + guests {
         let change = founder.assign(&key(number).did(), "guest", true, &seen);
-        seen = vec![id_of(&change)];
+        seen = vec![version_id(&change)];
         versions.push(change);
     }
-    let joins = founder.assign(&key(2).did(), "guest", true, &seen);
-    seen = vec![id_of(&joins)];
-    versions.push(joins);
-    let owner = minca_record::record_key::owner_of(&key(2).did().to_string());
+    let membership = founder.assign(&key(2).did(), "guest", true, &seen);
+    seen = vec![version_id(&membership)];
+    versions.push(membership);
+    let owner = minca_record::record_key::derive_owner_part(&key(2).did().to_string());
     for number in 0..notes {
         versions.push(member.write_with(&Draft::first("", "one"), |version| {
             version.insert("key", format!("{owner}.{number}"));
@@ -62,11 +65,11 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
     }
     let first = founder.write(&Draft::first("changes", "to be superseded"));
     let second = founder.write(&Draft::after(&first, Some("two")));
-    let superseded = (id_of(&first), id_of(&second));
+    let superseded = (version_id(&first), version_id(&second));
     versions.extend([first, second]);
 
     let mut host = TestWorker::start(config()).await;
-    host.carry(&space).await;
+    host.host_space(&space).await;
     host.front.join(1, space.id(), key(1).did()).await;
     for version in &versions {
         host.front.push(1, version).await;
@@ -79,22 +82,22 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
     store.close().await;
     let lost = LostData {
         space,
-        versions: versions.iter().map(id_of).collect(),
+        versions: versions.iter().map(version_id).collect(),
         superseded,
     };
     (folder, lost)
 }
 
 /// The space as `holdfast restore` finds it.
-pub(crate) fn lost_space(lost: &LostData) -> LostSpace {
-    LostSpace {
+pub(crate) fn backed_up_space(lost: &LostData) -> BackedUpSpace {
+    BackedUpSpace {
         space: NewSpace {
             space: lost.space.id(),
             constitution: lost.space.canonical(),
             read_key: None,
         },
         revision: 1,
-        written: 1,
+        last_written_at: 1,
         by_operator: true,
     }
 }
@@ -106,27 +109,27 @@ pub(crate) async fn start_restoring(
     config: WorkerConfig,
 ) -> TestWorker {
     let bucket = objects(&folder).await;
-    start_restoring_through(folder, lost, config, bucket).await
+    start_restoring_with_bucket(folder, lost, config, bucket).await
 }
 
 /// Like [`start_restoring`], with the given object store.
-pub(crate) async fn start_restoring_through(
+pub(crate) async fn start_restoring_with_bucket(
     folder: tempfile::TempDir,
     lost: &LostData,
     config: WorkerConfig,
-    bucket: Arc<dyn Objects>,
+    bucket: Arc<dyn ObjectBackend>,
 ) -> TestWorker {
     schedule_restore(&folder, lost).await;
-    TestWorker::start_through(folder, config, "new", bucket).await
+    TestWorker::start_with_bucket(folder, config, "new", bucket).await
 }
 
 /// Creates a database in which the space awaits a restore.
 pub(crate) async fn schedule_restore(folder: &tempfile::TempDir, lost: &LostData) {
     let store = open(folder, "new").await;
-    let lease = take_lease(&store).await;
+    let lease = acquire_lease(&store).await;
     assert_eq!(
         store
-            .carry_lost(&lease, &[lost_space(lost)], false)
+            .schedule_restores(&lease, &[backed_up_space(lost)], false)
             .await
             .unwrap(),
         1
@@ -135,23 +138,27 @@ pub(crate) async fn schedule_restore(folder: &tempfile::TempDir, lost: &LostData
     store.close().await;
 }
 
-pub(crate) async fn until_restored(host: &TestWorker) {
-    let left = || host.store.spaces_to_restore(Shard(0), 1);
-    eventually!(left().await.unwrap().is_empty());
+pub(crate) async fn wait_until_restored(host: &TestWorker) {
+    let pending = || host.store.spaces_to_restore(Shard(0), 1);
+    eventually!(pending().await.unwrap().is_empty());
 }
 
 pub(crate) async fn assert_restored(host: &TestWorker, lost: &LostData) {
-    let wanted = Wanted {
+    let query = RowQuery {
         versions: lost.versions.clone(),
-        ..Wanted::default()
+        ..RowQuery::default()
     };
-    let found = host.store.read(&lost.space.id(), &wanted).await.unwrap();
-    assert_eq!(found.versions.len(), lost.versions.len());
+    let rows = host.store.read(&lost.space.id(), &query).await.unwrap();
+    assert_eq!(rows.versions.len(), lost.versions.len());
     let (first, second) = lost.superseded;
-    assert!(!found.versions[&first].whole, "its body stays dropped");
-    assert!(found.versions[&second].whole);
-    let waiting = host.store.unsegmented(&lost.space.id(), 1).await.unwrap();
-    assert_eq!(waiting, [], "all of it is in the bucket");
+    assert!(!rows.versions[&first].whole, "its body stays dropped");
+    assert!(rows.versions[&second].whole);
+    let unflushed = host
+        .store
+        .unflushed_versions(&lost.space.id(), 1)
+        .await
+        .unwrap();
+    assert_eq!(unflushed, [], "every version is in the bucket");
 }
 
 /// The texts of all bodies in a bucket's segments.
@@ -164,7 +171,7 @@ pub(crate) fn bucket_text(folder: &tempfile::TempDir) -> String {
 /// The segments of a bucket.
 pub(crate) fn segments(folder: &tempfile::TempDir) -> Vec<PathBuf> {
     let mut segments = files(folder.path().join("bucket"));
-    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
     segments.sort();
     segments
 }

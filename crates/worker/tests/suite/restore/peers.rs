@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use engine::rows::Wanted;
+use engine::rows::RowQuery;
 use link::{ConnectionId, ToFront};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
@@ -12,17 +12,17 @@ use store::{Shard, Store};
 use worker::WorkerConfig;
 
 use super::fixture::{
-    LostData, assert_restored, config, lose_a_database, segments, start_restoring,
-    start_restoring_through, until_restored,
+    LostData, assert_restored, config, segments, simulate_database_loss, start_restoring,
+    start_restoring_with_bucket, wait_until_restored,
 };
 use crate::support::{TestWorker, objects};
-use testkit::bad_vendor::BadVendor;
 use testkit::eventually;
-use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::flaky_bucket::FlakyBucket;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 #[tokio::test]
 async fn a_peer_waits_for_a_short_restore() {
-    let (folder, lost) = super::fixture::lose_a_database_of(1, 3).await;
+    let (folder, lost) = super::fixture::simulate_database_loss_with(1, 3).await;
     let mut host = start_restoring(folder, &lost, config()).await;
     host.front.join(1, lost.space.id(), key(2).did()).await;
     assert_restored(&host, &lost).await;
@@ -34,11 +34,11 @@ async fn a_peer_waits_for_a_short_restore() {
 async fn start_blocked(
     folder: tempfile::TempDir,
     lost: &LostData,
-) -> (TestWorker, BadVendor<dyn bucket::Objects>) {
-    let provider = BadVendor::without_faults(objects(&folder).await);
-    provider.hold_up(&last_segment(&folder), 1);
-    let through = Arc::new(provider.clone());
-    let host = start_restoring_through(folder, lost, config(), through).await;
+) -> (TestWorker, FlakyBucket<dyn bucket::ObjectBackend>) {
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
+    provider.block_reads(&last_segment(&folder), 1);
+    let backend = Arc::new(provider.clone());
+    let host = start_restoring_with_bucket(folder, lost, config(), backend).await;
     (host, provider)
 }
 
@@ -52,121 +52,121 @@ fn last_segment(folder: &tempfile::TempDir) -> String {
     names.max_by_key(counter).unwrap()
 }
 
-async fn has(host: &TestWorker, lost: &LostData, id: ContentId) -> bool {
-    let wanted = Wanted {
+async fn has_version(host: &TestWorker, lost: &LostData, id: ContentId) -> bool {
+    let query = RowQuery {
         versions: vec![id],
-        ..Wanted::default()
+        ..RowQuery::default()
     };
-    let found = host.store.read(&lost.space.id(), &wanted).await.unwrap();
-    found.versions.contains_key(&id)
+    let rows = host.store.read(&lost.space.id(), &query).await.unwrap();
+    rows.versions.contains_key(&id)
 }
 
 #[tokio::test]
 async fn peers_exchange_writes_during_a_restore() {
-    let (folder, lost) = lose_a_database().await;
+    let (folder, lost) = simulate_database_loss().await;
     let before = segments(&folder).len();
     let (mut host, provider) = start_blocked(folder, &lost).await;
     host.front.join(1, lost.space.id(), key(1).did()).await;
     host.front.join(2, lost.space.id(), key(2).did()).await;
     let last = *lost.versions.last().unwrap();
-    assert!(!has(&host, &lost, last).await);
+    assert!(!has_version(&host, &lost, last).await);
 
-    let mut founder = Pen::new(key(1), &lost.space);
+    let mut founder = VersionSigner::new(key(1), &lost.space);
     let new = founder.write(&Draft::first("new", "meanwhile"));
     host.front.push(1, &new).await;
-    assert_eq!(host.front.next_stored(1).await, [id_of(&new)]);
-    assert_eq!(host.front.next_pushed(2).await, id_of(&new));
-    let left = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
-    assert_eq!(left, [lost.space.id()]);
+    assert_eq!(host.front.next_stored(1).await, [version_id(&new)]);
+    assert_eq!(host.front.next_pushed(2).await, version_id(&new));
+    let pending = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
+    assert_eq!(pending, [lost.space.id()]);
 
-    provider.let_go();
-    until_restored(&host).await;
-    assert!(has(&host, &lost, id_of(&new)).await);
+    provider.release();
+    wait_until_restored(&host).await;
+    assert!(has_version(&host, &lost, version_id(&new)).await);
     host.control.flush().await.unwrap();
-    let there = segments(&host.folder).len();
-    assert_eq!(there, before + 1, "only the new version is flushed");
+    let after = segments(&host.folder).len();
+    assert_eq!(after, before + 1, "only the new version is flushed");
     assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
 async fn a_late_failure_admits_peers_and_is_retried_on_the_next_join() {
-    let (folder, lost) = lose_a_database().await;
+    let (folder, lost) = simulate_database_loss().await;
     let mut host = start_restoring(folder, &lost, config()).await;
     host.store
-        .around
+        .middleware
         .fails_restores
         .store(true, Ordering::SeqCst);
     host.front.join(1, lost.space.id(), key(2).did()).await;
-    let left = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
-    assert_eq!(left, [lost.space.id()]);
+    let pending = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
+    assert_eq!(pending, [lost.space.id()]);
     host.store
-        .around
+        .middleware
         .fails_restores
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    until_restored(&host).await;
+    wait_until_restored(&host).await;
     assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
 async fn no_peer_is_admitted_while_the_access_history_is_unreadable() {
-    let (folder, lost) = lose_a_database().await;
-    let provider = BadVendor::without_faults(objects(&folder).await);
-    let through = Arc::new(provider.clone());
+    let (folder, lost) = simulate_database_loss().await;
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
+    let backend = Arc::new(provider.clone());
     provider.fail_one_in(1);
-    provider.misbehave();
-    let mut host = start_restoring_through(folder, &lost, config(), through).await;
+    provider.enable_faults();
+    let mut host = start_restoring_with_bucket(folder, &lost, config(), backend).await;
     host.front.admit(1, lost.space.id(), key(2).did()).await;
-    let told = host.front.next_code(1).await;
+    let code = host.front.next_code(1).await;
     // The peer is authenticated, so it is told to retry.
-    assert_eq!(told, Close::TryAgainLater.code());
-    provider.behave();
+    assert_eq!(code, Close::TryAgainLater.code());
+    provider.disable_faults();
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    until_restored(&host).await;
+    wait_until_restored(&host).await;
     assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
 async fn no_peer_is_admitted_while_an_unread_segment_may_hold_a_removal() {
-    let (folder, lost) = lose_a_database().await;
-    let provider = BadVendor::without_faults(objects(&folder).await);
-    provider.hold_up(&last_segment(&folder), 1);
+    let (folder, lost) = simulate_database_loss().await;
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
+    provider.block_reads(&last_segment(&folder), 1);
     // Corrupts every retry of the first few segments while the access history is read.
-    provider.damage(24);
-    let through = Arc::new(provider.clone());
-    let mut host = start_restoring_through(folder, &lost, config(), through).await;
+    provider.corrupt_reads(24);
+    let backend = Arc::new(provider.clone());
+    let mut host = start_restoring_with_bucket(folder, &lost, config(), backend).await;
     host.front.admit(1, lost.space.id(), key(2).did()).await;
-    let let_in = host.front.next_within(1, Duration::from_secs(2)).await;
-    assert_eq!(let_in, None);
-    provider.let_go();
+    let early_reply = host.front.next_within(1, Duration::from_secs(2)).await;
+    assert_eq!(early_reply, None);
+    provider.release();
     let connection = ConnectionId(1);
-    let answer = host.front.next(1).await;
-    assert_eq!(answer, ToFront::Admitted { connection });
+    let reply = host.front.next(1).await;
+    assert_eq!(reply, ToFront::Admitted { connection });
     assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
 async fn a_pending_restore_blocks_deletion() {
-    let (folder, lost) = lose_a_database().await;
+    let (folder, lost) = simulate_database_loss().await;
     let config = WorkerConfig {
         compact_after: Duration::ZERO,
         ..config()
     };
     let mut host = start_restoring(folder, &lost, config).await;
     host.store
-        .around
+        .middleware
         .fails_restores
         .store(true, Ordering::SeqCst);
     host.front.join(1, lost.space.id(), key(2).did()).await;
     let other = space(&[&key(3)], &[]);
-    host.carry(&other).await;
+    host.host_space(&other).await;
     assert!(host.control.delete(other.id()).await.unwrap());
     // Long enough for many deletion scans.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let waiting = host.store.spaces_to_delete(Shard(0), 9).await.unwrap();
     assert_eq!(waiting, [other.id()]);
     host.store
-        .around
+        .middleware
         .fails_restores
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;

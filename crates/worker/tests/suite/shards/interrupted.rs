@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 
 use bucket::{Bucket, BucketError};
 use store::{NewSpace, Shard};
-use testkit::bad_vendor::PutFault;
+use testkit::flaky_bucket::PutFault;
 use testkit::{eventually, eventually_eq};
 
-use super::{AN_HOUR, Cluster, Device, MOVING, counts};
+use super::{Cluster, Device, HOUR, MOVING, counts};
 
 #[tokio::test]
 async fn a_successor_interrupts_the_final_flush() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let (mut first, faults) = cluster.start_faulty(1).await;
     let mut device = Device::join(&mut first, MOVING).await;
     first.control.flush().await.unwrap();
@@ -28,24 +28,31 @@ async fn a_successor_interrupts_the_final_flush() {
 }
 
 #[tokio::test]
-async fn the_new_owner_repairs_a_record_after_a_late_delete_by_a_worker_that_has_exited() {
-    let cluster = Cluster::new(AN_HOUR).await;
+async fn the_new_owner_repairs_metadata_after_a_late_delete_by_an_exited_worker() {
+    let cluster = Cluster::new(HOUR).await;
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
     let mut first = cluster.start(1).await;
     let space = Device::join(&mut first, MOVING).await.space;
-    assert!(first.control.stop_carrying(space.id()).await.unwrap());
+    assert!(first.control.unhost_space(space.id()).await.unwrap());
     assert!(first.worker.stop().await);
-    first.carry(&space).await;
+    first.host_space(&space).await;
 
     let _second = cluster.start(2).await;
-    eventually!(cluster.store.unlisted(&space.id()).await.unwrap().is_none());
-    bucket.delete_carried(&space.id()).await.unwrap();
-    eventually!(bucket.get_carried(&space.id()).await.is_ok());
+    eventually!(
+        cluster
+            .store
+            .pending_metadata_backup(&space.id())
+            .await
+            .unwrap()
+            .is_none()
+    );
+    bucket.delete_metadata(&space.id()).await.unwrap();
+    eventually!(bucket.get_metadata(&space.id()).await.is_ok());
 }
 
 #[tokio::test]
 async fn the_new_owner_finishes_a_restore() {
-    let lost = Cluster::new(AN_HOUR).await;
+    let lost = Cluster::new(HOUR).await;
     let mut host = lost.start(9).await;
     let mut device = Device::join(&mut host, MOVING).await;
     for _ in 0..3 {
@@ -56,11 +63,11 @@ async fn the_new_owner_finishes_a_restore() {
     let sums = host.front.next_hello(device.connection).await.sums;
     assert!(host.worker.stop().await);
 
-    let mut cluster = Cluster::new(AN_HOUR).await;
+    let mut cluster = Cluster::new(HOUR).await;
     cluster.objects = lost.objects.clone();
     let first = cluster.start(1).await;
     // The restore's first write takes effect and never returns.
-    let faults = &first.store.around;
+    let faults = &first.store.middleware;
     faults.last_takes_effect.store(true, Ordering::SeqCst);
     faults.steps_left.store(0, Ordering::SeqCst);
     let space = NewSpace::from(&device.space);
@@ -77,19 +84,20 @@ async fn the_new_owner_finishes_a_restore() {
 
 #[tokio::test]
 async fn the_new_owner_finishes_a_deletion() {
-    let cluster = Cluster::new(AN_HOUR).await;
+    let cluster = Cluster::new(HOUR).await;
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
     let pending = || cluster.store.spaces_to_delete(Shard(MOVING), 1);
     let (mut owner, mut faults) = cluster.start_faulty(1).await;
-    // Fewer than a deletion makes even if no other job uses the bucket meanwhile.
+    // Each count is below the number of requests in a deletion, even if no other job uses the
+    // bucket.
     for requests in [2_u8, 3, 4] {
         let mut device = Device::join(&mut owner, MOVING).await;
         let space = device.space.id();
         device.write(&mut owner).await;
         owner.control.flush().await.unwrap();
-        faults.fall_silent_after(requests.into(), true);
+        faults.hang_after(requests.into(), true);
         assert!(owner.control.delete(space).await.unwrap());
-        faults.is_silent().await;
+        faults.until_hung().await;
         assert_eq!(pending().await.unwrap(), [space]);
 
         let successor = cluster.start_faulty(requests).await;
@@ -97,7 +105,7 @@ async fn the_new_owner_finishes_a_deletion() {
         (owner, faults) = successor;
         eventually!(pending().await.unwrap().is_empty());
         assert!(bucket.list_segments(&space).await.unwrap().is_empty());
-        let record = bucket.get_carried(&space).await;
-        assert!(matches!(record, Err(BucketError::NotFound)));
+        let metadata = bucket.get_metadata(&space).await;
+        assert!(matches!(metadata, Err(BucketError::NotFound)));
     }
 }

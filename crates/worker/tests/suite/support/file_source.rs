@@ -4,32 +4,34 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{CHUNK, ChunkList, FileId, NamedFile};
+use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{
     MAX_FILE_BYTES, Message, Part, WantFile, write_file_bytes, write_file_done,
 };
 
 use super::Front;
-use testkit::pen::{Draft, Pen};
+use testkit::signer::{Draft, VersionSigner};
 
 /// Arbitrary file contents, which the host treats as opaque.
-pub fn stored(size: usize, seed: u8) -> Vec<u8> {
-    (0..size).map(|at| (at / 7 + at) as u8 ^ seed).collect()
+pub fn file_contents(size: usize, seed: u8) -> Vec<u8> {
+    (0..size)
+        .map(|offset| (offset / 7 + offset) as u8 ^ seed)
+        .collect()
 }
 
-/// A file by its id and size.
-pub fn named(stored: &[u8]) -> NamedFile {
-    let list = ChunkList::of_file(stored).unwrap();
-    NamedFile {
+/// The id and size of a file with these contents.
+pub fn named_file(contents: &[u8]) -> FileRef {
+    let list = ChunkList::from_file(contents).unwrap();
+    FileRef {
         id: list.id(),
         size: list.size(),
     }
 }
 
-/// A version that names files.
-pub fn naming(pen: &mut Pen, draft: &Draft<'_>, files: &[NamedFile]) -> Object {
-    let entry = |file: &NamedFile| {
+/// A version that references files.
+pub fn version_with_files(pen: &mut VersionSigner, draft: &Draft<'_>, files: &[FileRef]) -> Object {
+    let entry = |file: &FileRef| {
         Value::from(Object::from([
             ("hash", Value::from(file.id.to_string())),
             ("size", Value::from(file.size)),
@@ -44,7 +46,7 @@ pub struct FileSource {
     files: BTreeMap<FileId, Vec<u8>>,
     /// Chunks sent.
     pub chunks: usize,
-    /// Their bytes.
+    /// Total bytes of the chunks sent.
     pub bytes: usize,
     /// Versions that the host acknowledged.
     pub stored: HashSet<ContentId>,
@@ -52,7 +54,7 @@ pub struct FileSource {
 
 impl FileSource {
     pub fn new(files: &[Vec<u8>]) -> FileSource {
-        let files = files.iter().map(|file| (named(file).id, file.clone()));
+        let files = files.iter().map(|file| (named_file(file).id, file.clone()));
         FileSource {
             files: files.collect(),
             ..FileSource::default()
@@ -67,18 +69,18 @@ impl FileSource {
         mut is_done: impl AsyncFnMut(&FileSource) -> bool,
     ) {
         while !is_done(self).await {
-            let moment = Duration::from_millis(5);
-            match front.next_sync_within(connection, moment).await {
-                Some(Message::WantFile(want)) => self.answer(front, connection, &want).await,
+            let poll_interval = Duration::from_millis(5);
+            match front.next_sync_within(connection, poll_interval).await {
+                Some(Message::WantFile(want)) => self.respond(front, connection, &want).await,
                 Some(Message::Stored(stored)) => self.stored.extend(stored.ids),
                 _ => {}
             }
         }
     }
 
-    async fn answer(&mut self, front: &mut Front, connection: u64, want: &WantFile) {
+    async fn respond(&mut self, front: &mut Front, connection: u64, want: &WantFile) {
         let mut missing = Vec::new();
-        for part in want.asked.parts() {
+        for part in want.selection.parts() {
             let Some(bytes) = self.part(&want.file, part) else {
                 missing.push(part);
                 continue;
@@ -88,10 +90,10 @@ impl FileSource {
                 self.bytes += bytes.len();
             }
             for (index, piece) in bytes.chunks(MAX_FILE_BYTES).enumerate() {
-                let at = (index * MAX_FILE_BYTES) as u64;
+                let offset = (index * MAX_FILE_BYTES) as u64;
                 front
                     .send_sync(connection, |out| {
-                        write_file_bytes(out, want.id, &want.file, part, at, piece);
+                        write_file_bytes(out, want.id, &want.file, part, offset, piece);
                     })
                     .await;
             }
@@ -106,9 +108,9 @@ impl FileSource {
     fn part(&self, file: &FileId, part: Part) -> Option<Vec<u8>> {
         let bytes = self.files.get(file)?;
         match part {
-            Part::List => Some(ChunkList::of_file(bytes)?.as_bytes().to_vec()),
+            Part::List => Some(ChunkList::from_file(bytes)?.as_bytes().to_vec()),
             Part::Chunk(index) => {
-                let chunk = bytes.chunks(CHUNK as usize).nth(index as usize);
+                let chunk = bytes.chunks(CHUNK_SIZE as usize).nth(index as usize);
                 chunk.map(<[u8]>::to_vec)
             }
         }

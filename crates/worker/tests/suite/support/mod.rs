@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use testkit::pen;
+use testkit::signer;
 
-use ::store::{Holder, Lease, NewSpace, Shard, SqliteStore, TakeLease};
-use bucket::{Bucket, FolderStore, Objects};
+use ::store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SqliteStore};
+use bucket::{Bucket, FolderStore, ObjectBackend};
 use bytes::Bytes;
 use instrumentation::Registry;
 use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
@@ -27,7 +27,7 @@ use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use store::{Faults, FaultyStore};
 use testkit::eventually_eq;
-use testkit::pen::key;
+use testkit::signer::key;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -45,7 +45,7 @@ impl TestWorker {
     /// Starts on a new SQLite database.
     pub async fn start(config: WorkerConfig) -> TestWorker {
         let folder = tempfile::tempdir().unwrap();
-        TestWorker::start_again(folder, config, "db").await
+        TestWorker::restart(folder, config, "db").await
     }
 
     /// Starts on a store that other workers may share.
@@ -60,21 +60,21 @@ impl TestWorker {
     }
 
     /// Starts on the bucket and the named database in `folder`.
-    pub async fn start_again(
+    pub async fn restart(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         database: &str,
     ) -> TestWorker {
         let objects = objects(&folder).await;
-        TestWorker::start_through(folder, config, database, objects).await
+        TestWorker::start_with_bucket(folder, config, database, objects).await
     }
 
-    /// Like [`TestWorker::start_again`], with the given object store.
-    pub async fn start_through(
+    /// Like [`TestWorker::restart`], with the given object store.
+    pub async fn start_with_bucket(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         database: &str,
-        objects: Arc<dyn Objects>,
+        objects: Arc<dyn ObjectBackend>,
     ) -> TestWorker {
         let store = Arc::new(open(&folder, database).await);
         TestWorker::start_in(folder, config, store, Holder([7; 16]), objects).await
@@ -85,7 +85,7 @@ impl TestWorker {
         config: WorkerConfig,
         store: Arc<dyn ::store::Store>,
         holder: Holder,
-        objects: Arc<dyn Objects>,
+        objects: Arc<dyn ObjectBackend>,
     ) -> TestWorker {
         let stores = Stores::from(store);
         TestWorker::start_with(folder, config, stores, holder, objects).await
@@ -97,9 +97,9 @@ impl TestWorker {
         config: WorkerConfig,
         stores: Stores,
         holder: Holder,
-        objects: Arc<dyn Objects>,
+        objects: Arc<dyn ObjectBackend>,
     ) -> TestWorker {
-        let store = Arc::new(Faults::over(stores.spaces));
+        let store = Arc::new(Faults::wrap(stores.spaces));
         let stores = Stores {
             spaces: Arc::clone(&store) as Arc<dyn ::store::Store>,
             ..stores
@@ -128,34 +128,34 @@ impl TestWorker {
         }
     }
 
-    pub async fn carry(&self, space: &Constitution) {
-        self.carry_with(space, None).await;
+    pub async fn host_space(&self, space: &Constitution) {
+        self.host_space_with_key(space, None).await;
     }
 
-    pub async fn carry_with(&self, space: &Constitution, read_key: Option<Did>) {
+    pub async fn host_space_with_key(&self, space: &Constitution, read_key: Option<Did>) {
         let space = NewSpace {
             space: space.id(),
             constitution: space.canonical(),
             read_key,
         };
-        self.control.carry(&space).await.unwrap();
+        self.control.host_space(&space).await.unwrap();
     }
 
     /// Waits until `count` spaces are open.
-    pub async fn open_spaces(&self, count: i64) {
+    pub async fn wait_for_open_spaces(&self, count: i64) {
         let open = &self.metrics.open_spaces;
         eventually_eq!(open.get(), count);
     }
 
-    /// How often a limit of sync took effect.
-    pub fn limited(&self, limit: &str) -> u64 {
+    /// How often a sync limit was enforced.
+    pub fn limit_hits(&self, limit: &str) -> u64 {
         self.metrics.limit_hits.with_label_values(&[limit]).get()
     }
 
     pub fn segments(&self) -> usize {
         files(self.folder.path().join("bucket"))
             .iter()
-            .filter(|path| path.extension().is_some_and(|it| it == "seg"))
+            .filter(|path| path.extension().is_some_and(|extension| extension == "seg"))
             .count()
     }
 
@@ -167,18 +167,18 @@ impl TestWorker {
     }
 }
 
-/// The lease of a database that no worker has open.
-pub async fn take_lease(store: &dyn ::store::Store) -> Lease {
+/// Acquires the lease of a database that no worker has open.
+pub async fn acquire_lease(store: &dyn ::store::Store) -> Lease {
     let ttl = Duration::from_secs(3_600);
-    let taken = store.take_lease(Shard(0), Holder([9; 16]), ttl).await;
-    let TakeLease::Taken(lease) = taken.unwrap() else {
+    let outcome = store.acquire_lease(Shard(0), Holder([9; 16]), ttl).await;
+    let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
         panic!("the lease is already held");
     };
     lease
 }
 
 /// The bucket in a folder.
-pub async fn objects(folder: &tempfile::TempDir) -> Arc<dyn Objects> {
+pub async fn objects(folder: &tempfile::TempDir) -> Arc<dyn ObjectBackend> {
     let bucket = folder.path().join("bucket");
     std::fs::create_dir_all(&bucket).unwrap();
     Arc::new(FolderStore::open(bucket, "test").await.unwrap())
@@ -206,11 +206,11 @@ pub fn files(folder: PathBuf) -> Vec<PathBuf> {
 }
 
 /// Decodes a frame sent to a peer, if it is a sync message.
-pub fn sync_of(message: ToFront) -> Option<Message> {
+pub fn decode_sync(message: ToFront) -> Option<Message> {
     match message {
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
-            let envelope = Envelope::read(Frame::Binary(&bytes)).unwrap().unwrap();
-            Message::read(envelope.payload).ok()
+            let envelope = Envelope::parse(Frame::Binary(&bytes)).unwrap().unwrap();
+            Message::from_json(envelope.payload).ok()
         }
         other => panic!("expected a message, got {other:?}"),
     }
@@ -246,7 +246,13 @@ impl Front {
         .await;
     }
 
-    pub async fn admit_on(&mut self, connection: u64, space: ContentId, peer: Did, read_key: Did) {
+    pub async fn admit_with_key(
+        &mut self,
+        connection: u64,
+        space: ContentId,
+        peer: Did,
+        read_key: Did,
+    ) {
         self.send(ToWorker::Admit {
             connection: ConnectionId(connection),
             space,
@@ -269,9 +275,9 @@ impl Front {
     /// Requests admission and waits for it.
     pub async fn join(&mut self, connection: u64, space: ContentId, peer: Did) {
         self.admit(connection, space, peer).await;
-        let answer = self.next(connection).await;
+        let reply = self.next(connection).await;
         let connection = ConnectionId(connection);
-        assert_eq!(answer, ToFront::Admitted { connection });
+        assert_eq!(reply, ToFront::Admitted { connection });
     }
 
     pub async fn disconnect(&mut self, connection: u64) {
@@ -306,7 +312,7 @@ impl Front {
     /// The next message for a connection. Skips flow-control messages and returns credit at once.
     pub async fn next(&mut self, connection: u64) -> ToFront {
         let next = self.next_within(connection, TIMEOUT).await;
-        next.expect("an answer")
+        next.expect("a message before the timeout")
     }
 
     /// Like [`Front::next`], but returns `None` after `wait` without a message.
@@ -322,7 +328,7 @@ impl Front {
         loop {
             let message = timeout(wait, self.end.recv()).await.ok()?;
             let message = message.expect("the link is up");
-            let of = match &message {
+            let recipient = match &message {
                 ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
                 ToFront::Credit { .. } | ToFront::Throttled { .. } => continue,
                 ToFront::Admitted { connection }
@@ -337,10 +343,10 @@ impl Front {
                     connection
                 }
             };
-            if of == wanted {
+            if recipient == wanted {
                 return Some(message);
             }
-            self.buffered.entry(of).or_default().push(message);
+            self.buffered.entry(recipient).or_default().push(message);
         }
     }
 
@@ -348,7 +354,7 @@ impl Front {
     pub async fn next_sync(&mut self, connection: u64) -> Message {
         loop {
             let next = self.next(connection).await;
-            if let Some(message) = sync_of(next) {
+            if let Some(message) = decode_sync(next) {
                 return message;
             }
         }
@@ -356,7 +362,7 @@ impl Front {
 
     /// The next message, if it arrives within `wait` and is a sync message.
     pub async fn next_sync_within(&mut self, connection: u64, wait: Duration) -> Option<Message> {
-        sync_of(self.next_within(connection, wait).await?)
+        decode_sync(self.next_within(connection, wait).await?)
     }
 
     pub async fn next_hello(&mut self, connection: u64) -> Hello {
@@ -378,7 +384,7 @@ impl Front {
     pub async fn next_pushed(&mut self, connection: u64) -> ContentId {
         loop {
             if let Message::PushUpdate(push) = self.next_sync(connection).await {
-                return pen::id_of(&push.version);
+                return signer::version_id(&push.version);
             }
         }
     }
@@ -395,12 +401,12 @@ impl Front {
     }
 }
 
-/// A version that names a file.
-pub fn naming(pen: &mut pen::Pen, list: &ChunkList) -> Object {
+/// A version that references a file.
+pub fn version_with_file(pen: &mut signer::VersionSigner, list: &ChunkList) -> Object {
     let mut file = Object::new();
     file.insert("hash", list.id().to_string());
     file.insert("size", list.size());
-    pen.write_with(&pen::Draft::first("file", "text"), |version| {
+    pen.write_with(&signer::Draft::first("file", "text"), |version| {
         version.insert("files", vec![Value::from(file)]);
     })
 }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use store::{Answer, Around, Step, Store, StoreAround, StoreError};
+use store::{InstrumentedStore, Middleware, Operation, Store, StoreError, StoreResult};
 use testkit::eventually;
 use tokio::sync::{Notify, Semaphore};
 
 pub struct Faults {
-    /// A commit takes a permit first.
+    /// Each commit consumes a permit first.
     pub commits: Semaphore,
-    /// Commits that wait for one.
+    /// Commits that are waiting for a permit.
     pub commits_waiting: AtomicUsize,
     /// The peak of `commits_waiting`.
     pub max_commits_waiting: AtomicUsize,
@@ -19,11 +19,11 @@ pub struct Faults {
     pub fails_lookups: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
-    /// Each read of versions takes a permit first.
+    /// Each read of versions consumes a permit first.
     pub bulk_reads: Semaphore,
     pub bulk_reads_waiting: AtomicUsize,
     pub max_bulk_reads_waiting: AtomicUsize,
-    /// A segment is recorded once it has a permit.
+    /// Recording a segment consumes a permit first.
     pub segments: Semaphore,
     pub segments_waiting: AtomicUsize,
     /// Writes remaining before the simulated crash.
@@ -35,9 +35,9 @@ pub struct Faults {
 }
 
 impl Faults {
-    pub fn over(store: Arc<dyn Store>) -> FaultyStore {
-        let around = Faults::new();
-        StoreAround { store, around }
+    pub fn wrap(store: Arc<dyn Store>) -> FaultyStore {
+        let middleware = Faults::new();
+        InstrumentedStore { store, middleware }
     }
 
     fn new() -> Faults {
@@ -62,32 +62,32 @@ impl Faults {
     }
 
     /// Runs a write, or never returns if the crash point is reached.
-    async fn step<T>(&self, step: impl Future<Output = Answer<T>>) -> Answer<T> {
-        let one_less = |left: usize| left.checked_sub(1);
+    async fn step<T>(&self, write: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
+        let decrement = |left: usize| left.checked_sub(1);
         let (set, get) = (Ordering::SeqCst, Ordering::SeqCst);
-        if self.steps_left.fetch_update(set, get, one_less).is_ok() {
-            return step.await;
+        if self.steps_left.fetch_update(set, get, decrement).is_ok() {
+            return write.await;
         }
         if self.last_takes_effect.swap(false, set) {
-            let _ = step.await;
+            let _ = write.await;
         }
         self.killed.notify_one();
         std::future::pending().await
     }
 
     /// Blocks all further commits. Returns the number of permits to add to unblock them.
-    pub async fn hold_commits(&self) -> usize {
+    pub async fn block_commits(&self) -> usize {
         let free = self.commits.available_permits();
         let all = u32::try_from(free).unwrap();
         self.commits.acquire_many(all).await.unwrap().forget();
         free
     }
 
-    pub async fn until_a_commit_waits(&self) {
-        self.until_commits_wait(1).await;
+    pub async fn wait_for_blocked_commit(&self) {
+        self.wait_for_blocked_commits(1).await;
     }
 
-    pub async fn until_commits_wait(&self, count: usize) {
+    pub async fn wait_for_blocked_commits(&self, count: usize) {
         eventually!(self.commits_waiting.load(Ordering::SeqCst) >= count);
     }
 }
@@ -97,29 +97,29 @@ const CRASH_POINTS: [&str; 9] = [
     "commit",
     "mark_restored",
     "record_segment",
-    "begin_file",
-    "note_file_part",
-    "keep_file",
-    "lose_file",
+    "begin_file_upload",
+    "record_file_part",
+    "finish_file_upload",
+    "mark_file_lost",
     "begin_deleting_files",
-    "end_deleting_files",
+    "finish_deleting_files",
 ];
 
-pub type FaultyStore = StoreAround<Faults>;
+pub type FaultyStore = InstrumentedStore<Faults>;
 
-impl Around for Faults {
-    async fn around<T: Send>(
+impl Middleware for Faults {
+    async fn call<T: Send>(
         &self,
-        step: Step,
-        operation: impl Future<Output = Answer<T>> + Send,
-    ) -> Answer<T> {
+        step: Operation,
+        operation: impl Future<Output = StoreResult<T>> + Send,
+    ) -> StoreResult<T> {
         let is_set = |flag: &AtomicBool| flag.load(Ordering::SeqCst);
         let panics =
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
         match step.name {
-            "open" => panics(&self.panics_at_open),
-            "door" if is_set(&self.fails_lookups) => return failed(),
+            "open_space" => panics(&self.panics_at_open),
+            "read_policy" if is_set(&self.fails_lookups) => return failed(),
             "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
             "mark_restored" if is_set(&self.fails_restores) => return failed(),
             "versions" => {

@@ -1,18 +1,17 @@
-//! Random histories: a constitution, events in the order they arrive, and records
-//! to judge.
+//! Generates random histories: a constitution, events in arrival order, and records to judge.
 //!
-//! A history is interpreted from a list of small steps, so that one that fails
-//! shrinks by dropping steps. Each step is written by some device with some view
-//! of what was written before, and mostly says what its writer may say.
+//! A history is built from a list of small steps, so that proptest can shrink a failure by dropping
+//! steps. In each step, a device with some view of the earlier events writes a change that it is
+//! usually allowed to make.
 
 mod changes;
-mod dice;
-mod people;
+mod debug;
+mod generator;
+mod identities;
 mod records;
-mod says;
-mod show;
+mod rng;
+mod samples;
 mod space;
-mod writing;
 
 use minca_access::Event;
 use minca_access::case::Probe;
@@ -20,45 +19,45 @@ use minca_record::constitution::Constitution;
 use minca_record::json::Text;
 use proptest::prelude::*;
 
-use dice::Dice;
-pub use people::{accounts, invite_keys};
+pub use identities::{accounts, invite_keys};
+use rng::TestRng;
 
-/// A history to replay.
+/// A generated history.
 #[derive(Clone)]
-pub struct History {
+pub struct RandomHistory {
     pub constitution: Constitution,
-    /// As written: but for what waits, each after all it names.
+    /// The events in write order. Each follows its ancestors, unless it is waiting.
     pub written: Vec<Event>,
-    /// As they arrive: in another order, some twice.
+    /// The events in arrival order: shuffled, with some duplicates.
     pub events: Vec<Event>,
     pub probes: Vec<Probe>,
 }
 
-/// What makes one event.
+/// The random choices that produce one event.
 #[derive(Clone, Debug)]
 struct Step {
-    /// Who writes, of those the history has heard of.
+    /// Selects the author among the accounts that the history names.
     account: u8,
-    /// With which of the account's keys.
+    /// Selects one of the account's keys.
     device: u8,
-    /// From which view.
+    /// Selects the writer's view.
     view: u8,
-    /// Which kind of change.
+    /// Selects the kind of change.
     kind: u8,
-    /// All else.
+    /// Seeds all remaining choices.
     seed: u64,
 }
 
-/// Histories of at most `most` events, with at most `most_probes` records to judge.
-pub fn histories(most: usize, most_probes: usize) -> impl Strategy<Value = History> {
-    histories_of(0..=most, 0..=most_probes)
+/// Histories with at most `max_events` events and `max_probes` records to judge.
+pub fn histories(max_events: usize, max_probes: usize) -> impl Strategy<Value = RandomHistory> {
+    histories_with_sizes(0..=max_events, 0..=max_probes)
 }
 
-/// Histories with as many events and records to judge as the ranges say.
-pub fn histories_of(
+/// Histories whose numbers of events and records lie in the given ranges.
+pub fn histories_with_sizes(
     events: impl Into<prop::collection::SizeRange>,
     probes: impl Into<prop::collection::SizeRange>,
-) -> impl Strategy<Value = History> {
+) -> impl Strategy<Value = RandomHistory> {
     let step = (0..100u8, 0..3u8, 0..100u8, 0..100u8, any::<u64>()).prop_map(
         |(account, device, view, kind, seed)| Step {
             account,
@@ -72,16 +71,16 @@ pub fn histories_of(
     let probes = prop::collection::vec(any::<u64>(), probes);
     (space::spaces(), steps, probes, any::<u64>()).prop_map(
         |(constitution, steps, probes, order)| {
-            let mut writing = writing::Writing::new(&constitution);
+            let mut generator = generator::Generator::new(&constitution);
             for step in &steps {
-                writing.write(step);
+                generator.write(step);
             }
-            let probes = probes.iter().map(|seed| records::probe(&writing, *seed));
+            let probes = probes.iter().map(|seed| records::probe(&generator, *seed));
             let probes = probes.collect();
-            let written = writing.into_events();
-            History {
+            let written = generator.into_events();
+            RandomHistory {
                 constitution,
-                events: arrival(&written, order),
+                events: arrival_order(&written, order),
                 written,
                 probes,
             }
@@ -89,28 +88,28 @@ pub fn histories_of(
     )
 }
 
-/// Another order for the events, some of them twice; as written for 0.
-pub fn arrival(written: &[Event], order: u64) -> Vec<Event> {
+/// Shuffles the events and duplicates some. An `order` of 0 leaves them unchanged.
+pub fn arrival_order(written: &[Event], order: u64) -> Vec<Event> {
     let mut events = written.to_vec();
     if order == 0 {
         return events;
     }
-    let mut dice = Dice::new(order);
+    let mut rng = TestRng::new(order);
     for event in written {
-        if dice.chance(4) {
+        if rng.chance(4) {
             events.push(event.clone());
         }
     }
-    for place in (1..events.len()).rev() {
-        events.swap(place, dice.roll(place + 1));
+    for index in (1..events.len()).rev() {
+        events.swap(index, rng.below(index + 1));
     }
     events
 }
 
-/// Everyone and every invite a history may know of, as text.
-pub fn everyone() -> (Vec<Text>, Vec<Text>) {
+/// The DIDs of all accounts and all invites that a history can mention.
+pub fn accounts_and_invites() -> (Vec<Text>, Vec<Text>) {
     let texts = |dids: &[minca_record::did::Did]| -> Vec<Text> {
-        dids.iter().map(|it| it.to_string().into()).collect()
+        dids.iter().map(|did| did.to_string().into()).collect()
     };
     (texts(accounts()), texts(invite_keys()))
 }

@@ -1,45 +1,45 @@
-//! Random records to judge.
+//! Generates random records to judge.
 
 use minca_access::case::Probe;
 use minca_record::content_id::ContentId;
 
-use super::dice::Dice;
-use super::people::{accounts, keys_of};
-use super::says::{COLLECTIONS, SYSTEM, body};
-use super::writing::Writing;
+use super::generator::Generator;
+use super::identities::{accounts, signing_keys};
+use super::rng::TestRng;
+use super::samples::{COLLECTIONS, SYSTEM, body};
 
-/// A record that someone wrote while the history came to be.
-pub fn probe(writing: &Writing, seed: u64) -> Probe {
-    let mut dice = Dice::new(seed);
-    let among: &[&str] = if dice.chance(15) {
+/// A random record written at some point of the history.
+pub fn probe(generator: &Generator, seed: u64) -> Probe {
+    let mut rng = TestRng::new(seed);
+    let candidates: &[&str] = if rng.chance(15) {
         &SYSTEM
     } else {
         &COLLECTIONS
     };
-    let collection = *dice.pick(among).unwrap();
-    let mut root = *dice.pick(accounts()).unwrap();
-    let mut author = *dice.pick(&keys_of(&root)).unwrap();
-    let mut seen = writing.some_seen(&author, &mut dice);
-    // Mostly someone who could write, and now and then by one change.
-    match dice.roll(100) {
+    let collection = *rng.pick(candidates).unwrap();
+    let mut root = *rng.pick(accounts()).unwrap();
+    let mut author = *rng.pick(&signing_keys(&root)).unwrap();
+    let mut seen = generator.random_seen(&author, &mut rng);
+    // Usually pick an account that may write, often citing the assignment that allows it.
+    match rng.below(100) {
         0..40 => {
-            if let Some((did, by)) = writing.some_assignment(&mut dice) {
+            if let Some((did, by)) = generator.random_assignment(&mut rng) {
                 root = did;
                 seen.push(by);
             }
         }
         40..92 => {
-            root = writing
-                .some_writer(&seen, collection, &mut dice)
+            root = generator
+                .random_writer(&seen, collection, &mut rng)
                 .unwrap_or(root)
         }
         _ => {}
     }
-    if !keys_of(&root).contains(&author) {
-        author = *dice.pick(&keys_of(&root)).unwrap();
+    if !signing_keys(&root).contains(&author) {
+        author = *rng.pick(&signing_keys(&root)).unwrap();
     }
-    let deletes = dice.chance(20);
-    let (blind, stub) = match dice.roll(10) {
+    let deletes = rng.chance(20);
+    let (blind, stub) = match rng.below(10) {
         0 if !deletes => (true, false),
         1 | 2 if !deletes => (false, true),
         _ => (false, false),
@@ -47,7 +47,7 @@ pub fn probe(writing: &Writing, seed: u64) -> Probe {
     let body = if deletes || blind || stub {
         None
     } else {
-        body(&mut dice)
+        body(&mut rng)
     };
     Probe {
         id: ContentId::of(&seed.to_be_bytes()),
@@ -55,13 +55,13 @@ pub fn probe(writing: &Writing, seed: u64) -> Probe {
         seen,
         author,
         collection: collection.into(),
-        place: dice.roll(5) as u64,
+        log_position: rng.below(5) as u64,
         deletes,
-        by_creator: dice.chance(60),
+        by_creator: rng.chance(60),
         body,
-        within: dice
+        within: rng
             .chance(20)
-            .then(|| writing.some_seen(&author, &mut dice)),
+            .then(|| generator.random_seen(&author, &mut rng)),
         blind,
         stub,
     }

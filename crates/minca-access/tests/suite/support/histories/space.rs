@@ -1,15 +1,15 @@
-//! Random constitutions.
+//! Generates random constitutions.
 
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use proptest::prelude::*;
 
-use super::dice::Dice;
-use super::people::{accounts, read_keys};
-use super::says::{ROLES, grants, nests, write_grant};
+use super::identities::{accounts, read_keys};
+use super::rng::TestRng;
+use super::samples::{ROLES, grants, nests, write_grant};
 
-/// What the roles hold that a space begins with, before more is drawn.
+/// The base grants of the founding roles, before random variation.
 const ADMIN: &str = r#"[
     {"cmd": "/role/assign", "pol": [["!=", ".role", "admin"]]},
     {"cmd": "/role/unassign", "pol": []},
@@ -32,56 +32,60 @@ const MEMBER: &str = r#"[
     {"cmd": "/collection/define", "pol": [["like", ".collection", "app.*"]]}
 ]"#;
 
-/// Public and private spaces of one to three founders, or of none.
+/// Public and private spaces with up to three founders.
 pub fn spaces() -> impl Strategy<Value = Constitution> {
     (any::<bool>(), 0..=3usize, any::<u64>())
         .prop_map(|(is_private, founders, seed)| constitution(is_private, founders, seed))
 }
 
 fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
-    let mut dice = Dice::new(seed);
+    let mut rng = TestRng::new(seed);
     let named = |name: &str| Object::from([("name", Value::from(name))]);
     let mut roles = Vec::new();
-    for (name, given) in [("admin", ADMIN), ("mod", MOD), ("member", MEMBER)] {
+    for (name, role_grants) in [("admin", ADMIN), ("mod", MOD), ("member", MEMBER)] {
         let mut role = named(name);
-        let given = read(given.as_bytes(), MESSAGE_DEPTH).unwrap();
-        let mut given = given.as_array().unwrap().to_vec();
-        given.retain(|_| !dice.chance(8));
-        if name == "member" && dice.chance(35) {
-            given.retain(|it| it.as_object().unwrap().get("cmd") != Some(&"/record/write".into()));
-            given.push(write_grant(&mut dice));
+        let role_grants = from_slice(role_grants.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
+        let mut role_grants = role_grants.as_array().unwrap().to_vec();
+        role_grants.retain(|_| !rng.chance(8));
+        if name == "member" && rng.chance(35) {
+            role_grants.retain(|grant| {
+                grant.as_object().unwrap().get("cmd") != Some(&"/record/write".into())
+            });
+            role_grants.push(write_grant(&mut rng));
         }
-        if dice.chance(50) {
-            given.extend(grants(&mut dice, 2));
+        if rng.chance(50) {
+            role_grants.extend(grants(&mut rng, 2));
         }
-        role.insert("grants", given);
-        roles.push(with_nests(role, name, &mut dice));
+        role.insert("grants", role_grants);
+        roles.push(with_nests(role, name, &mut rng));
     }
     for name in &ROLES[3..] {
-        if dice.chance(50) {
+        if rng.chance(50) {
             let mut role = named(name);
-            role.insert("grants", grants(&mut dice, 4));
-            roles.push(with_nests(role, name, &mut dice));
+            role.insert("grants", grants(&mut rng, 4));
+            roles.push(with_nests(role, name, &mut rng));
         }
     }
     let mut assigned = Object::new();
-    for (place, account) in accounts().iter().enumerate() {
-        let given: &[&str] = match place {
+    for (index, account) in accounts().iter().enumerate() {
+        let role_names: &[&str] = match index {
             0 if founders == 0 => &["admin"],
-            1 if founders == 0 && dice.chance(60) => &["admin"],
-            2 if dice.chance(30) => &["mod"],
-            3 if dice.chance(50) => &["member"],
-            4 if dice.chance(20) => &["member", "mod"],
+            1 if founders == 0 && rng.chance(60) => &["admin"],
+            2 if rng.chance(30) => &["mod"],
+            3 if rng.chance(50) => &["member"],
+            4 if rng.chance(20) => &["member", "mod"],
             _ => continue,
         };
-        let given: Vec<Value> = given.iter().map(|it| Value::from(*it)).collect();
-        assigned.insert(account.to_string(), given);
+        let role_names: Vec<Value> = role_names.iter().map(|name| Value::from(*name)).collect();
+        assigned.insert(account.to_string(), role_names);
     }
     let top = match founders {
         0 => "none".into(),
         _ => {
             let founders = accounts()[..founders].iter();
-            let founders = founders.map(|it| Value::from(it.to_string())).collect();
+            let founders = founders
+                .map(|founder| Value::from(founder.to_string()))
+                .collect();
             Value::Object(Object::from([("founders", Value::Array(founders))]))
         }
     };
@@ -96,7 +100,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
         ("top", top),
         ("roles", roles.into()),
         ("createdAt", "2026-01-01T00:00:00.000Z".into()),
-        ("nonce", format!("{:016x}", dice.next()).into()),
+        ("nonce", format!("{:016x}", rng.next_u64()).into()),
     ]);
     if !assigned.is_empty() {
         object.insert("assigned", assigned);
@@ -107,13 +111,13 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
     }
     let id = ContentId::of(&object.canonical());
     object.insert("id", id.to_string());
-    Constitution::check(object.into()).expect("a good constitution")
+    Constitution::check(object.into()).expect("a valid constitution")
 }
 
-fn with_nests(mut role: Object, name: &str, dice: &mut Dice) -> Value {
-    let nests = nests(name, dice);
+fn with_nests(mut role: Object, name: &str, rng: &mut TestRng) -> Value {
+    let nests = nests(name, rng);
     if !nests.is_empty() {
-        let nests: Vec<Value> = nests.iter().map(|it| Value::from(&**it)).collect();
+        let nests: Vec<Value> = nests.iter().map(|nest| Value::from(&**nest)).collect();
         role.insert("nests", nests);
     }
     role.into()

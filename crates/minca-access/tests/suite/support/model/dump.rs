@@ -1,4 +1,4 @@
-//! A replayed history as JSON, in the shape of a case's `expect`.
+//! Serializes the model's results in the format of a case's `expect`.
 
 use minca_access::Kind;
 use minca_access::case::Probe;
@@ -7,20 +7,20 @@ use minca_record::json::{Object, Text, Value};
 
 use super::refusal::{ids, texts};
 use super::state::{Definition, State};
-use super::{Model, Set, Status, account};
+use super::{Model, Set, Status, did_text};
 
-/// What a dump is asked about, beside what it has anyway.
+/// The accounts and invites to look up in a dump.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
-    /// Whether the history named each of these accounts.
+pub struct Queries {
+    /// The accounts to check with `named`.
     pub named: Vec<Text>,
-    /// Whether it knows each of these invites.
+    /// The invite keys to check with `knownInvite`.
     pub invites: Vec<Text>,
 }
 
 impl Model {
     /// Everything a replay exposes (03 §4.6), and the verdicts on `probes`.
-    pub fn dump(&self, probes: &[Probe], asked: &Asked) -> Object {
+    pub fn dump(&self, probes: &[Probe], queries: &Queries) -> Object {
         let status = self.events.iter().map(|event| {
             let status = self.status(event.id).unwrap();
             (event.id.to_string(), status_object(status))
@@ -28,9 +28,12 @@ impl Model {
         let probes = probes
             .iter()
             .map(|probe| (probe.id.to_string(), self.probe(probe)));
-        let named = asked.named.iter().map(|it| (it.clone(), self.is_named(it)));
-        let invites = asked.invites.iter();
-        let invites = invites.map(|it| (it.clone(), self.is_known_invite(it)));
+        let named = queries
+            .named
+            .iter()
+            .map(|did| (did.clone(), self.is_named(did)));
+        let invites = queries.invites.iter();
+        let invites = invites.map(|key| (key.clone(), self.is_known_invite(key)));
         Object::from([
             ("status", Value::Object(status.collect())),
             ("current", self.current_object().into()),
@@ -45,9 +48,9 @@ impl Model {
         ])
     }
 
-    /// The heads: what a writer puts in `seen`.
+    /// The ids that a writer puts in `seen`, sorted.
     pub fn head_ids(&self) -> Vec<ContentId> {
-        let mut heads: Vec<_> = self.heads().iter().map(|it| self.id(*it)).collect();
+        let mut heads: Vec<_> = self.heads().iter().map(|event| self.id(*event)).collect();
         heads.sort();
         heads
     }
@@ -68,7 +71,12 @@ impl Model {
     }
 
     fn mutual_ids(&self) -> Value {
-        sorted(self.mutual().iter().map(|group| self.ids(group)).collect())
+        sorted(
+            self.strike_cycles()
+                .iter()
+                .map(|group| self.ids(group))
+                .collect(),
+        )
     }
 
     fn revokes(&self) -> Vec<Value> {
@@ -90,7 +98,7 @@ impl Model {
                 collection,
                 from,
             } => Some(Value::Array(vec![
-                account(*writer).into(),
+                did_text(*writer).into(),
                 (&**collection).into(),
                 (*from).into(),
                 self.id(*event).to_string().into(),
@@ -100,17 +108,17 @@ impl Model {
         self.valid.iter().filter_map(fork).collect()
     }
 
-    /// Whether the history has heard of an account (03 §3.4).
+    /// Whether the history names an account (03 §3.4).
     pub fn is_named(&self, did: &Text) -> bool {
         let is_assigned = |kind: &Kind| matches!(kind, Kind::Assign { did: own, assigned: true, .. } if own == did);
-        self.start.is_member(did) || self.events.iter().any(|it| is_assigned(&it.kind))
+        self.start.is_member(did) || self.events.iter().any(|event| is_assigned(&event.kind))
     }
 
-    /// Whether some held event names an invite (03 §3.4).
+    /// Whether any event names an invite key (03 §3.4).
     pub fn is_known_invite(&self, key: &Text) -> bool {
-        let is_it =
+        let names_invite =
             |kind: &Kind| matches!(kind, Kind::Invite { invite_key, .. } if invite_key == key);
-        self.events.iter().any(|it| is_it(&it.kind))
+        self.events.iter().any(|event| names_invite(&event.kind))
     }
 
     fn probe(&self, probe: &Probe) -> Object {
@@ -148,17 +156,19 @@ fn status_object(status: Status) -> Object {
 }
 
 fn or_null(text: Option<&Text>) -> Value {
-    text.map_or(Value::Null, |it| it.clone().into())
+    text.map_or(Value::Null, |text| text.clone().into())
 }
 
 fn id_value(id: ContentId) -> Value {
     id.to_string().into()
 }
 
-/// A state, `keyDue` and a definition's `view` left out.
+/// Serializes a state, omitting `keyDue` and each definition's `view`.
 pub fn state_object(state: &State) -> Object {
     let roles = state.roles.iter().map(|(name, definitions)| {
-        let definitions = definitions.iter().map(|it| definition_value(it));
+        let definitions = definitions
+            .iter()
+            .map(|definition| definition_value(definition));
         (name.clone(), Value::Array(definitions.collect()))
     });
     let assigned = state.assigned.iter().map(|(did, roles)| {
@@ -212,14 +222,16 @@ pub fn state_object(state: &State) -> Object {
         ("keepers", Value::Array(keepers.map(Value::from).collect())),
         (
             "copies",
-            state.copies.map_or(Value::Null, |it| u32::from(it).into()),
+            state
+                .copies
+                .map_or(Value::Null, |copies| u32::from(copies).into()),
         ),
         ("successors", Value::Object(successors.collect())),
     ])
 }
 
 fn definition_value(definition: &Definition) -> Value {
-    let grants = definition.grants.iter().map(|it| it.written.clone());
+    let grants = definition.grants.iter().map(|grant| grant.json.clone());
     Object::from([
         ("event", id_value(definition.event)),
         ("by", or_null(definition.by.as_ref())),

@@ -1,17 +1,17 @@
-//! Judging a record (03 §5.1, and §5.2 steps 5 to 8 and 10).
+//! Reference model: judges a record (03 §5.1, and §5.2 steps 5 to 8 and 10).
 
 use minca_access::Kind;
 use minca_access::case::Probe;
 use minca_record::json::{Object, Text, Value};
 
-use super::may::{Body, Invocation};
+use super::may::{BodyMode, Invocation};
 use super::state::State;
-use super::{Model, Set, account};
+use super::{Model, Set, did_text};
 
-/// Collections where a member may write whatever its roles say.
-const SYSTEM: &str = "sys.";
+/// The prefix of collections that any member may write to, regardless of its roles.
+const SYSTEM_PREFIX: &str = "sys.";
 
-/// A verdict, and the step that came to it.
+/// A verdict and the step that produced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub verdict: &'static str,
@@ -23,12 +23,12 @@ fn verdict(verdict: &'static str, step: u32) -> Verdict {
 }
 
 impl Model {
-    /// 03 §5.1.
+    /// `judge` from 03 §5.1.
     pub fn judge(&self, record: &Probe) -> Verdict {
-        let trust = if record.blind || record.stub {
-            Body::TakenOnTrust
+        let body_mode = if record.blind || record.stub {
+            BodyMode::Trusted
         } else {
-            Body::Known
+            BodyMode::Readable
         };
         let (Some(seen), Some(within)) = (
             self.closure(&record.seen),
@@ -37,12 +37,12 @@ impl Model {
             return verdict("not-yet", 1);
         };
         let counts = |event: usize| record.within.is_none() || within.contains(&event);
-        let root = account(record.root);
-        for &event in self.valid.iter().filter(|it| counts(**it)) {
+        let root = did_text(record.root);
+        for &event in self.valid.iter().filter(|event| counts(**event)) {
             let is_withdrawn = match self.kind(event) {
                 Kind::Revoke { target } => {
                     self.events[event].root == record.root
-                        && *target == account(record.author)
+                        && *target == did_text(record.author)
                         && !self.covers_record(event, record)
                 }
                 Kind::Fork {
@@ -52,7 +52,7 @@ impl Model {
                 } => {
                     *writer == record.author
                         && *collection == record.collection
-                        && *from <= record.place
+                        && *from <= record.log_position
                 }
                 _ => false,
             };
@@ -60,11 +60,15 @@ impl Model {
                 return verdict("withdrawn", 2);
             }
         }
-        if !needs(&self.merge_valid_among(&seen, &seen), record, trust) {
+        if !needs(&self.merge_valid_among(&seen, &seen), record, body_mode) {
             return verdict("refused", 3);
         }
-        for &event in self.applied_reductions().iter().filter(|it| counts(**it)) {
-            if self.reduced(event) == Some(&root)
+        for &event in self
+            .applied_reductions()
+            .iter()
+            .filter(|event| counts(**event))
+        {
+            if self.reduced_account(event) == Some(&root)
                 && !seen.contains(&event)
                 && !self.covers_record(event, record)
             {
@@ -76,43 +80,44 @@ impl Model {
         } else {
             self.merge(&(&seen & &self.valid), &self.valid_views)
         };
-        if !needs(&at, record, trust) {
+        if !needs(&at, record, body_mode) {
             return verdict("withdrawn", 5);
         }
         verdict("stands", 6)
     }
 
-    /// 03 §5.2, as `5.2.7` or, of what §5.1 decides, `5.1.4`.
+    /// The standing check of 03 §5.2. The step is formatted as `5.2.7`, or as `5.1.4` if §5.1
+    /// decided.
     pub fn standing(&self, record: &Probe) -> (&'static str, String) {
         let Some(seen) = self.closure(&record.seen) else {
             return ("not-yet", "5.2.5".to_owned());
         };
-        let trust = if record.blind || record.stub {
-            Body::TakenOnTrust
+        let body_mode = if record.blind || record.stub {
+            BodyMode::Trusted
         } else {
-            Body::Known
+            BodyMode::Readable
         };
         let state = self.merge_valid_among(&seen, &seen);
-        if !state.is_member(&account(record.root)) || !needs(&state, record, trust) {
+        if !state.is_member(&did_text(record.root)) || !needs(&state, record, body_mode) {
             return ("refused", "5.2.7".to_owned());
         }
-        if record.stub && !record.blind && !needs(&state, record, Body::Needed) {
+        if record.stub && !record.blind && !needs(&state, record, BodyMode::Missing) {
             return ("not-yet", "5.2.8".to_owned());
         }
         let judged = self.judge(record);
         (judged.verdict, format!("5.1.{}", judged.step))
     }
 
-    /// The state of those of `set` that are valid among the events `among`.
+    /// Merges the events of `set` that are valid within `among`.
     fn merge_valid_among(&self, set: &Set, among: &Set) -> State {
-        let mut known = self.known.borrow_mut();
-        let (valid, views) = known
+        let mut cache = self.validity_cache.borrow_mut();
+        let (valid, views) = cache
             .entry(among.clone())
             .or_insert_with(|| self.valid_among(among));
         self.merge(&(set & valid), views)
     }
 
-    /// The state as the writer of a record with this `seen` saw it (`seenAs`).
+    /// `seenAs(seen)`: the state as a record's writer saw it.
     #[allow(dead_code, reason = "used by the history fuzz target")]
     pub fn seen_as(&self, seen: &[minca_record::content_id::ContentId]) -> Option<State> {
         let seen = self.closure(seen)?;
@@ -120,16 +125,16 @@ impl Model {
     }
 
     fn covers_record(&self, event: usize, record: &Probe) -> bool {
-        let (key, collection) = (account(record.author), Text::from(&*record.collection));
+        let (key, collection) = (did_text(record.author), Text::from(&*record.collection));
         let cutoff = &self.events[event].cutoff;
-        cutoff.covers(&key, &collection, record.place)
+        cutoff.covers(&key, &collection, record.log_position)
     }
 }
 
-/// Whether the record's root may do in `state` what the record does.
-fn needs(state: &State, record: &Probe, body: Body) -> bool {
-    let root = account(record.root);
-    if record.collection.starts_with(SYSTEM) {
+/// `needs(S)` from 03 §5.2: whether the record's root may make its invocation in `state`.
+fn needs(state: &State, record: &Probe, body: BodyMode) -> bool {
+    let root = did_text(record.root);
+    if record.collection.starts_with(SYSTEM_PREFIX) {
         return state.is_member(&root);
     }
     let mut arguments = Object::from([
@@ -137,7 +142,7 @@ fn needs(state: &State, record: &Probe, body: Body) -> bool {
         ("byCreator", record.by_creator.into()),
     ]);
     if record.deletes {
-        return state.may(&root, &Invocation::of("/record/delete", arguments));
+        return state.may(&root, &Invocation::new("/record/delete", arguments));
     }
     if let Some(body) = &record.body {
         arguments.insert("body", body.clone());

@@ -1,4 +1,4 @@
-//! The state of a set of events (03 §4.4).
+//! Reference model: merges a set of events into a state (03 §4.4).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,14 +9,14 @@ use minca_record::json::Text;
 use super::state::{Collection, Definition, Invite, Key, State};
 use super::{Model, Set};
 
-/// A view for each event, in which its definitions are judged.
+/// The view of each event, in which its role definition is judged.
 pub(super) type Views = BTreeMap<usize, Rc<State>>;
 
 impl Model {
     /// Merges `set`, whose role definitions are judged in `views`.
     pub(super) fn merge(&self, set: &Set, views: &Views) -> State {
         let mut state = (*self.start).clone();
-        // Removals end what the constitution assigned; assignments then say again.
+        // Removals end the constitution's assignments. Assignment events are applied afterwards.
         for &event in set {
             match self.kind(event) {
                 Kind::Remove { did } => {
@@ -47,25 +47,31 @@ impl Model {
         state
     }
 
-    /// The events of `set` that no other of it saw, by id.
+    /// The events of `set` that no other event in it saw, sorted by id.
     fn latest(&self, set: &Set) -> Vec<usize> {
         let was_seen = |event: &usize| set.iter().any(|other| self.did_see(*other, *event));
-        let latest = set.iter().copied().filter(|it| !was_seen(it)).collect();
-        self.by_id(latest)
+        let latest = set
+            .iter()
+            .copied()
+            .filter(|other| !was_seen(other))
+            .collect();
+        self.sort_by_id(latest)
     }
 
-    fn by_id(&self, mut events: Vec<usize>) -> Vec<usize> {
+    fn sort_by_id(&self, mut events: Vec<usize>) -> Vec<usize> {
         events.sort_by_key(|event| self.id(*event));
         events
     }
 
-    /// Merges the events `all` of one record key.
+    /// Merges `all`, the events on one record key.
     fn merge_key(&self, state: &mut State, set: &Set, all: &Set, views: &Views) {
         let latest = self.latest(all);
         let first = latest[0];
         match self.kind(first) {
             Kind::Role(role) => {
-                let definitions = latest.iter().map(|it| Rc::new(self.definition(*it, views)));
+                let definitions = latest
+                    .iter()
+                    .map(|event| Rc::new(self.definition(*event, views)));
                 state
                     .roles
                     .insert((&*role.name).into(), definitions.collect());
@@ -80,8 +86,12 @@ impl Model {
                 self.merge_collection(state, &(&**name).into(), all, &latest);
             }
             Kind::Key { .. } => {
-                let others = all.iter().copied().filter(|it| *it != first).collect();
-                let keys = self.by_id(others).into_iter().chain([first]);
+                let others = all
+                    .iter()
+                    .copied()
+                    .filter(|other| *other != first)
+                    .collect();
+                let keys = self.sort_by_id(others).into_iter().chain([first]);
                 state.keys.extend(keys.map(|event| self.key(event)));
             }
             Kind::Relays { relays } => state.relays.clone_from(relays),
@@ -105,31 +115,33 @@ impl Model {
             event: self.id(event),
             by: Some(self.root(event).clone()),
             title: role.title.clone(),
-            grants: self.words[event].grants.clone(),
-            nests: role.nests.iter().map(|it| (&**it).into()).collect(),
+            grants: self.fields[event].grants.clone(),
+            nests: role.nests.iter().map(|nest| (&**nest).into()).collect(),
             view: Some(Rc::clone(&views[&event])),
         }
     }
 
-    /// Merges the latest changes on an assignment's key, which as a rule are of one role of
-    /// one account.
+    /// Merges the latest changes on an assignment's record key. Unless keys collide, they all have
+    /// the same account and role.
     fn merge_assignments(&self, state: &mut State, set: &Set, latest: &[usize]) {
-        let of = |event: usize| match self.kind(event) {
+        let account_and_role = |event: usize| match self.kind(event) {
             Kind::Assign { did, role, .. } => (did, role),
             _ => unreachable!("a record key has events of one kind"),
         };
-        for (did, role) in latest.iter().map(|it| of(*it)) {
-            let alike = latest.iter().copied();
-            let alike: Vec<usize> = alike.filter(|it| of(*it) == (did, role)).collect();
+        for (did, role) in latest.iter().map(|other| account_and_role(*other)) {
+            let matching = latest.iter().copied();
+            let matching: Vec<usize> = matching
+                .filter(|other| account_and_role(*other) == (did, role))
+                .collect();
             let roles = state.assigned.entry(did.clone()).or_default();
             roles.remove(role);
-            if let Some(event) = self.assignment(set, did, &alike) {
+            if let Some(event) = self.assignment(set, did, &matching) {
                 roles.insert(role.clone(), self.id(event));
             }
         }
     }
 
-    /// Which of the latest changes of one assignment assigns, if the role is held.
+    /// The latest change that assigns the role, or `None` if the account does not hold it.
     fn assignment(&self, set: &Set, account: &Text, latest: &[usize]) -> Option<usize> {
         let assigns =
             |event: &usize| matches!(self.kind(*event), Kind::Assign { assigned: true, .. });
@@ -139,23 +151,30 @@ impl Model {
         let is_removal =
             |event: &usize| matches!(self.kind(*event), Kind::Remove { did } if did == account);
         let removals = self.latest(&set.iter().copied().filter(is_removal).collect());
-        let saw_them = |event: &usize| removals.iter().all(|it| self.did_see(*event, *it));
-        latest.iter().copied().find(saw_them)
+        let saw_removals =
+            |event: &usize| removals.iter().all(|other| self.did_see(*event, *other));
+        latest.iter().copied().find(saw_removals)
     }
 
     fn invite(&self, latest: &[usize]) -> Invite {
-        let said = |event: usize| match self.kind(event) {
+        let role_and_open = |event: usize| match self.kind(event) {
             Kind::Invite { role, open, .. } => (role, *open),
             _ => unreachable!("a record key has events of one kind"),
         };
-        let closed = latest.iter().copied().find(|it| !said(*it).1);
-        let named = closed.unwrap_or(latest[0]);
-        let (role, _) = said(named);
+        let closed = latest
+            .iter()
+            .copied()
+            .find(|other| !role_and_open(*other).1);
+        let representative = closed.unwrap_or(latest[0]);
+        let (role, _) = role_and_open(representative);
         Invite {
             role: role.clone(),
-            open: closed.is_none() && latest.iter().all(|it| said(*it).0 == role),
-            event: self.id(named),
-            by: latest.iter().map(|it| self.root(*it).clone()).collect(),
+            open: closed.is_none() && latest.iter().all(|other| role_and_open(*other).0 == role),
+            event: self.id(representative),
+            by: latest
+                .iter()
+                .map(|other| self.root(*other).clone())
+                .collect(),
         }
     }
 
@@ -164,20 +183,22 @@ impl Model {
     }
 
     fn merge_collection(&self, state: &mut State, name: &Text, all: &Set, latest: &[usize]) {
-        let roots: BTreeSet<&Text> = latest.iter().map(|it| self.root(*it)).collect();
-        let definers: BTreeSet<Option<Text>> =
-            latest.iter().map(|it| self.defined_by(*it, all)).collect();
-        let none_deletes = !latest.iter().any(|it| self.is_deleted(*it));
+        let roots: BTreeSet<&Text> = latest.iter().map(|other| self.root(*other)).collect();
+        let definers: BTreeSet<Option<Text>> = latest
+            .iter()
+            .map(|other| self.defined_by(*other, all))
+            .collect();
+        let none_deletes = !latest.iter().any(|other| self.is_deleted(*other));
         let saw_firsts = |event: &usize| {
             let firsts = self.first_definitions(*event, all);
             firsts
                 .iter()
-                .all(|it| it == event || self.did_see(*event, *it))
+                .all(|other| other == event || self.did_see(*event, *other))
         };
         let one_definer =
             definers.len() == 1 && (!definers.contains(&None) || latest.iter().all(saw_firsts));
         if roots.len() > 1 && !(none_deletes && one_definer) {
-            let ids = latest.iter().map(|it| self.id(*it)).collect();
+            let ids = latest.iter().map(|other| self.id(*other)).collect();
             state.contested.insert(name.clone(), ids);
         } else if !self.is_deleted(latest[0]) {
             let collection = Collection {
@@ -188,17 +209,18 @@ impl Model {
         }
     }
 
-    /// The first definitions since the deletes that `winner` saw. A delete is never one.
+    /// The first definitions since the deletes that `winner` saw, excluding deletes.
     fn first_definitions(&self, winner: usize, all: &Set) -> Set {
         let is_removal = |event: &&usize| self.is_deleted(**event) && self.did_see(winner, **event);
         let removals: Vec<usize> = all.iter().filter(is_removal).copied().collect();
-        let saw_removals = |event: usize| removals.iter().all(|it| self.did_see(event, *it));
+        let saw_removals = |event: usize| removals.iter().all(|other| self.did_see(event, *other));
         let candidates: Set = all
             .iter()
             .copied()
-            .filter(|it| !self.is_deleted(*it) && saw_removals(*it))
+            .filter(|other| !self.is_deleted(*other) && saw_removals(*other))
             .collect();
-        let saw_none = |event: &&usize| !candidates.iter().any(|it| self.did_see(**event, *it));
+        let saw_none =
+            |event: &&usize| !candidates.iter().any(|other| self.did_see(**event, *other));
         candidates.iter().filter(saw_none).copied().collect()
     }
 
@@ -207,7 +229,7 @@ impl Model {
         let firsts: BTreeSet<Text> = self
             .first_definitions(winner, all)
             .iter()
-            .map(|it| self.root(*it).clone())
+            .map(|other| self.root(*other).clone())
             .collect();
         if firsts.len() == 1 {
             firsts.into_iter().next()

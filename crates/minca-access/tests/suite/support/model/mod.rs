@@ -1,16 +1,15 @@
-//! A deliberately dumb model of `strong-remove/1` and of judging records: 03 §4 and
-//! §5, sentence by sentence.
+//! A deliberately naive reference model of `strong-remove/1` and of judging records. It follows 03
+//! §4 and §5 literally.
 //!
-//! Everything is worked out anew from plain sets and nothing is kept from one
-//! question to the next, but what depends only on what was seen: each event's own
-//! view (03 §4.3 step 1), which could strike which, and what is valid among a set.
+//! Every query is recomputed from plain sets. Only results that depend solely on ancestry are
+//! cached: own views (03 §4.3 step 1), potential strikes, and validity within a set.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     unreachable_pub,
     dead_code,
-    reason = "a test's support, which not every test uses all of"
+    reason = "shared test support, partly unused in some targets"
 )]
 
 pub mod dump;
@@ -29,33 +28,33 @@ use std::rc::Rc;
 use minca_access::{Event, Kind};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::json::{MESSAGE_DEPTH, Text, read};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Text, from_slice};
 
 use merge::Views;
 use refusal::is_granted;
-use state::{Granted, State};
+use state::{ModelGrant, State};
 
-/// Events by their place in the model's list.
+/// A set of indexes into the model's event list.
 pub type Set = BTreeSet<usize>;
 
-/// What becomes of an event.
+/// The outcome of the replay for one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Applied,
     /// Not allowed.
     Refused,
-    /// Allowed, and not valid.
+    /// Allowed but not valid.
     Struck,
     Waiting,
 }
 
-/// What an event says, as others name it.
-struct Words {
+/// Fields of an event, converted to the types that bodies and states use.
+struct EventFields {
     root: Text,
     author: Text,
     collection: Text,
-    /// A role definition's.
-    grants: Vec<Rc<Granted>>,
+    /// Empty unless the event is a role definition.
+    grants: Vec<Rc<ModelGrant>>,
 }
 
 /// A replayed history.
@@ -63,36 +62,36 @@ pub struct Model {
     space: ContentId,
     is_private: bool,
     start: Rc<State>,
-    /// Each id once, the first kept.
+    /// Deduplicated by id, keeping the first.
     events: Vec<Event>,
-    /// What each event says in the words of bodies.
-    words: Vec<Words>,
+    /// Parallel to `events`.
+    fields: Vec<EventFields>,
     by_id: BTreeMap<ContentId, usize>,
-    /// The placeable ones, each after all it saw.
+    /// The placeable events in topological order.
     order: Vec<usize>,
-    /// What each placeable event saw.
-    saw: BTreeMap<usize, Set>,
+    /// The ancestors of each placeable event.
+    ancestors: BTreeMap<usize, Set>,
     /// `V(e)` of each placeable event.
     own_views: Views,
     allowed: Set,
-    /// For each allowed event, those that strike it if they are reductions.
+    /// For each allowed event, the events that would strike it if they are reductions.
     strikers: BTreeMap<usize, Set>,
-    /// The valid ones of the whole history, with their `W(e)`.
+    /// The events that are valid in the whole history, and their `W(e)`.
     valid: Set,
     valid_views: Views,
     current: Rc<State>,
-    /// What is valid among sets asked about before.
-    known: RefCell<BTreeMap<Set, (Set, Views)>>,
+    /// Memoized results of `valid_among`.
+    validity_cache: RefCell<BTreeMap<Set, (Set, Views)>>,
 }
 
 impl Model {
     /// Replays a history.
-    pub fn of(constitution: &Constitution, events: &[Event]) -> Model {
+    pub fn replay(constitution: &Constitution, events: &[Event]) -> Model {
         let mut model = Model::without_events(constitution);
         for event in events {
-            model.take(event);
+            model.insert_unique(event);
         }
-        model.place();
+        model.place_events();
         model.strikers = model.possible_strikers();
         let everything = model.order.iter().copied().collect();
         (model.valid, model.valid_views) = model.valid_among(&everything);
@@ -100,7 +99,7 @@ impl Model {
         model
     }
 
-    /// A history to [`Model::write`] in.
+    /// An empty history, to be extended with [`Model::push`].
     pub fn without_events(constitution: &Constitution) -> Model {
         let start = Rc::new(State::start(constitution));
         Model {
@@ -109,34 +108,34 @@ impl Model {
             current: Rc::clone(&start),
             start,
             events: Vec::new(),
-            words: Vec::new(),
+            fields: Vec::new(),
             by_id: BTreeMap::new(),
             order: Vec::new(),
-            saw: BTreeMap::new(),
+            ancestors: BTreeMap::new(),
             own_views: Views::new(),
             allowed: Set::new(),
             strikers: BTreeMap::new(),
             valid: Set::new(),
             valid_views: Views::new(),
-            known: RefCell::default(),
+            validity_cache: RefCell::default(),
         }
     }
 
-    /// Adds an event that names none to come, to know what is allowed and no more.
-    pub fn write(&mut self, event: &Event) {
-        self.take(event);
-        self.place();
+    /// Adds an event that cites no future event. Updates only which events are allowed.
+    pub fn push(&mut self, event: &Event) {
+        self.insert_unique(event);
+        self.place_events();
     }
 
-    /// The own view of an event with this `seen`; `None` where it would wait.
+    /// The own view of an event with this `seen`, or `None` if it would wait.
     pub fn own_view(&self, seen: &[ContentId]) -> Option<State> {
         let seen = self.closure(seen)?;
         Some(self.merge(&(&seen & &self.allowed), &self.own_views))
     }
 
-    /// What an event saw; `None` where it waits.
-    pub fn seen_by(&self, event: usize) -> Option<&Set> {
-        self.saw.get(&event)
+    /// An event's ancestors, or `None` if it is waiting.
+    pub fn ancestors_of(&self, event: usize) -> Option<&Set> {
+        self.ancestors.get(&event)
     }
 
     /// Whether an event is allowed (03 §4.3 step 1).
@@ -144,17 +143,17 @@ impl Model {
         self.allowed.contains(&event)
     }
 
-    fn take(&mut self, event: &Event) {
+    fn insert_unique(&mut self, event: &Event) {
         if !self.by_id.contains_key(&event.id) {
             self.by_id.insert(event.id, self.events.len());
             self.events.push(event.clone());
-            self.words.push(Words::of(event));
+            self.fields.push(EventFields::new(event));
         }
     }
 
     pub fn status(&self, id: ContentId) -> Option<Status> {
         let event = *self.by_id.get(&id)?;
-        Some(if !self.saw.contains_key(&event) {
+        Some(if !self.ancestors.contains_key(&event) {
             Status::Waiting
         } else if !self.allowed.contains(&event) {
             Status::Refused
@@ -170,7 +169,7 @@ impl Model {
         &self.current
     }
 
-    /// The events, each once.
+    /// The events, without duplicates.
     pub fn events(&self) -> &[Event] {
         &self.events
     }
@@ -180,18 +179,18 @@ impl Model {
         self.current.may(account, command)
     }
 
-    /// Finds what waits and what does not (03 §4.2): an event is placed once all
-    /// it names is. So events that name each other in a circle wait.
-    fn place(&mut self) {
+    /// Places every event whose `seen` is fully placed, until nothing changes (03 §4.2). Events in
+    /// a cycle keep waiting.
+    fn place_events(&mut self) {
         loop {
             let before = self.order.len();
-            for place in 0..self.events.len() {
-                if !self.saw.contains_key(&place)
-                    && let Some(saw) = self.closure(&self.events[place].seen)
+            for index in 0..self.events.len() {
+                if !self.ancestors.contains_key(&index)
+                    && let Some(ancestors) = self.closure(&self.events[index].seen)
                 {
-                    self.saw.insert(place, saw);
-                    self.order.push(place);
-                    self.find_allowed(place);
+                    self.ancestors.insert(index, ancestors);
+                    self.order.push(index);
+                    self.check_allowed(index);
                 }
             }
             if self.order.len() == before {
@@ -200,42 +199,42 @@ impl Model {
         }
     }
 
-    /// What `seen` names and all that saw, without the constitution; `None` where
-    /// something is missing or waits.
+    /// The events in `seen` and their ancestors, excluding the constitution. Returns `None` if any
+    /// is missing or waiting.
     fn closure(&self, seen: &[ContentId]) -> Option<Set> {
         let mut closure = Set::new();
         for id in seen.iter().filter(|id| **id != self.space) {
-            let place = self.by_id.get(id)?;
-            closure.extend(self.saw.get(place)?);
-            closure.insert(*place);
+            let index = self.by_id.get(id)?;
+            closure.extend(self.ancestors.get(index)?);
+            closure.insert(*index);
         }
         Some(closure)
     }
 
     /// Whether `event` saw `other`.
     fn did_see(&self, event: usize, other: usize) -> bool {
-        self.saw[&event].contains(&other)
+        self.ancestors[&event].contains(&other)
     }
 
-    /// 03 §4.3 step 1.
-    fn find_allowed(&mut self, event: usize) {
-        let known = &self.saw[&event] & &self.allowed;
-        let view = Rc::new(self.merge(&known, &self.own_views));
+    /// Computes an event's own view and whether it is allowed there (03 §4.3 step 1).
+    fn check_allowed(&mut self, event: usize) {
+        let visible = &self.ancestors[&event] & &self.allowed;
+        let view = Rc::new(self.merge(&visible, &self.own_views));
         if is_granted(self.kind(event), self.root(event), &view) {
             self.allowed.insert(event);
         }
         self.own_views.insert(event, view);
     }
 
-    /// What is valid among a set that holds all its members saw, and the `W` of
-    /// each (03 §4.3 step 4).
+    /// The valid events of a set that is closed under ancestors, and their views `W` (03 §4.3 step
+    /// 4).
     fn valid_among(&self, set: &Set) -> (Set, Views) {
         let unstruck = self.unstruck(&(set & &self.allowed));
         let mut valid = Set::new();
         let mut views = Views::new();
-        for &event in self.order.iter().filter(|it| unstruck.contains(it)) {
-            let known = &self.saw[&event] & &valid;
-            let view = Rc::new(self.merge(&known, &views));
+        for &event in self.order.iter().filter(|event| unstruck.contains(event)) {
+            let visible = &self.ancestors[&event] & &valid;
+            let view = Rc::new(self.merge(&visible, &views));
             if is_granted(self.kind(event), self.root(event), &view) {
                 valid.insert(event);
                 views.insert(event, view);
@@ -245,7 +244,7 @@ impl Model {
     }
 
     fn root(&self, event: usize) -> &Text {
-        &self.words[event].root
+        &self.fields[event].root
     }
 
     fn kind(&self, event: usize) -> &Kind {
@@ -257,25 +256,27 @@ impl Model {
     }
 }
 
-impl Words {
-    fn of(event: &Event) -> Words {
+impl EventFields {
+    fn new(event: &Event) -> EventFields {
         let grants = match &event.kind {
             Kind::Role(role) => &*role.grants,
             _ => &[],
         };
         let grants = grants
             .iter()
-            .map(|it| read(&it.canonical, MESSAGE_DEPTH).unwrap());
-        Words {
-            root: account(event.root),
-            author: account(event.author),
+            .map(|grant| from_slice(&grant.canonical, MAX_MESSAGE_DEPTH).unwrap());
+        EventFields {
+            root: did_text(event.root),
+            author: did_text(event.author),
             collection: event.kind.collection().into(),
-            grants: grants.map(|it| Rc::new(Granted::of(it))).collect(),
+            grants: grants
+                .map(|grant| Rc::new(ModelGrant::from_json(grant)))
+                .collect(),
         }
     }
 }
 
-/// An account or a key, as bodies name it.
-pub fn account(did: minca_record::did::Did) -> Text {
+/// A DID in the text form that bodies use.
+pub fn did_text(did: minca_record::did::Did) -> Text {
     did.to_string().into()
 }

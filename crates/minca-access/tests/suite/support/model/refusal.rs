@@ -1,17 +1,17 @@
-//! Whether an event's root may make its change in a state (03 §4.5).
+//! Reference model: the grant rule (03 §4.5).
 
 use minca_access::{Kind, MAX_KEEPERS, check_relays};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
-use super::account;
+use super::did_text;
 use super::may::Invocation;
 use super::state::State;
 
 /// Whether `refusal(event, state)` is null, for a change by `root`.
 pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
-    let may = |command, arguments: Object| state.may(root, &Invocation::of(command, arguments));
+    let may = |command, arguments: Object| state.may(root, &Invocation::new(command, arguments));
     match kind {
         Kind::Role(role) => may("/role/define", Object::from([("role", &*role.name)])),
         Kind::Assign {
@@ -34,8 +34,13 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
         }
         Kind::StepDown { did } => root == did && state.founders.contains(did),
         Kind::Succeed { .. } => {
-            let succeed = Invocation::of("/space/succeed", Object::new());
-            let nobody_may = || !state.members().iter().any(|it| state.may(it, &succeed));
+            let succeed = Invocation::new("/space/succeed", Object::new());
+            let nobody_may = || {
+                !state
+                    .members()
+                    .iter()
+                    .any(|member| state.may(member, &succeed))
+            };
             state.is_member(root) && (state.may(root, &succeed) || nobody_may())
         }
         Kind::Invite {
@@ -47,7 +52,7 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
                 state.role_exists(role) && may("/role/assign", arguments(role, false, vec![]))
             };
             let invite = state.invites.get(invite_key);
-            invite.is_none_or(|it| assigns(&it.role))
+            invite.is_none_or(|invite| assigns(&invite.role))
                 && (*open || invite.is_some())
                 && (!*open || assigns(role))
         }
@@ -64,7 +69,7 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
                 Object::from([("collection", name.clone())]),
             );
             let defined_by = state.definitions.get(&name);
-            let defined_by = defined_by.and_then(|it| it.defined_by.as_ref());
+            let defined_by = defined_by.and_then(|definition| definition.defined_by.as_ref());
             defines || state.is_member(root) && defined_by == Some(root)
         }
         Kind::Key { key_id, read_key } => {
@@ -84,33 +89,33 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
 }
 
 fn may_join(state: &State, did: &Text, role: &Text, invite: Did) -> bool {
-    let Some(invite) = state.invites.get(&account(invite)) else {
+    let Some(invite) = state.invites.get(&did_text(invite)) else {
         return false;
     };
-    let is_assignment_of = |opener: &Text| {
+    let opener_may_assign = |opener: &Text| {
         let arguments = arguments(role, opener == did, state.roles_of(did));
-        state.may(opener, &Invocation::of("/role/assign", arguments))
+        state.may(opener, &Invocation::new("/role/assign", arguments))
     };
     invite.open
         && invite.role == *role
         && !state.holds_role(did, role)
         && state.role_exists(role)
-        && invite.by.iter().all(is_assignment_of)
+        && invite.by.iter().all(opener_may_assign)
 }
 
 fn may_assign(state: &State, root: &Text, did: &Text, role: &Text, assigned: bool) -> bool {
-    let holds_it = state.holds_role(did, role);
+    let has_role = state.holds_role(did, role);
     if !assigned && root == did {
-        return holds_it;
+        return has_role;
     }
     if state.founders.contains(did) && root != did || !state.role_exists(role) {
         return false;
     }
     let arguments = arguments(role, root == did, state.roles_of(did));
     if assigned {
-        state.may(root, &Invocation::of("/role/assign", arguments))
+        state.may(root, &Invocation::new("/role/assign", arguments))
     } else {
-        holds_it && state.may(root, &Invocation::of("/role/unassign", arguments))
+        has_role && state.may(root, &Invocation::new("/role/unassign", arguments))
     }
 }
 
@@ -129,5 +134,5 @@ pub(super) fn texts(texts: impl IntoIterator<Item = Text>) -> Value {
 pub(super) fn ids(ids: impl IntoIterator<Item = ContentId>) -> Value {
     let mut ids: Vec<ContentId> = ids.into_iter().collect();
     ids.sort();
-    Value::Array(ids.iter().map(|it| it.to_string().into()).collect())
+    Value::Array(ids.iter().map(|id| id.to_string().into()).collect())
 }

@@ -1,4 +1,4 @@
-//! The state of 03 §4.1.
+//! Reference model: the state of 03 §4.1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,14 +12,14 @@ use minca_record::policy::Policy;
 #[derive(Clone)]
 pub struct State {
     pub founders: BTreeSet<Text>,
-    /// One definition of each role, or rivals.
+    /// Each role's definition, or its rival definitions.
     pub roles: BTreeMap<Text, Vec<Rc<Definition>>>,
     /// The roles of each account, and the event that assigns each.
     pub assigned: BTreeMap<Text, BTreeMap<Text, ContentId>>,
     pub invites: BTreeMap<Text, Invite>,
     pub definitions: BTreeMap<Text, Collection>,
     pub contested: BTreeMap<Text, Vec<ContentId>>,
-    /// Oldest first; the last is the current one.
+    /// Oldest first, so the current key is last.
     pub keys: Vec<Key>,
     pub relays: Vec<Text>,
     pub keepers: Vec<Keeper>,
@@ -31,19 +31,19 @@ pub struct Definition {
     pub event: ContentId,
     pub by: Option<Text>,
     pub title: Option<Text>,
-    pub grants: Vec<Rc<Granted>>,
+    pub grants: Vec<Rc<ModelGrant>>,
     pub nests: Vec<Text>,
-    /// `None` for the constitution's.
+    /// `None` for a founding role.
     pub view: Option<Rc<State>>,
 }
 
-/// A grant: a command, and the statements of its policy.
-pub struct Granted {
+/// A parsed grant.
+pub struct ModelGrant {
     pub cmd: Text,
     pub pol: Policy,
-    /// `{ cmd, pol }`.
-    pub written: Value,
-    /// The canonical form of that, by which rivals' grants are compared.
+    /// The JSON object `{ cmd, pol }`.
+    pub json: Value,
+    /// The canonical encoding of `json`, used to compare the grants of rivals.
     pub canonical: Vec<u8>,
 }
 
@@ -75,15 +75,18 @@ impl State {
         let roles = roles.unwrap_or_default().iter().map(|role| {
             let role = role.as_object().unwrap();
             let name = role.get("name").and_then(Value::as_text).unwrap().clone();
-            (name, vec![Rc::new(founding(role, space))])
+            (name, vec![Rc::new(founding_definition(role, space))])
         });
-        let assigned = constitution.assigned().iter().map(|it| {
-            let roles = it.roles.iter().map(|role| (Text::from(&**role), space));
-            (it.account.clone(), roles.collect())
+        let assigned = constitution.assigned().iter().map(|assignment| {
+            let roles = assignment
+                .roles
+                .iter()
+                .map(|role| (Text::from(&**role), space));
+            (assignment.account.clone(), roles.collect())
         });
         let keys = constitution.first_keys().map(|first| Key {
             key_id: (&*first.encryption_key_id).into(),
-            read_key: super::account(first.read_key),
+            read_key: super::did_text(first.read_key),
             event: space,
         });
         State {
@@ -105,7 +108,7 @@ impl State {
         let roles = self.assigned.get(account);
         roles
             .into_iter()
-            .flat_map(|it| it.keys().cloned())
+            .flat_map(|roles| roles.keys().cloned())
             .collect()
     }
 
@@ -121,27 +124,30 @@ impl State {
         self.founders.contains(account) || !self.roles_of(account).is_empty()
     }
 
-    /// Who may read.
+    /// All members, which are also the readers.
     pub fn members(&self) -> BTreeSet<Text> {
-        let assigned = self.assigned.keys().filter(|it| self.is_member(it));
+        let assigned = self
+            .assigned
+            .keys()
+            .filter(|account| self.is_member(account));
         self.founders.iter().chain(assigned).cloned().collect()
     }
 }
 
-impl Granted {
-    /// Reads `{ cmd, pol }`.
-    pub fn of(written: Value) -> Granted {
-        let object = written.as_object().unwrap();
-        Granted {
+impl ModelGrant {
+    /// Parses `{ cmd, pol }`.
+    pub fn from_json(json: Value) -> ModelGrant {
+        let object = json.as_object().unwrap();
+        ModelGrant {
             cmd: object.get("cmd").and_then(Value::as_text).unwrap().clone(),
-            pol: Policy::read(object.get("pol").unwrap()).unwrap(),
-            canonical: written.canonical(),
-            written,
+            pol: Policy::from_json(object.get("pol").unwrap()).unwrap(),
+            canonical: json.canonical(),
+            json,
         }
     }
 }
 
-fn founding(role: &Object, space: ContentId) -> Definition {
+fn founding_definition(role: &Object, space: ContentId) -> Definition {
     let list = |name| role.get(name).and_then(Value::as_array).unwrap_or_default();
     Definition {
         event: space,
@@ -150,11 +156,11 @@ fn founding(role: &Object, space: ContentId) -> Definition {
         grants: list("grants")
             .iter()
             .cloned()
-            .map(|it| Rc::new(Granted::of(it)))
+            .map(|grant| Rc::new(ModelGrant::from_json(grant)))
             .collect(),
         nests: list("nests")
             .iter()
-            .map(|it| it.as_text().unwrap().clone())
+            .map(|nest| nest.as_text().unwrap().clone())
             .collect(),
         view: None,
     }

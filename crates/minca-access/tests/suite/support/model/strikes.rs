@@ -1,17 +1,15 @@
-//! What strikes what (03 §4.3 steps 2 to 4).
+//! Reference model: strikes (03 §4.3 steps 2 to 4).
 
 use std::collections::BTreeMap;
 
 use minca_access::Kind;
 use minca_record::json::Text;
 
-use super::{Model, Set, account};
+use super::{Model, Set, did_text};
 
 impl Model {
-    /// Whether an allowed event is a reduction.
-    /// What is allowed of these kinds takes something in its own view, but a
-    /// stepping down that a revoke or a fork proof anywhere in the history reaches
-    /// past its cutoff does not.
+    /// Whether an allowed event is a reduction. Allowed events of these kinds always are, except
+    /// for a stepdown that any revoke or fork proof in the history reaches past its cutoff.
     pub(super) fn is_reduction(&self, event: usize) -> bool {
         match self.kind(event) {
             Kind::Remove { .. }
@@ -30,8 +28,8 @@ impl Model {
         }
     }
 
-    /// The account an event takes from, where it takes from one.
-    pub(super) fn reduced(&self, event: usize) -> Option<&Text> {
+    /// The account that an event reduces, if any.
+    pub(super) fn reduced_account(&self, event: usize) -> Option<&Text> {
         match self.kind(event) {
             Kind::Remove { did }
             | Kind::StepDown { did }
@@ -48,7 +46,7 @@ impl Model {
         let reached = &self.events[event];
         match self.kind(reduction) {
             Kind::Revoke { target } => {
-                self.words[event].author == *target && reached.root == self.events[reduction].root
+                self.fields[event].author == *target && reached.root == self.events[reduction].root
             }
             Kind::Fork {
                 writer,
@@ -56,88 +54,94 @@ impl Model {
                 from,
             } => {
                 reached.author == *writer
-                    && self.words[event].collection == **collection
-                    && reached.log_place >= *from
+                    && self.fields[event].collection == **collection
+                    && reached.log_position >= *from
             }
             Kind::Invite { invite_key, .. } => matches!(
                 self.kind(event),
-                Kind::Assign { via_invite: Some(key), .. } if account(*key) == *invite_key
+                Kind::Assign { via_invite: Some(key), .. } if did_text(*key) == *invite_key
             ),
-            _ => self.reduced(reduction) == Some(self.root(event)),
+            _ => self.reduced_account(reduction) == Some(self.root(event)),
         }
     }
 
     /// Whether `reduction` strikes `event` if it is a reduction.
     fn would_strike(&self, reduction: usize, event: usize) -> bool {
-        let whatever_was_seen = matches!(
+        let ignores_ancestry = matches!(
             self.kind(reduction),
             Kind::Revoke { .. } | Kind::Fork { .. }
         );
         let is_exempt = match self.kind(event) {
             Kind::Revoke { .. } | Kind::Fork { .. } => true,
-            Kind::StepDown { .. } => whatever_was_seen,
+            Kind::StepDown { .. } => ignores_ancestry,
             _ => false,
         };
         let are_concurrent = !self.did_see(reduction, event) && !self.did_see(event, reduction);
         reduction != event
             && !is_exempt
-            && (whatever_was_seen || are_concurrent)
+            && (ignores_ancestry || are_concurrent)
             && self.reaches(reduction, event)
             && !self.covers(reduction, event)
     }
 
-    /// For each allowed event, those allowed that strike it if they are reductions.
+    /// For each allowed event, the allowed events that would strike it if they are reductions.
     pub(super) fn possible_strikers(&self) -> BTreeMap<usize, Set> {
-        let of = |event: usize| {
+        let strikers_of = |event: usize| {
             let strikers = self.allowed.iter().copied();
             strikers
-                .filter(|it| self.would_strike(*it, event))
+                .filter(|other| self.would_strike(*other, event))
                 .collect()
         };
-        self.allowed.iter().map(|it| (*it, of(*it))).collect()
+        self.allowed
+            .iter()
+            .map(|other| (*other, strikers_of(*other)))
+            .collect()
     }
 
     fn covers(&self, reduction: usize, event: usize) -> bool {
-        let place = self.events[event].log_place;
-        let line = &self.words[event];
+        let position = self.events[event].log_position;
+        let fields = &self.fields[event];
         self.events[reduction]
             .cutoff
-            .covers(&line.author, &line.collection, place)
+            .covers(&fields.author, &fields.collection, position)
     }
 
-    /// For each allowed event of `among`, those of it that strike it.
+    /// The strike graph within the allowed events `among`, as a map from each event to its
+    /// strikers.
     fn strikers(&self, among: &Set) -> BTreeMap<usize, Set> {
         let reductions: Set = among
             .iter()
             .copied()
-            .filter(|it| self.is_reduction(*it))
+            .filter(|other| self.is_reduction(*other))
             .collect();
-        let of = |event: &usize| &self.strikers[event] & &reductions;
-        among.iter().map(|event| (*event, of(event))).collect()
+        let strikers_of = |event: &usize| &self.strikers[event] & &reductions;
+        among
+            .iter()
+            .map(|event| (*event, strikers_of(event)))
+            .collect()
     }
 
-    /// Those of the allowed events `among` that no unstruck event of another
-    /// component strikes.
+    /// The allowed events in `among` that no unstruck event from another component strikes.
     pub(super) fn unstruck(&self, among: &Set) -> Set {
         let strikers = self.strikers(among);
         // Strikes on a stepdown shape the components, but never take effect.
         let step_downs = among
             .iter()
-            .filter(|it| matches!(self.kind(**it), Kind::StepDown { .. }));
-        let mut known = step_downs.map(|it| (*it, true)).collect();
+            .filter(|other| matches!(self.kind(**other), Kind::StepDown { .. }));
+        let mut memo = step_downs.map(|other| (*other, true)).collect();
         for event in among {
-            is_unstruck(*event, &strikers, &mut known);
+            is_unstruck(*event, &strikers, &mut memo);
         }
-        among.iter().copied().filter(|it| known[it]).collect()
+        among.iter().copied().filter(|other| memo[other]).collect()
     }
 
-    /// Groups of events that strike each other, of two or more.
-    pub fn mutual(&self) -> Vec<Set> {
+    /// The groups of two or more events that strike each other in a cycle.
+    pub fn strike_cycles(&self) -> Vec<Set> {
         let strikers = self.strikers(&self.allowed);
         let mut groups: Vec<Set> = self
             .allowed
             .iter()
-            .map(|it| component(*it, &strikers))
+            .map(|other| component(*other, &strikers))
             .collect();
         groups.retain(|group| group.len() > 1);
         groups.sort();
@@ -155,37 +159,38 @@ impl Model {
 fn is_unstruck(
     event: usize,
     strikers: &BTreeMap<usize, Set>,
-    known: &mut BTreeMap<usize, bool>,
+    memo: &mut BTreeMap<usize, bool>,
 ) -> bool {
-    if let Some(is) = known.get(&event) {
-        return *is;
+    if let Some(unstruck) = memo.get(&event) {
+        return *unstruck;
     }
     let others = &strikers[&event] - &component(event, strikers);
-    let is = !others.iter().any(|it| is_unstruck(*it, strikers, known));
-    known.insert(event, is);
-    is
+    let unstruck = !others
+        .iter()
+        .any(|other| is_unstruck(*other, strikers, memo));
+    memo.insert(event, unstruck);
+    unstruck
 }
 
-/// The events that strike `event` and are struck by it, directly or through
-/// others, and `event`.
+/// The strongly connected component of `event` in the strike graph.
 fn component(event: usize, strikers: &BTreeMap<usize, Set>) -> Set {
-    let before = all_before(event, strikers);
-    let mut component: Set = before
+    let reaching = transitive_strikers(event, strikers);
+    let mut component: Set = reaching
         .into_iter()
-        .filter(|other| all_before(*other, strikers).contains(&event))
+        .filter(|other| transitive_strikers(*other, strikers).contains(&event))
         .collect();
     component.insert(event);
     component
 }
 
-/// All that strikes `event`, directly or through others.
-fn all_before(event: usize, strikers: &BTreeMap<usize, Set>) -> Set {
-    let mut before = Set::new();
+/// All events that strike `event`, directly or transitively.
+fn transitive_strikers(event: usize, strikers: &BTreeMap<usize, Set>) -> Set {
+    let mut reaching = Set::new();
     let mut next: Vec<usize> = strikers[&event].iter().copied().collect();
-    while let Some(one) = next.pop() {
-        if before.insert(one) {
-            next.extend(&strikers[&one]);
+    while let Some(striker) = next.pop() {
+        if reaching.insert(striker) {
+            next.extend(&strikers[&striker]);
         }
     }
-    before
+    reaching
 }

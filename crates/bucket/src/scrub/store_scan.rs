@@ -1,0 +1,223 @@
+//! Scrub phase that scans a space in the store, a few runs of sync items at a time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::rows::{RowQuery, RowSet, StoredVersion};
+use minca_record::content_id::ContentId;
+use minca_sync::item::Item;
+use minca_sync::run::{Run, Span};
+use minca_sync::shallow::{Depth, Sums};
+use minca_sync::sum::Sum;
+use store::{Store, StoreError};
+use tokio::task::JoinHandle;
+
+use super::checker::{VersionChecker, VersionOutcome, VersionPage};
+use super::inconsistency::InconsistencyKind;
+use super::version_index::VersionIndex;
+use super::{ScrubProgress, ScrubThrottle};
+
+const RUNS_PER_QUERY: usize = 8;
+
+/// The size limit of a page. A page has at least one version.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The state of a scan over a space's stored versions.
+pub(super) struct StoreScan<'a> {
+    pub(super) store: &'a dyn Store,
+    pub(super) space: ContentId,
+    pub(super) checker: Arc<VersionChecker>,
+    pub(super) throttle: ScrubThrottle,
+    pub(super) progress: &'a ScrubProgress,
+    pub(super) index: VersionIndex,
+    pub(super) inconsistencies: Vec<InconsistencyKind>,
+    pub(super) versions: u64,
+    pub(super) bytes: u64,
+    in_flight: VecDeque<JoinHandle<Vec<VersionOutcome>>>,
+}
+
+impl<'a> StoreScan<'a> {
+    pub(super) fn new(
+        store: &'a dyn Store,
+        space: ContentId,
+        checker: Arc<VersionChecker>,
+        throttle: ScrubThrottle,
+        progress: &'a ScrubProgress,
+    ) -> StoreScan<'a> {
+        StoreScan {
+            store,
+            space,
+            checker,
+            throttle,
+            progress,
+            index: VersionIndex::default(),
+            inconsistencies: Vec::new(),
+            versions: 0,
+            bytes: 0,
+            in_flight: VecDeque::new(),
+        }
+    }
+
+    /// Scans every collection and compares it with its recorded sums.
+    pub(super) async fn run(&mut self, sums: &[(String, Sums)]) -> Result<(), StoreError> {
+        for (collection, sums) in sums {
+            let mut is_consistent = true;
+            for depth in Depth::ALL {
+                let names = std::slice::from_ref(collection);
+                let runs = self.store.runs(&self.space, names, depth).await?;
+                let runs = runs.into_iter().next().unwrap_or_default();
+                let (runs_match, total) = self.scan_runs(collection, depth, &runs).await?;
+                is_consistent &= runs_match && total == sums.at(depth);
+            }
+            if !is_consistent {
+                self.inconsistencies.push(InconsistencyKind::Sum {
+                    collection: collection.clone(),
+                });
+            }
+        }
+        while !self.in_flight.is_empty() {
+            self.join_oldest().await;
+        }
+        Ok(())
+    }
+
+    /// Scans a collection. Returns whether each run matches its recorded sum, and the total sum.
+    async fn scan_runs(
+        &mut self,
+        collection: &str,
+        depth: Depth,
+        runs: &[Run],
+    ) -> Result<(bool, Sum), StoreError> {
+        let spans = covering_spans(runs);
+        let (mut is_consistent, mut total) = (!runs.is_empty(), Sum::EMPTY);
+        for (index, spans) in spans.chunks(RUNS_PER_QUERY).enumerate() {
+            let began = Instant::now();
+            let found = self
+                .store
+                .items(&self.space, collection, depth, spans)
+                .await?;
+            for (items, run) in found.iter().zip(runs.iter().skip(index * RUNS_PER_QUERY)) {
+                let sum: Sum = items.iter().map(|item| &item.id).collect();
+                is_consistent &= sum == run.sum;
+            }
+            let items: Vec<Item> = found.into_iter().flatten().collect();
+            total.merge(&items.iter().map(|item| &item.id).collect());
+            if depth == Depth::Full {
+                self.check_items(&items).await?;
+            }
+            self.throttle.pause(began).await;
+        }
+        Ok((is_consistent, total))
+    }
+
+    /// Loads the versions of `items` and spawns tasks to check them.
+    async fn check_items(&mut self, items: &[Item]) -> Result<(), StoreError> {
+        let ids = items.iter().map(|item| ContentId::from_digest(item.id));
+        let ids: Vec<ContentId> = ids.collect();
+        let mut remaining = &ids[..];
+        while !remaining.is_empty() {
+            let versions = self
+                .store
+                .versions(&self.space, remaining, PAGE_BYTES)
+                .await?;
+            let last = versions.last().map(|version| version.id);
+            let last = remaining.iter().position(|id| Some(*id) == last);
+            let Some(end) = last.map(|last| last + 1) else {
+                break;
+            };
+            let timestamps = items.iter().skip(ids.len() - remaining.len()).take(end);
+            let timestamps =
+                timestamps.map(|item| (ContentId::from_digest(item.id), item.timestamp));
+            let page = VersionPage {
+                timestamps: timestamps.collect(),
+                rows: self.load_rows(&versions).await?,
+                versions,
+            };
+            remaining = &remaining[end..];
+            while self.in_flight.len() >= self.throttle.threads.max(1) {
+                self.join_oldest().await;
+            }
+            let checker = Arc::clone(&self.checker);
+            let task = tokio::task::spawn_blocking(move || checker.check(&page));
+            self.in_flight.push_back(task);
+        }
+        Ok(())
+    }
+
+    /// Loads the rows of the versions, their records and those records' first versions.
+    async fn load_rows(&self, versions: &[StoredVersion]) -> Result<RowSet, StoreError> {
+        let wanted = |versions: &[StoredVersion]| RowQuery {
+            versions: versions.iter().map(|version| version.id).collect(),
+            records: versions.iter().map(|version| version.key.clone()).collect(),
+            bodies: Vec::new(),
+            ..RowQuery::default()
+        };
+        let mut found = match self.store.read(&self.space, &wanted(versions)).await {
+            // One row is corrupt. Load the others individually.
+            Err(StoreError::Corrupt(_)) if versions.len() > 1 => {
+                let mut found = RowSet::default();
+                for version in versions {
+                    let wanted = wanted(std::slice::from_ref(version));
+                    match self.store.read(&self.space, &wanted).await {
+                        Ok(one) => {
+                            found.versions.extend(one.versions);
+                            found.records.extend(one.records);
+                        }
+                        Err(StoreError::Corrupt(_)) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                found
+            }
+            Err(StoreError::Corrupt(_)) => RowSet::default(),
+            found => found?,
+        };
+        let genesis_ids = found.versions.values().filter_map(|row| row.genesis);
+        let mut genesis_ids: Vec<ContentId> = genesis_ids
+            .filter(|first| !found.versions.contains_key(first))
+            .collect();
+        genesis_ids.sort_unstable();
+        genesis_ids.dedup();
+        let wanted = RowQuery {
+            versions: genesis_ids,
+            ..RowQuery::default()
+        };
+        match self.store.read(&self.space, &wanted).await {
+            Ok(first) => found.versions.extend(first.versions),
+            // A corrupt row is reported when its own version is checked.
+            Err(StoreError::Corrupt(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(found)
+    }
+
+    async fn join_oldest(&mut self) {
+        let Some(task) = self.in_flight.pop_front() else {
+            return;
+        };
+        // If the task panicked, its versions count as missing.
+        for outcome in task.await.unwrap_or_default() {
+            self.versions += 1;
+            self.bytes += outcome.bytes;
+            self.index.insert(outcome.id, outcome.digest);
+            self.inconsistencies.extend(outcome.inconsistency);
+            self.progress.add_version();
+        }
+    }
+}
+
+/// The spans of `runs`, which together cover all items.
+fn covering_spans(runs: &[Run]) -> Vec<Span> {
+    if runs.is_empty() {
+        return vec![Span::ALL];
+    }
+    let begins = runs.iter().map(|run| run.first);
+    let ends = begins.clone().skip(1).map(Some).chain([None]);
+    let spans = begins.zip(ends).enumerate().map(|(index, (first, to))| {
+        // Items that sort before every run belong to the first.
+        let from = (index > 0).then_some(first);
+        Span { from, to }
+    });
+    spans.collect()
+}

@@ -1,0 +1,239 @@
+//! CPU budgets: a rate limit on estimated microseconds per minute for each [`Principal`]. Opening
+//! more connections does not add budget. When a budget is exhausted, the principal's peers queue
+//! until it refills.
+//!
+//! The driver also limits each address across all spaces, and reports excess with
+//! [`Event::ThrottleAddress`](crate::Event::ThrottleAddress).
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use minca_sync::message::Message;
+
+use crate::conversation::has_only_changes;
+use crate::event::{Millis, PeerId, PeerMessage};
+use crate::principal::Principal;
+use crate::rate::{Rate, RateLimiter, Throttled};
+
+/// Capacity of the limiter. Equals the default limit on peers per space.
+const MAX_PRINCIPALS: usize = 1_024;
+
+/// Metric label of the CPU limit.
+pub(crate) const CPU_LIMIT: &str = "cpu";
+
+/// Messages of access changes and deletes that a principal may send per minute while over budget. A
+/// removal can be expensive to replay, and the key change that follows it must not wait for the
+/// refill. The cap stops a flood of access changes from starving other peers.
+const EXEMPT_CHANGES_PER_MINUTE: u64 = 60;
+
+/// Usage is reported to the driver once one address has accumulated this many microseconds.
+const REPORT_MICROS: u64 = 10_000;
+
+/// Usage is also reported once this many addresses have some.
+const REPORT_ADDRESSES: usize = 64;
+
+/// Timer granularity for throttled peers, so that several resume in one wake-up.
+const WAKE_GRANULARITY: Millis = 50;
+
+/// Disconnected peers to remember, because work in flight is charged on completion.
+const MAX_DEPARTED: usize = 64;
+
+/// The principal and the address that work is charged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Requester {
+    pub(crate) principal: Principal,
+    /// Opaque id of the client address.
+    pub(crate) address: u64,
+}
+
+impl Requester {
+    /// The host's own work, which is not charged.
+    pub(crate) const HOST: Requester = Requester {
+        principal: Principal::HOST,
+        address: 0,
+    };
+}
+
+/// The CPU budgets of one space.
+#[derive(Debug)]
+pub(crate) struct CpuLimiter {
+    budgets: RateLimiter<Principal>,
+    /// Limits the access changes and deletes of principals that are over budget.
+    exempt_changes: HashMap<Principal, Rate>,
+    /// Microseconds per address that have not been reported to the driver.
+    unreported: HashMap<u64, u64>,
+    is_report_due: bool,
+    /// Addresses that the driver has throttled, and until when.
+    throttled_addresses: HashMap<u64, Millis>,
+    /// Peers waiting for budget, with their addresses, in arrival order.
+    queues: BTreeMap<Principal, VecDeque<(u64, PeerId)>>,
+    departed: VecDeque<(PeerId, Requester)>,
+    /// The time of the current event.
+    now: Millis,
+}
+
+impl CpuLimiter {
+    /// Gives each principal `micros` microseconds per minute.
+    pub(crate) fn per_minute(micros: u64) -> CpuLimiter {
+        CpuLimiter {
+            budgets: RateLimiter::per_minute(micros, MAX_PRINCIPALS),
+            exempt_changes: HashMap::new(),
+            unreported: HashMap::new(),
+            is_report_due: false,
+            throttled_addresses: HashMap::new(),
+            queues: BTreeMap::new(),
+            departed: VecDeque::new(),
+            now: 0,
+        }
+    }
+
+    pub(crate) fn set_time(&mut self, now: Millis) {
+        self.now = now;
+    }
+
+    /// Records `micros` microseconds of work, even if that overdraws the budget.
+    pub(crate) fn charge(&mut self, requester: Requester, micros: u64) {
+        if requester == Requester::HOST || micros == 0 {
+            return;
+        }
+        self.budgets.charge(requester.principal, micros, self.now);
+        let unreported = self.unreported.entry(requester.address).or_default();
+        *unreported = unreported.saturating_add(micros);
+        self.is_report_due |=
+            *unreported >= REPORT_MICROS || self.unreported.len() >= REPORT_ADDRESSES;
+    }
+
+    /// Takes the unreported microseconds per address, if a report is due.
+    pub(crate) fn take_report(&mut self) -> Option<impl Iterator<Item = (u64, u64)>> {
+        let is_due = std::mem::take(&mut self.is_report_due);
+        is_due.then(|| self.unreported.drain())
+    }
+
+    pub(crate) fn throttle_address(&mut self, address: u64, until: Millis) {
+        self.throttled_addresses.insert(address, until);
+    }
+
+    /// When the requester has budget again. May be in the past.
+    pub(crate) fn free_at(&self, requester: &Requester) -> Millis {
+        let free_at = self.budgets.free_at(&requester.principal);
+        free_at.max(self.address_free_at(requester.address))
+    }
+
+    fn address_free_at(&self, address: u64) -> Millis {
+        self.throttled_addresses
+            .get(&address)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Checks whether a message may be handled now. `is_queued` is whether its sender is already
+    /// waiting for budget.
+    ///
+    /// # Errors
+    /// The budget is exhausted and the message is not exempt.
+    pub(crate) fn admit(
+        &mut self,
+        requester: &Requester,
+        message: &PeerMessage,
+        is_queued: bool,
+    ) -> Result<(), Throttled> {
+        let now = self.now;
+        if !is_metered(message) || (!is_queued && self.free_at(requester) <= now) {
+            return Ok(());
+        }
+        // Queued peers are resumed by `dequeue`, not by a timer of their own.
+        let mut free_at = Millis::MAX;
+        if has_only_changes(message) {
+            let new = || Rate::per_minute(EXEMPT_CHANGES_PER_MINUTE);
+            let changes = self
+                .exempt_changes
+                .entry(requester.principal)
+                .or_insert_with(new);
+            free_at = changes.free_at();
+            if free_at <= now {
+                changes.take(now);
+                return Ok(());
+            }
+        }
+        let limit = CPU_LIMIT;
+        Err(Throttled { limit, free_at })
+    }
+
+    /// Queues a peer until its principal has budget. The peer must not be queued already.
+    pub(crate) fn enqueue(&mut self, requester: Requester, peer: PeerId) {
+        let queue = self.queues.entry(requester.principal).or_default();
+        queue.push_back((requester.address, peer));
+    }
+
+    /// Removes and returns the next queued peer that has budget again.
+    pub(crate) fn dequeue(&mut self) -> Option<PeerId> {
+        let is_free = |free_at: Millis| free_at <= self.now;
+        let (principal, at) = self.queues.iter().find_map(|(principal, queue)| {
+            let can_resume = |(address, _): &(u64, PeerId)| is_free(self.address_free_at(*address));
+            let at = queue.iter().position(can_resume);
+            at.filter(|_| is_free(self.budgets.free_at(principal)))
+                .map(|at| (*principal, at))
+        })?;
+        let queue = self.queues.get_mut(&principal)?;
+        let next = queue.remove(at);
+        if queue.is_empty() {
+            self.queues.remove(&principal);
+        }
+        next.map(|(_, peer)| peer)
+    }
+
+    /// When a queued peer can next be resumed.
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        let free_at = self.queues.iter().map(|(principal, queue)| {
+            let addresses = queue
+                .iter()
+                .map(|(address, _)| self.address_free_at(*address));
+            let throttled_until = match self.throttled_addresses.is_empty() {
+                true => 0,
+                false => addresses.min().unwrap_or_default(),
+            };
+            self.budgets.free_at(principal).max(throttled_until)
+        });
+        free_at
+            .min()
+            .map(|free_at| free_at.next_multiple_of(WAKE_GRANULARITY))
+    }
+
+    /// Removes a disconnected peer and prunes expired state.
+    pub(crate) fn peer_left(&mut self, peer: PeerId, requester: Requester, was_last: bool) {
+        self.queues.retain(|_, queue| {
+            queue.retain(|(_, other)| *other != peer);
+            !queue.is_empty()
+        });
+        if self.departed.len() >= MAX_DEPARTED {
+            self.departed.pop_front();
+        }
+        self.departed.push_back((peer, requester));
+        // The space may close before another report is due.
+        self.is_report_due |= was_last;
+        let now = self.now;
+        self.budgets.prune(now);
+        self.exempt_changes
+            .retain(|_, changes| !changes.is_refilled(now));
+        self.throttled_addresses.retain(|_, until| *until > now);
+    }
+
+    /// The requester behind a recently disconnected peer.
+    pub(crate) fn departed_requester(&self, peer: PeerId) -> Option<Requester> {
+        let mut left = self.departed.iter().rev();
+        left.find(|(other, _)| *other == peer)
+            .map(|(_, requester)| *requester)
+    }
+}
+
+fn is_metered(message: &PeerMessage) -> bool {
+    matches!(
+        message,
+        PeerMessage::Sync(
+            Message::Reconcile(_)
+                | Message::Reconciled(_)
+                | Message::Want(_)
+                | Message::Versions(_)
+                | Message::PushUpdate(_)
+        )
+    )
+}

@@ -1,0 +1,183 @@
+//! Stateless validation of versions, including signatures. The driver runs it in a thread pool,
+//! never on the engine's thread.
+
+use std::sync::Arc;
+
+use minca_access::{Event, EventError, parse_event};
+use minca_record::content_id::ContentId;
+use minca_record::definition::{DEFINITIONS, DefinitionStatus};
+use minca_record::did::Did;
+use minca_record::hash::sha256;
+use minca_record::json::{Text, Value};
+use minca_record::note::Note;
+use minca_record::requirement::is_access_collection;
+use minca_record::signature::PublicKey;
+use minca_record::version::{
+    VerifiedVersion, Version, VersionError, author_key, check_body, check_id, check_owner,
+    check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
+};
+
+use crate::cache::Cache;
+
+/// Capacity of the key cache, in keys of a few hundred bytes.
+const KEY_CACHE_SIZE: usize = 4_096;
+
+/// Capacity of the note cache.
+const NOTE_CACHE_BYTES: usize = 8 << 20;
+
+/// Fixed memory per note. Its policy adds up to twice its canonical size.
+const NOTE_OVERHEAD: usize = 512;
+
+/// A version that passed 02 §9 steps 1–6.
+#[derive(Clone, Debug)]
+pub struct ValidatedVersion {
+    /// The version, its author and its root.
+    pub checked: VerifiedVersion,
+    /// Its access event, or `None` outside the access collections. Parsed here because invites and
+    /// fork proofs contain signatures of their own.
+    pub event: Option<Result<Arc<Event>, EventError>>,
+    /// The definition it carries, in `sys.collection`.
+    pub definition: Option<DefinitionStatus>,
+}
+
+/// The definition in a version; `None` outside `sys.collection`.
+pub(crate) fn parse_definition(version: &Version) -> Option<DefinitionStatus> {
+    (version.collection() == DEFINITIONS)
+        .then(|| DefinitionStatus::from_version(version, version.body()))
+}
+
+/// Validates versions, caching parsed keys and valid notes. A note costs as much to check as a
+/// version, and most versions share a few. Use one validator per thread.
+#[derive(Debug)]
+pub struct Validator {
+    keys: Cache<Box<str>, PublicKey>,
+    /// Keyed by the hash of the note's canonical form and by the author that presented it.
+    notes: Cache<([u8; 32], Did), Arc<Note>>,
+    notes_checked: u64,
+}
+
+impl Default for Validator {
+    fn default() -> Validator {
+        Validator {
+            keys: Cache::new(KEY_CACHE_SIZE),
+            notes: Cache::new(NOTE_CACHE_BYTES),
+            notes_checked: 0,
+        }
+    }
+}
+
+impl Validator {
+    /// Validates a version for `space` (02 §9 steps 1–6) and parses its access event (03 §3.3).
+    /// This implements [`Effect::Verify`](crate::Effect::Verify).
+    ///
+    /// # Errors
+    /// The refusal of the first step that fails, as in `minca_record::version::check`.
+    pub fn validate(
+        &mut self,
+        version: Value,
+        space: ContentId,
+    ) -> Result<ValidatedVersion, VersionError> {
+        self.validate_in(version, space, false)
+    }
+
+    /// Validates a version for a carry space, where a note must grant write access to the account
+    /// itself (08 §10.1).
+    ///
+    /// # Errors
+    /// As [`Validator::validate`], and [`Refusal::NotForAccount`].
+    pub fn validate_in_carry_space(
+        &mut self,
+        version: Value,
+        space: ContentId,
+    ) -> Result<ValidatedVersion, VersionError> {
+        self.validate_in(version, space, true)
+    }
+
+    /// Returns and resets the number of note cache misses. Each access change also counts as one,
+    /// since some contain signatures.
+    pub fn take_notes_checked(&mut self) -> u64 {
+        std::mem::take(&mut self.notes_checked)
+    }
+
+    fn validate_in(
+        &mut self,
+        version: Value,
+        space: ContentId,
+        is_carry_space: bool,
+    ) -> Result<ValidatedVersion, VersionError> {
+        let checked = self.check(version, space, is_carry_space)?;
+        let collection = Text::from(checked.version.collection());
+        let is_change = is_access_collection(&collection);
+        self.notes_checked += u64::from(is_change);
+        let event = is_change.then(|| parse_event(&checked, space).map(Arc::new));
+        let definition = parse_definition(&checked.version);
+        Ok(ValidatedVersion {
+            checked,
+            event,
+            definition,
+        })
+    }
+
+    fn check(
+        &mut self,
+        version: Value,
+        space: ContentId,
+        is_carry_space: bool,
+    ) -> Result<VerifiedVersion, VersionError> {
+        let version = Version::from_json(version)?;
+        check_space_and_form(&version, space)?;
+        check_id(&version)?;
+        let key = self.author_key(&version)?;
+        check_signature(&version, &key)?;
+        check_body(&version)?;
+        let author = key.did();
+        let root = self.check_note(&version, &author, space, is_carry_space)?;
+        check_owner(&version, &root)?;
+        Ok(VerifiedVersion {
+            version,
+            author,
+            root,
+        })
+    }
+
+    fn author_key(&mut self, version: &Version) -> Result<PublicKey, VersionError> {
+        let author = version.author().as_str();
+        if let Some(cached) = author.and_then(|author| self.keys.get(author)) {
+            return Ok(cached);
+        }
+        let key = author_key(version)?;
+        if let Some(author) = author {
+            self.keys.insert(author.into(), key.clone(), 1);
+        }
+        Ok(key)
+    }
+
+    fn check_note(
+        &mut self,
+        version: &Version,
+        author: &Did,
+        space: ContentId,
+        is_carry_space: bool,
+    ) -> Result<Did, VersionError> {
+        let Some(proof) = version.proof() else {
+            return Ok(*author);
+        };
+        let canonical = proof.canonical();
+        let cache_key = (sha256(&canonical), *author);
+        let note = match self.notes.get(&cache_key) {
+            Some(cached) => cached,
+            None => {
+                self.notes_checked += 1;
+                let note = Arc::new(Note::check(proof, author)?);
+                let weight = 3 * canonical.len() + NOTE_OVERHEAD;
+                self.notes.insert(cache_key, Arc::clone(&note), weight);
+                note
+            }
+        };
+        check_scope(version, &note, space)?;
+        if is_carry_space {
+            check_scope_in_own_space(version, &note)?;
+        }
+        Ok(note.root())
+    }
+}

@@ -1,0 +1,143 @@
+//! File data that is received but not yet in the bucket. A crash loses it, so it is bounded;
+//! overdue chunks are hedged to another peer.
+
+use engine::{Effect, FileEffect};
+
+use super::*;
+
+const CHUNKS_PER_PART: usize = 20;
+
+fn is_part_upload(effect: &Effect) -> bool {
+    matches!(effect, Effect::File(FileEffect::UploadPart { .. }))
+}
+
+impl Fixture {
+    fn respond(&mut self, peer: u64, want: &WantFile, video: &[u8]) {
+        for part in want.selection.parts() {
+            let bytes = part_content(video, part).expect("the part exists");
+            self.send(peer, want, part, &bytes);
+        }
+        let done = FileDone {
+            id: want.id,
+            file: want.file,
+            missing: Vec::new(),
+        };
+        self.host.receive_sync(peer, Message::FileDone(done));
+    }
+
+    /// Answers a peer's file requests while part uploads are stalled, except requests for a chunk
+    /// that matches `withholds`. Returns the number of chunks sent and the unanswered requests.
+    fn serve_with_uploads_stalled(
+        &mut self,
+        peer: u64,
+        video: &[u8],
+        withholds: impl Fn(u32) -> bool,
+    ) -> (usize, Vec<WantFile>) {
+        let (mut received, mut unanswered) = (0, Vec::new());
+        loop {
+            self.host.run_except(is_part_upload);
+            let wants = self.take_requests(peer);
+            if wants.is_empty() {
+                return (received, unanswered);
+            }
+            for want in wants {
+                let is_withheld =
+                    |part: Part| matches!(part, Part::Chunk(index) if withholds(index));
+                if want.selection.parts().any(is_withheld) {
+                    unanswered.push(want);
+                    continue;
+                }
+                received += want
+                    .selection
+                    .parts()
+                    .filter(|part| *part != Part::List)
+                    .count();
+                self.respond(peer, &want, video);
+            }
+        }
+    }
+}
+
+#[test]
+fn buffered_parts_per_file_are_limited() {
+    let video = file_content(16 << 20, 1);
+    for parts_per_file in [1, 3] {
+        let mut fixture = Fixture::new(EngineConfig {
+            parts_per_file,
+            ..EngineConfig::default()
+        });
+        fixture.push("f", &[named_file(&video)]);
+        let (received, _) = fixture.serve_with_uploads_stalled(7, &video, |_| false);
+        assert_eq!(received, parts_per_file * CHUNKS_PER_PART);
+        fixture.run();
+        fixture.serve(7, &[&video], intact);
+        assert!(fixture.has_file(&video));
+    }
+}
+
+/// Peer 7 withholds the last chunks of the current part while peer 8 is idle. Returns peer 7's
+/// unanswered requests.
+fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
+    let mut fixture = Fixture::new(EngineConfig::default());
+    fixture.push("f", &[named_file(video)]);
+    fixture.host.join(8, key(8).did());
+    let (one, unanswered) = fixture.serve_with_uploads_stalled(7, video, |index| index % 20 == 19);
+    let (other, _) = fixture.serve_with_uploads_stalled(8, video, |_| false);
+    assert_eq!(one + other, CHUNKS_PER_PART - 2);
+    (fixture, unanswered)
+}
+
+#[test]
+fn overdue_chunks_are_hedged_to_an_idle_peer() {
+    let video = file_content(11 << 20, 1);
+    let (mut fixture, _) = stalled_fetch(&video);
+    fixture.advance(1_999);
+    assert_eq!(fixture.take_requests(8), []);
+    fixture.advance(1);
+    let wants = fixture.take_requests(8);
+    assert_eq!(wants.len(), 1);
+    assert_eq!(wants[0].selection, PartSelection::Chunks(18..=19));
+    // The chunks are hedged only once.
+    fixture.host.join(9, key(9).did());
+    fixture.advance(5_000);
+    assert!(
+        fixture
+            .take_requests(9)
+            .iter()
+            .all(|want| want.selection == PartSelection::List)
+    );
+}
+
+#[test]
+fn a_stalled_peer_does_not_block_a_large_file() {
+    let video = file_content(40 << 20, 1);
+    let (mut fixture, _) = stalled_fetch(&video);
+    // The stalled peer gets at most two requests until it responds.
+    for _ in 0..3 {
+        fixture.advance(2_000);
+        fixture.serve(8, &[&video], intact);
+    }
+    assert!(fixture.has_file(&video));
+}
+
+#[test]
+fn duplicate_chunks_are_accepted_once() {
+    let video = file_content(11 << 20, 1);
+    for is_late in [true, false] {
+        let (mut fixture, unanswered) = stalled_fetch(&video);
+        fixture.advance(2_000);
+        let mut responders = [(7, unanswered), (8, fixture.take_requests(8))];
+        if is_late {
+            responders.reverse();
+        }
+        for (peer, wants) in responders {
+            assert!(!wants.is_empty());
+            for want in wants {
+                fixture.respond(peer, &want, &video);
+                fixture.run();
+            }
+        }
+        while fixture.serve(7, &[&video], intact) + fixture.serve(8, &[&video], intact) > 0 {}
+        assert!(fixture.has_file(&video) && fixture.host.files.is_idle());
+    }
+}

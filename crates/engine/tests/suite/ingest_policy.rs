@@ -1,0 +1,347 @@
+//! Restricted ingest policies: carry spaces and frozen spaces (08 §10.1, §17.1).
+
+use crate::support::files::{file_content, named_file, run_ready, write_with_files};
+use crate::support::host::{Host, sync_pair};
+use engine::rows::{IngestMode, IngestPolicy};
+use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage};
+use minca_record::did::Did;
+use minca_record::json::{Object, Value};
+use minca_record::note::sign_note;
+use minca_record::signing::SigningKey;
+use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, RequestId};
+use minca_sync::shallow::Depth;
+use testkit::signer::{Draft, VersionSigner, key, space, version_id};
+
+const FROZEN: IngestPolicy = IngestPolicy {
+    is_carry_space: false,
+    mode: IngestMode::Frozen,
+};
+
+fn system_only(max_bytes: u64, used_bytes: u64) -> IngestPolicy {
+    IngestPolicy {
+        is_carry_space: true,
+        mode: IngestMode::SystemOnly {
+            max_bytes,
+            used_bytes,
+        },
+    }
+}
+
+/// A host with the given ingest policy and the founder connected as peer 1.
+fn host_with_policy(policy: IngestPolicy) -> (Host, VersionSigner) {
+    let founder = key(1);
+    let space = space(&[&founder], &[]);
+    let node = key(900).did();
+    let mut host = Host::new(node, &space);
+    host.restart_with_policy(policy, node, EngineConfig::default());
+    host.join(1, founder.did());
+    (host, VersionSigner::new(founder, &space))
+}
+
+fn pass(name: &str) -> Draft<'_> {
+    Draft {
+        collection: "sys.pass",
+        ..Draft::first(name, "one")
+    }
+}
+
+fn hellos(messages: Vec<PeerMessage>) -> Vec<Hello> {
+    let hellos = messages.into_iter().filter_map(|message| match message {
+        PeerMessage::Sync(Message::Hello(hello)) => Some(hello),
+        _ => None,
+    });
+    hellos.collect()
+}
+
+/// Two DIDs, the lower first.
+fn nodes() -> (Did, Did) {
+    let (a, b) = (key(901).did(), key(902).did());
+    (a.min(b), a.max(b))
+}
+
+/// A host preloaded with the founder's `versions`.
+fn preloaded_host(node: Did, founder: &SigningKey, versions: &[Object]) -> Host {
+    let mut host = Host::new(node, &space(&[founder], &[]));
+    host.join(7, founder.did());
+    host.receive_versions(7, versions);
+    host.settle();
+    host.event(Event::PeerLeft { peer: PeerId(7) });
+    host.sent.clear();
+    host
+}
+
+#[test]
+fn a_carry_space_holds_and_advertises_only_system_collections() {
+    let (mut host, mut pen) = host_with_policy(system_only(1 << 20, 0));
+    let (pass_version, note) = (pen.write(&pass("a")), pen.write(&Draft::first("b", "one")));
+    host.receive_versions(1, &[note, pass_version.clone()]);
+    host.settle();
+    assert_eq!(host.acknowledged(1), [version_id(&pass_version)]);
+    assert_eq!(host.limit_hits("not_hosted"), 1);
+
+    host.now += 300_000;
+    host.event(Event::Tick);
+    let hello = hellos(host.take_sent(1)).pop().expect("a hello");
+    assert_eq!(hello.holds, Holds::Only([].into()));
+    assert_eq!(
+        hello.sums.keys().map(|name| &**name).collect::<Vec<_>>(),
+        ["sys.pass"]
+    );
+
+    let held = [("app.note", false), ("sys.pass", true)];
+    for (message, (collection, is_held)) in [Some(vec![0x61]), None]
+        .into_iter()
+        .flat_map(|message| held.map(|held| (message.clone(), held)))
+    {
+        host.receive_sync(
+            1,
+            Message::Reconcile(Reconcile {
+                id: RequestId::from(7),
+                collection: Some(collection.into()),
+                message,
+                depth: Depth::Full,
+            }),
+        );
+        while host.step() {}
+        let answers = host
+            .take_sent(1)
+            .into_iter()
+            .filter_map(|message| match message {
+                PeerMessage::Sync(Message::Reconciled(answer)) => Some(answer.reply),
+                _ => None,
+            });
+        let answers: Vec<ReconcileReply> = answers.collect();
+        assert_eq!(
+            (answers.len(), answers[0] != ReconcileReply::NotHeld),
+            (1, is_held)
+        );
+    }
+}
+
+#[test]
+fn repeatedly_offering_excluded_versions_causes_no_backpressure() {
+    for policy in [system_only(1 << 20, 0), FROZEN] {
+        let (mut host, mut pen) = host_with_policy(policy);
+        host.take_sent(1);
+        let notes: Vec<Object> = (0..100)
+            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .collect();
+        // The first delivery caches their ids.
+        host.receive_versions(1, &notes);
+        let before = host.engine.memory();
+        for _ in 0..500 {
+            host.receive_versions(1, &notes);
+        }
+        assert_eq!(
+            host.handled_bytes, 501,
+            "each message is handled immediately"
+        );
+        assert!(host.lanes.is_empty(), "nothing is validated");
+        assert_eq!(host.engine.memory(), before);
+        assert!(host.take_sent(1).is_empty() && host.rows.versions.is_empty());
+    }
+}
+
+#[test]
+fn a_full_carry_space_accepts_only_access_changes_and_deletes() {
+    let (mut host, mut pen) = host_with_policy(system_only(5_000, 0));
+    let mut stored_versions = Vec::new();
+    while host.rows.bytes() < 5_000 {
+        let version = pen.write(&pass(&format!("r{}", stored_versions.len())));
+        host.receive_versions(1, std::slice::from_ref(&version));
+        host.settle();
+        assert_eq!(
+            host.acknowledged(1),
+            [version_id(&version)],
+            "still within the quota"
+        );
+        stored_versions.push(version);
+    }
+    let over = pen.write(&pass("over"));
+    host.receive_versions(1, std::slice::from_ref(&over));
+    host.settle();
+    assert_eq!(host.acknowledged(1), []);
+    assert_eq!(host.limit_hits("carry_space_bytes"), 1);
+
+    let delete = pen.write(&Draft::after(&stored_versions[0], None));
+    let assign = pen.assign(&key(2).did(), "guest", true, &[]);
+    host.receive_versions(1, &[over.clone(), delete, assign]);
+    host.settle();
+    assert_eq!(host.acknowledged(1).len(), 2);
+    assert_eq!(host.limit_hits("carry_space_bytes"), 2);
+}
+
+#[test]
+fn dropped_bodies_free_quota_in_a_carry_space() {
+    let large = "x".repeat(4_000);
+    let (mut host, mut pen) = host_with_policy(system_only(6_000, 0));
+    let first = pen.write(&Draft {
+        collection: "sys.pass",
+        ..Draft::first("a", &large)
+    });
+    let edit = pen.write(&Draft::after(&first, Some(&large)));
+    let other = pen.write(&pass("b"));
+    for version in [&first, &edit] {
+        host.receive_versions(1, std::slice::from_ref(version));
+        host.settle();
+    }
+    assert!(host.rows.bytes() < 6_000, "one of the bodies is gone");
+    host.take_sent(1);
+    // Usage is read from the store when the limit is reached, and the read is retried on failure.
+    host.failing_reads = 1;
+    host.receive_versions(1, std::slice::from_ref(&other));
+    host.settle();
+    assert_eq!(host.acknowledged(1), []);
+    let reads = host.reads;
+    host.receive_versions(1, std::slice::from_ref(&other));
+    host.settle();
+    assert_eq!(host.acknowledged(1), [version_id(&other)]);
+    assert_eq!(host.reads, reads + 1, "usage is not read again needlessly");
+}
+
+#[test]
+fn in_a_carry_space_a_note_must_speak_for_the_account() {
+    let account = key(1);
+    let space = space(&[&account], &[]);
+    for (command, in_carry_space, is_stored) in [
+        ("/", true, true),
+        ("/record", true, false),
+        ("/record", false, true),
+    ] {
+        let device = key(2);
+        let node = key(900).did();
+        let mut host = Host::new(node, &space);
+        let policy = IngestPolicy {
+            is_carry_space: in_carry_space,
+            mode: IngestMode::All,
+        };
+        host.restart_with_policy(policy, node, EngineConfig::default());
+        host.join(1, device.did());
+        host.take_sent(1);
+        let note = sign_note(
+            Object::from([
+                ("iss", account.did().to_string().into()),
+                ("aud", device.did().to_string().into()),
+                ("sub", account.did().to_string().into()),
+                ("cmd", command.into()),
+                ("pol", Vec::<Value>::new().into()),
+                ("nonce", "AAECAwQFBgcICQoL".into()),
+                ("nbf", Value::from(0u32)),
+                ("exp", u32::MAX.into()),
+            ]),
+            &account,
+        );
+        let version = VersionSigner::new(device, &space).write_with(&pass("a"), |version| {
+            version.insert("proof", note);
+        });
+        host.receive_versions(1, std::slice::from_ref(&version));
+        host.settle();
+        assert_eq!(host.rows.versions.len(), usize::from(is_stored));
+        let refused = host.metrics.contains(&Metric::Refused("not-allowed"));
+        assert_eq!(refused, !is_stored);
+        // A restore skips this check: the version was accepted before the space became a carry
+        // space.
+        host.event(Event::Restore {
+            versions: vec![version.into()],
+            bytes: 0,
+        });
+        host.settle();
+        assert_eq!(host.rows.versions.len(), 1);
+    }
+}
+
+#[test]
+fn a_frozen_space_is_served_and_accepts_only_system_collections_and_deletes() {
+    let founder = key(1);
+    let mut pen = VersionSigner::new(founder.clone(), &space(&[&founder], &[]));
+    let common: Vec<Object> = (0..20)
+        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .collect();
+    let lost = pen.write(&Draft::first("lost", "one"));
+    let (later, access) = (
+        pen.write(&Draft::first("later", "one")),
+        pen.write(&pass("a")),
+    );
+    let edited = pen.write(&Draft::after(&common[0], Some("two")));
+    let deleted = pen.write(&Draft::after(&edited, None));
+    for is_initiator in [true, false] {
+        let (lower, higher) = nodes();
+        let (node, other) = if is_initiator {
+            (lower, higher)
+        } else {
+            (higher, lower)
+        };
+        let mut frozen = preloaded_host(
+            node,
+            &founder,
+            &[&common[..], std::slice::from_ref(&lost)].concat(),
+        );
+        frozen.restart_with_policy(FROZEN, node, EngineConfig::default());
+        let both = [&common[..], &[later.clone(), access.clone()]].concat();
+        let both = [&both[..], &[edited.clone(), deleted.clone()]].concat();
+        let mut peer = preloaded_host(other, &founder, &both);
+        for _ in 0..3 {
+            // Every reconnect must end with both hosts idle.
+            frozen.join(1, other);
+            peer.join(1, node);
+            sync_pair(&mut frozen, &mut peer);
+            frozen.event(Event::PeerLeft { peer: PeerId(1) });
+            peer.event(Event::PeerLeft { peer: PeerId(1) });
+        }
+        assert!(
+            peer.rows.versions.contains_key(&version_id(&lost)),
+            "the frozen space is served"
+        );
+        assert!(frozen.rows.versions.contains_key(&version_id(&access)));
+        assert!(!frozen.rows.versions.contains_key(&version_id(&later)));
+        assert!(frozen.rows.versions.contains_key(&version_id(&deleted)));
+        assert_eq!(frozen.rows.versions[&version_id(&common[0])].body, None);
+        assert_eq!(
+            frozen.limit_hits("quota_frozen"),
+            3,
+            "fetched once per connection"
+        );
+
+        // Once unfrozen, the host fetches the missing versions.
+        frozen.restart(node, EngineConfig::default());
+        frozen.join(1, other);
+        peer.join(1, node);
+        sync_pair(&mut frozen, &mut peer);
+        assert_eq!(frozen.rows, peer.rows);
+    }
+}
+
+#[test]
+fn a_frozen_space_fetches_no_files() {
+    let file = file_content(1_000, 1);
+    for (policy, limit) in [
+        (FROZEN, "quota_frozen"),
+        (system_only(1 << 20, 0), "not_hosted"),
+    ] {
+        let (mut host, mut pen) = host_with_policy(policy);
+        host.take_sent(1);
+        host.engine.fetch_pending_files();
+        let version = write_with_files(&mut pen, &pass("a"), &[named_file(&file)]);
+        host.receive_versions(1, &[version]);
+        run_ready(&mut host);
+        assert_eq!(host.acknowledged(1).len(), 1);
+        assert!(host.files.stored.is_empty() && host.files.is_idle());
+        assert_eq!(
+            host.limit_hits(limit),
+            2,
+            "once for pending files, once for the new one"
+        );
+    }
+}
+
+#[test]
+fn a_restore_ignores_the_ingest_policy() {
+    for policy in [system_only(0, 0), FROZEN] {
+        let (mut host, mut pen) = host_with_policy(policy);
+        let versions = [pen.write(&Draft::first("a", "one")), pen.write(&pass("b"))];
+        let versions = versions.into_iter().map(Value::Object).collect();
+        host.event(Event::Restore { versions, bytes: 0 });
+        host.settle();
+        assert_eq!(host.rows.versions.len(), 2);
+    }
+}

@@ -1,0 +1,318 @@
+//! `holdfast member host status`: prints the status of the account's subscriptions.
+
+use std::io::Write;
+
+use anyhow::{bail, ensure};
+use clock::UnixTime;
+use hosting::status::Status;
+use hosting::subscription::State;
+use indicatif::HumanBytes;
+use minca_record::json::{Object, Value};
+
+use super::carry::{open_account_space, registry_entry};
+use super::{StatusArgs, parse_origin, with_advice};
+use crate::commands::access_change::with_hint;
+use crate::commands::{escape_control, print_json};
+use crate::folder::MemberFolder;
+use crate::hosts::api::HostClient;
+use crate::hosts::registry::{RegisteredHost, list_hosts, save_host};
+
+/// The result of a status request.
+pub(super) enum StatusOutcome {
+    /// The host returned this status.
+    Fresh(Status),
+    /// The request failed. Contains the last known status, if any.
+    Stale(Option<Status>, anyhow::Error),
+}
+
+pub(super) async fn status(
+    folder: &mut MemberFolder,
+    args: &StatusArgs,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
+    let requested = args.url.as_deref().map(parse_origin).transpose()?;
+    let Some(registry) = registry_entry(folder)? else {
+        return report_no_hosts(requested.as_deref(), args.json, out);
+    };
+    let mut registry = open_account_space(folder, &registry, out)?;
+    let mut hosts = list_hosts(&registry);
+    hosts.retain(|host| {
+        requested
+            .as_ref()
+            .is_none_or(|requested| *requested == host.url)
+    });
+    if hosts.is_empty() {
+        return report_no_hosts(requested.as_deref(), args.json, out);
+    }
+    let (total, mut failed) = (hosts.len(), 0);
+    for mut host in hosts {
+        let client = HostClient::new(&host.url);
+        let outcome = match client
+            .subscription(host.host, host.subscription_key())
+            .status()
+            .await
+        {
+            Ok(response) => {
+                host.update_receipt(&response.receipt, &response.status);
+                with_hint(save_host(&mut registry, &host, UnixTime::now()))?;
+                StatusOutcome::Fresh(response.status)
+            }
+            Err(error) => {
+                failed += 1;
+                StatusOutcome::Stale(host.last_status(), with_advice(error, folder, Some(&host)))
+            }
+        };
+        print_outcome(&host, &outcome, args.json, out)?;
+    }
+    ensure!(
+        failed == 0,
+        "the status request failed for {failed} of {total} hosts"
+    );
+    Ok(())
+}
+
+fn report_no_hosts(
+    requested: Option<&str>,
+    json: bool,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
+    if let Some(requested) = requested {
+        bail!("this account does not use the host at {requested}");
+    }
+    if !json {
+        writeln!(
+            out,
+            "This account has no host yet. Add one with `holdfast member host use <url>`."
+        )?;
+    }
+    Ok(())
+}
+
+/// Prints a host and its subscription status.
+pub(super) fn print_outcome(
+    host: &RegisteredHost,
+    outcome: &StatusOutcome,
+    json: bool,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
+    let now = UnixTime::now().seconds();
+    let (status, error) = match outcome {
+        StatusOutcome::Fresh(status) => (Some(status), None),
+        StatusOutcome::Stale(status, error) => (status.as_ref(), Some(error)),
+    };
+    if json {
+        return print_json(out, &to_json(host, status, error, now));
+    }
+    writeln!(
+        out,
+        "{} ({})",
+        escape_control(&host.name),
+        escape_control(&host.url)
+    )?;
+    if let Some(error) = error {
+        writeln!(out, "  status request failed: {error}")?;
+    }
+    match status {
+        Some(status) => print_status(host, status, now, out),
+        None => Ok(writeln!(out, "  No earlier status is available.")?),
+    }
+}
+
+/// Prints a subscription status, with a hint if no carry space is attached.
+pub(super) fn print_status(
+    host: &RegisteredHost,
+    status: &Status,
+    now: u64,
+    out: &mut (dyn Write + Send),
+) -> anyhow::Result<()> {
+    for line in format_status(status, now) {
+        writeln!(out, "  {line}")?;
+    }
+    let is_paid = matches!(status.state, State::Active | State::Grace);
+    if is_paid && !status.is_carrying {
+        let url = escape_control(&host.url);
+        writeln!(
+            out,
+            "The host carries no spaces for this account. Run `holdfast member host use {url}` \
+             to resume, or `host leave` to remove it."
+        )?;
+    }
+    Ok(())
+}
+
+/// Formats Unix seconds as `YYYY-MM-DD`.
+pub(super) fn format_date(seconds: u64) -> String {
+    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
+    timestamp.split('T').next().unwrap_or_default().to_owned()
+}
+
+/// Formats a status as one line per field.
+pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
+    let state = match status.state {
+        State::None => "none: the host has no such subscription",
+        State::Active => "active",
+        State::Grace => "grace period: unpaid and ending soon",
+        State::Lapsed => "lapsed: unpaid",
+    };
+    let mut lines = vec![format!("state    {state}")];
+    if status.paid_until > 0 {
+        let renews = if status.renews {
+            ", renews automatically"
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "paid     until {}{renews}",
+            format_date(status.paid_until)
+        ));
+    }
+    lines.push(format!("spaces   {}", status.spaces));
+    let quota = status
+        .quota
+        .map(|quota| format!(" of {}", HumanBytes(quota)));
+    if let Some(bytes) = status.bytes {
+        let quota = quota.unwrap_or_default();
+        lines.push(format!("storage  {}{quota}", HumanBytes(bytes)));
+    } else if let Some(quota) = quota {
+        lines.push(format!(
+            "storage  at most{}",
+            quota.trim_start_matches(" of")
+        ));
+    }
+    if let Some(full) = status.full {
+        let since = format_date(full.since);
+        lines.push(format!(
+            "full     since {since}: no new spaces or files are accepted"
+        ));
+    }
+    lines.push(format!(
+        "updated  {}",
+        format_age(now.saturating_sub(status.at))
+    ));
+    lines
+}
+
+fn to_json(
+    host: &RegisteredHost,
+    status: Option<&Status>,
+    error: Option<&anyhow::Error>,
+    now: u64,
+) -> Object {
+    let mut json = Object::from([
+        ("url", Value::from(host.url.as_str())),
+        ("name", host.name.as_str().into()),
+        ("host", host.host.to_string().into()),
+        (
+            "subscription",
+            host.subscription_key().did().to_string().into(),
+        ),
+        ("answered", error.is_none().into()),
+    ]);
+    if let Some(error) = error {
+        json.insert("error", error.to_string());
+    }
+    let Some(status) = status else { return json };
+    json.insert("state", status.state.as_str());
+    json.insert("paidUntil", status.paid_until);
+    json.insert("renews", status.renews);
+    json.insert("carrying", status.is_carrying);
+    json.insert("spaces", status.spaces);
+    for (name, bytes) in [("bytes", status.bytes), ("quota", status.quota)] {
+        if let Some(bytes) = bytes {
+            json.insert(name, bytes);
+        }
+    }
+    json.insert("full", status.full.is_some());
+    json.insert("at", status.at);
+    json.insert("age", now.saturating_sub(status.at));
+    json
+}
+
+/// Formats an age in seconds, such as "2 hours ago".
+fn format_age(seconds: u64) -> String {
+    let units = [(24 * 3600, "day"), (3600, "hour"), (60, "minute")];
+    let unit = units.into_iter().find(|(length, _)| seconds >= *length);
+    match unit.map(|(length, name)| (seconds / length, name)) {
+        None => "just now".to_owned(),
+        Some((1, name)) => format!("1 {name} ago"),
+        Some((count, name)) => format!("{count} {name}s ago"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::Account;
+    use hosting::status::QuotaNotice;
+    use hosting::subscription::SubscriptionId;
+
+    const NOW: u64 = 1_790_424_000;
+
+    fn status() -> Status {
+        let did = Account::from_seed([5; 16]).did();
+        Status {
+            subscription: SubscriptionId::Account(did),
+            host: did,
+            state: State::Grace,
+            paid_until: 1_790_000_000,
+            renews: true,
+            is_carrying: true,
+            spaces: 3,
+            at: NOW - 2 * 3600,
+            bytes: Some(15 << 30),
+            quota: Some(10 << 30),
+            full: Some(QuotaNotice {
+                since: 1_790_000_000,
+                until: NOW,
+            }),
+            read_key: None,
+            fund: None,
+        }
+    }
+
+    #[test]
+    fn formats_a_full_status() {
+        let expected = [
+            "state    grace period: unpaid and ending soon",
+            "paid     until 2026-09-21, renews automatically",
+            "spaces   3",
+            "storage  15.00 GiB of 10.00 GiB",
+            "full     since 2026-09-21: no new spaces or files are accepted",
+            "updated  2 hours ago",
+        ];
+        assert_eq!(format_status(&status(), NOW), expected);
+    }
+
+    #[test]
+    fn omits_unknown_fields() {
+        let minimal = Status {
+            state: State::Lapsed,
+            paid_until: 0,
+            at: NOW + 5,
+            bytes: None,
+            full: None,
+            ..status()
+        };
+        let expected = [
+            "state    lapsed: unpaid",
+            "spaces   3",
+            "storage  at most 10.00 GiB",
+            "updated  just now",
+        ];
+        assert_eq!(format_status(&minimal, NOW), expected);
+    }
+
+    #[test]
+    fn age_uses_the_largest_unit() {
+        let formatted = [59, 60, 3599, 7200, 86_400, 400 * 86_400].map(format_age);
+        let expected = [
+            "just now",
+            "1 minute ago",
+            "59 minutes ago",
+            "2 hours ago",
+            "1 day ago",
+            "400 days ago",
+        ];
+        assert_eq!(formatted, expected);
+    }
+}

@@ -1,0 +1,90 @@
+//! Maintenance after each sync: completes a pending join, publishes the member key, and shares the
+//! current space key with readers that lack it.
+
+use clock::UnixTime;
+use minca_record::derive::invite_key;
+use minca_record::json::Text;
+use minca_record::version::Version;
+
+use crate::access;
+use crate::entry::SpaceEntry;
+use crate::folder::MemberFolder;
+use crate::replica::{Replica, WriteError};
+
+/// The result of a maintenance pass.
+#[derive(Default)]
+pub(super) struct MaintenanceOutcome {
+    /// New versions to push.
+    pub(super) written: Vec<Version>,
+    /// Messages for the user.
+    pub(super) messages: Vec<String>,
+}
+
+/// Runs all maintenance tasks. Does nothing if the device needs a new key first.
+pub(super) fn run_maintenance(
+    folder: &MemberFolder,
+    entry: &mut SpaceEntry,
+    replica: &mut Replica,
+) -> anyhow::Result<MaintenanceOutcome> {
+    let mut outcome = MaintenanceOutcome::default();
+    if replica.needs_key_rotation() {
+        return Ok(outcome);
+    }
+    let now = UnixTime::now();
+    complete_join(folder, entry, replica, &mut outcome)?;
+    let published = replica.publish_member_key(now);
+    let shared = published.and_then(|published| {
+        outcome.written.extend(published);
+        replica.share_key(now)
+    });
+    match shared {
+        Ok(shared) => outcome.written.extend(shared),
+        Err(error @ WriteError::Journal(_)) => return Err(error.into()),
+        Err(error) => outcome
+            .messages
+            .push(format!("Could not share the key: {error}")),
+    }
+    Ok(outcome)
+}
+
+/// Joins with the saved invite secret once the invite has synced and is open, then discards the
+/// secret (03 §7.3).
+fn complete_join(
+    folder: &MemberFolder,
+    entry: &mut SpaceEntry,
+    replica: &mut Replica,
+    outcome: &mut MaintenanceOutcome,
+) -> anyhow::Result<()> {
+    let Some(secret) = entry.invite_secret else {
+        return Ok(());
+    };
+    let account = folder.account().did();
+    let state = replica.gatekeeper().history().current();
+    let invite = Text::from(invite_key(&secret).did().to_string());
+    let Some(role) = state
+        .invites
+        .get(&invite)
+        .and_then(|invite| invite.role.as_str())
+    else {
+        outcome
+            .messages
+            .push("The invite has not synced yet; a later sync will complete the join.".to_owned());
+        return Ok(());
+    };
+    let account_name = Text::from(account.to_string());
+    let roles = state.assigned.get(&account_name);
+    if !roles.is_some_and(|roles| roles.contains_key(&Text::from(role))) {
+        let write = access::join(entry.space.id(), &account, role, &secret);
+        match replica.write(write, UnixTime::now()) {
+            Ok(version) => outcome.written.push(version),
+            Err(error @ WriteError::Journal(_)) => return Err(error.into()),
+            Err(error) => {
+                outcome.messages.push(format!("Could not join: {error}"));
+                return Ok(());
+            }
+        }
+        outcome.messages.push(format!("Joined as {role}"));
+    }
+    entry.invite_secret = None;
+    Ok(folder.save_space(entry)?)
+}

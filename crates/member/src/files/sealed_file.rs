@@ -1,0 +1,81 @@
+//! The reference and key of an encrypted file, and their JSON forms in a version and its body.
+
+use minca_record::base64url;
+use minca_record::files::{FileId, FileKey, FileRef};
+use minca_record::json::{Object, Value};
+
+/// A reference to an encrypted file, together with its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct SealedFile {
+    /// The id and size, which appear in the version's `files` and are enough to fetch the file.
+    pub reference: FileRef,
+    /// The decryption key, which appears in the version's body.
+    pub key: FileKey,
+}
+
+impl SealedFile {
+    /// Returns the entry for a version's `files`.
+    pub fn to_files_entry(&self) -> Value {
+        files_entry(&self.reference)
+    }
+
+    /// Returns the object that lets readers of a body decrypt the file: `hash`, `size`, `key` and
+    /// `salt`.
+    pub fn to_body_json(&self) -> Value {
+        Object::from([
+            ("hash", Value::from(self.reference.id.to_string())),
+            ("size", Value::from(self.reference.size)),
+            ("key", base64url::encode(&self.key.key).into()),
+            ("salt", base64url::encode(&self.key.salt).into()),
+        ])
+        .into()
+    }
+
+    /// Finds the keys for `references` at any depth in `body`.
+    pub fn find_in_body(body: &Value, references: &[FileRef]) -> Vec<SealedFile> {
+        let mut found = Vec::new();
+        collect_files(body, references, &mut found);
+        found
+    }
+
+    fn from_json(object: &Object, references: &[FileRef]) -> Option<SealedFile> {
+        let text = |name| object.get(name).and_then(Value::as_str);
+        let id = FileId::parse(text("hash")?)?;
+        let key = FileKey {
+            key: base64url::decode_exact(text("key")?).ok()?,
+            salt: base64url::decode_exact(text("salt")?).ok()?,
+        };
+        // Use the size from the version rather than the body, as peers do.
+        let reference = *references.iter().find(|reference| reference.id == id)?;
+        Some(SealedFile { reference, key })
+    }
+}
+
+impl std::fmt::Debug for SealedFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SealedFile")
+            .field("named", &self.reference)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the entry for a version's `files`.
+pub fn files_entry(reference: &FileRef) -> Value {
+    Object::from([
+        ("hash", Value::from(reference.id.to_string())),
+        ("size", Value::from(reference.size)),
+    ])
+    .into()
+}
+
+fn collect_files(value: &Value, references: &[FileRef], found: &mut Vec<SealedFile>) {
+    if let Some(object) = value.as_object() {
+        found.extend(SealedFile::from_json(object, references));
+        for (_, value) in object.iter() {
+            collect_files(value, references, found);
+        }
+    }
+    for value in value.as_array().unwrap_or_default() {
+        collect_files(value, references, found);
+    }
+}

@@ -1,0 +1,224 @@
+//! The on-disk form of the local store: an append-only file of JSON lines.
+//!
+//! Each line is synced to disk before anything depends on it. A last line torn by a crash can
+//! therefore be truncated safely on the next open.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::version::Version;
+use thiserror::Error;
+
+/// An error reading or appending to the journal.
+#[derive(Debug, Error)]
+pub enum JournalError {
+    /// Reading or writing the file failed.
+    #[error("{path}: {error}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The underlying error.
+        error: io::Error,
+    },
+    /// A complete line is not a valid entry.
+    #[error("{path}, line {line}: expected a version or a list of stored ids as JSON")]
+    InvalidLine {
+        /// The file.
+        path: PathBuf,
+        /// The line number, starting at 1.
+        line: usize,
+    },
+    /// An earlier append failed. The journal must be reopened to determine its contents.
+    #[error("an earlier write failed: reopen the folder")]
+    Poisoned,
+}
+
+/// One line of the journal.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Entry {
+    /// A stored version, whole or as a stub.
+    Version {
+        version: Arc<Version>,
+        /// Whether this device wrote it.
+        is_own: bool,
+    },
+    /// A peer acknowledged these versions.
+    Stored { by: Did, ids: Vec<ContentId> },
+}
+
+impl Entry {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Entry::Version { version, is_own } => {
+                out.push(b'{');
+                if *is_own {
+                    out.extend_from_slice(b"\"own\":true,");
+                }
+                out.extend_from_slice(b"\"version\":");
+                out.extend_from_slice(&version.canonical());
+                out.push(b'}');
+            }
+            Entry::Stored { by, ids } => {
+                let ids = ids
+                    .iter()
+                    .map(|id| Value::from(id.to_string()))
+                    .collect::<Vec<_>>();
+                let stored = Object::from([
+                    ("by", Value::from(by.to_string())),
+                    ("ids", Value::from(ids)),
+                ]);
+                Object::from([("stored", stored)]).write_canonical(out);
+            }
+        }
+        out.push(b'\n');
+    }
+
+    fn parse(line: &[u8]) -> Option<Entry> {
+        let mut object = from_slice(line, MAX_MESSAGE_DEPTH).ok()?.into_object()?;
+        if let Some(version) = object.remove("version") {
+            return Some(Entry::Version {
+                version: Arc::new(Version::from_json(version).ok()?),
+                is_own: object.contains("own"),
+            });
+        }
+        let stored = object.get("stored")?.as_object()?;
+        let by = Did::from_str(stored.get("by")?.as_str()?).ok()?;
+        let ids = stored.get("ids")?.as_array()?;
+        let ids = ids
+            .iter()
+            .map(|id| ContentId::parse(id.as_str()?).ok())
+            .collect::<Option<_>>()?;
+        Some(Entry::Stored { by, ids })
+    }
+}
+
+/// An open journal.
+#[derive(Debug)]
+pub(super) struct Journal {
+    path: PathBuf,
+    file: File,
+    poisoned: bool,
+}
+
+impl Journal {
+    /// Opens or creates the file and reads all entries.
+    pub(super) fn open(path: &Path) -> Result<(Journal, Vec<Entry>), JournalError> {
+        let io_error = |error| JournalError::Io {
+            path: path.to_owned(),
+            error,
+        };
+        let mut file = OpenOptions::new()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(path)
+            .map_err(io_error)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).map_err(io_error)?;
+        let complete_len = bytes
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |end| end + 1);
+        if complete_len < bytes.len() {
+            file.set_len(complete_len as u64).map_err(io_error)?;
+            file.seek(io::SeekFrom::End(0)).map_err(io_error)?;
+        }
+        // The lines just read may exist only in the page cache. Losing them later would make the
+        // device reuse a line position.
+        file.sync_all().map_err(io_error)?;
+        sync_parent_dir(path).map_err(io_error)?;
+        let mut entries = Vec::new();
+        for (index, line) in bytes[..complete_len]
+            .split(|byte| *byte == b'\n')
+            .enumerate()
+        {
+            if line.is_empty() {
+                continue;
+            }
+            let bad_line = JournalError::InvalidLine {
+                path: path.to_owned(),
+                line: index + 1,
+            };
+            entries.push(Entry::parse(line).ok_or(bad_line)?);
+        }
+        let journal = Journal {
+            path: path.to_owned(),
+            file,
+            poisoned: false,
+        };
+        Ok((journal, entries))
+    }
+
+    /// Appends entries and syncs them to disk.
+    pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
+        self.check_not_poisoned()?;
+        let mut bytes = Vec::new();
+        for entry in entries {
+            entry.encode(&mut bytes);
+        }
+        let result = self
+            .file
+            .write_all(&bytes)
+            .and_then(|()| self.file.sync_data());
+        result.map_err(|error| {
+            self.poisoned = true;
+            JournalError::Io {
+                path: self.path.clone(),
+                error,
+            }
+        })
+    }
+
+    /// Fails if an earlier append failed.
+    pub(super) fn check_not_poisoned(&self) -> Result<(), JournalError> {
+        if self.poisoned {
+            return Err(JournalError::Poisoned);
+        }
+        Ok(())
+    }
+
+    /// Simulates a failed append.
+    #[cfg(test)]
+    pub(super) fn poison(&mut self) {
+        self.poisoned = true;
+    }
+
+    /// Atomically replaces the file's contents with `entries`.
+    pub(super) fn rewrite(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
+        let io_error = |error| JournalError::Io {
+            path: self.path.clone(),
+            error,
+        };
+        let temp_path = self.path.with_extension("new");
+        let mut bytes = Vec::new();
+        for entry in entries {
+            entry.encode(&mut bytes);
+        }
+        let mut file = File::create(&temp_path).map_err(io_error)?;
+        file.write_all(&bytes)
+            .and_then(|()| file.sync_all())
+            .map_err(io_error)?;
+        std::fs::rename(&temp_path, &self.path).map_err(io_error)?;
+        sync_parent_dir(&self.path).map_err(io_error)?;
+        self.file = OpenOptions::new()
+            .read(true)
+            .append(true)
+            .open(&self.path)
+            .map_err(io_error)?;
+        Ok(())
+    }
+}
+
+/// Syncs the parent directory of `path`, making its directory entry durable.
+fn sync_parent_dir(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
+        _ => File::open(".")?.sync_all(),
+    }
+}

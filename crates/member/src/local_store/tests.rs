@@ -1,0 +1,195 @@
+//! Tests of the local store against a simple model, in any arrival order and across restarts.
+
+use super::*;
+use crate::identity::Account;
+use crate::write::{Draft, Position};
+use clock::UnixTime;
+use minca_record::files::FileRef;
+use minca_record::json::Object;
+use proptest::prelude::*;
+
+const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
+
+/// Returns a reference to a dummy file.
+fn file(number: u8) -> FileRef {
+    let id = FileId::from_bytes([number; 32]);
+    FileRef { id, size: 1 }
+}
+
+/// Generates versions of three records, with concurrent edits, deletes and retained versions. Each
+/// references one or two files.
+fn versions(choices: &[(u8, u8)]) -> Vec<Version> {
+    let account = Account::from_seed([9; 16]);
+    let space = ContentId::parse(SPACE).unwrap();
+    let mut versions: Vec<Version> = Vec::new();
+    for (index, (parent_choice, kind)) in choices.iter().enumerate() {
+        let parent = match *parent_choice % 4 {
+            0 => None,
+            _ => versions
+                .get(usize::from(*parent_choice) % versions.len().max(1))
+                .cloned(),
+        };
+        let key = parent
+            .as_ref()
+            .map_or(format!("k{}", parent_choice % 3), |v| v.key().to_owned());
+        let position = parent.as_ref().map_or(Position::FIRST, Position::after);
+        let log = LogPosition {
+            n: index as u64,
+            prev: versions.last().map(Version::id),
+        };
+        let created_at = UnixTime::from_milliseconds(1_790_424_000_000 + index as u64 * 700);
+        let mut draft = Draft::new(space, "app.note", &key, position, log, created_at);
+        draft = match kind % 4 {
+            0 => draft.delete(),
+            _ => draft.body(Object::from([("place", index as u64)]).into()),
+        };
+        if kind % 3 == 0 {
+            draft = draft.set("retain", true);
+        }
+        let files = [kind % 5, kind % 7].map(|number| crate::files::files_entry(&file(number)));
+        draft = draft.set("files", Vec::from(files));
+        versions.push(Version::from_json(draft.sign(account.root_key()).into()).unwrap());
+    }
+    versions
+}
+
+/// Maps each version to whether it stays whole. Current and retained versions do (02 §4.3, §4.5).
+fn model(versions: &[Version]) -> BTreeMap<ContentId, bool> {
+    let supersedes = |a: &Version, b: &Version| {
+        a.key() == b.key() && (a.seq() > b.seq() || (a.seq() == b.seq() && a.id() < b.id()))
+    };
+    let is_current = |version: &Version| !versions.iter().any(|other| supersedes(other, version));
+    versions
+        .iter()
+        .map(|version| {
+            let is_whole = version.deleted() || version.retain() || is_current(version);
+            (version.id(), is_whole)
+        })
+        .collect()
+}
+
+fn stored_forms(store: &LocalStore) -> BTreeMap<ContentId, bool> {
+    store
+        .versions
+        .values()
+        .map(|version| (version.id(), !version.is_stub()))
+        .collect()
+}
+
+/// Returns whether the file index agrees with the stored versions.
+fn file_index_is_consistent(store: &LocalStore) -> bool {
+    (0..7).map(file).all(|file| {
+        let references = |version: &Version| file_refs(version).contains(&file);
+        let mut versions = store.versions();
+        let is_referenced = versions.any(|version| !version.is_stub() && references(version));
+        store.references_file(&file.id) == is_referenced
+    })
+}
+
+fn choices() -> impl Strategy<Value = Vec<(u8, u8)>> {
+    proptest::collection::vec((any::<u8>(), any::<u8>()), 1..24)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn store_matches_the_model_in_any_order(choices in choices(), order in any::<prop::sample::Index>(), twice in any::<bool>()) {
+        let versions = versions(&choices);
+        let mut arriving = versions.clone();
+        arriving.rotate_left(order.index(versions.len()));
+        if twice {
+            arriving.extend(versions.iter().rev().cloned());
+        }
+        let mut store = LocalStore::in_memory();
+        for version in arriving {
+            store.stage(version);
+        }
+        prop_assert_eq!(stored_forms(&store), model(&versions));
+        prop_assert!(file_index_is_consistent(&store));
+        let ids: Vec<&[u8; 32]> = store.versions.keys().map(ContentId::digest).collect();
+        prop_assert_eq!(store.sum("app.note"), ids.into_iter().collect::<Sum>());
+        prop_assert_eq!(store.items("app.note").total(), store.sum("app.note"));
+    }
+
+    #[test]
+    fn committed_versions_survive_reopening(choices in choices(), torn in 0usize..40) {
+        let versions = versions(&choices);
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("versions.jsonl");
+        let by = Account::from_seed([1; 16]).did();
+        let mut store = LocalStore::open(&path).unwrap();
+        for version in &versions {
+            store.stage(version.clone());
+            store.commit().unwrap();
+        }
+        store.confirm(&[versions[0].id()], by).unwrap();
+        drop(store);
+
+        // Simulate a torn write.
+        let mut bytes = std::fs::read(&path).unwrap();
+        let whole = bytes.len();
+        bytes.extend_from_slice(&b"{\"version\":{\"author\":\"did:key:zDnaed8DY"[..torn]);
+        std::fs::write(&path, &bytes).unwrap();
+
+        for _ in 0..2 {
+            let opened = LocalStore::open(&path).unwrap();
+            prop_assert_eq!(stored_forms(&opened), model(&versions));
+            prop_assert!(file_index_is_consistent(&opened));
+            prop_assert!(opened.is_stored_by(&versions[0].id(), &by));
+            prop_assert!(std::fs::metadata(&path).unwrap().len() <= whole as u64);
+        }
+    }
+}
+
+#[test]
+fn reopening_removes_dropped_bodies_from_the_journal() {
+    let versions = versions(&[(0, 1), (1, 1)]);
+    assert_eq!(versions[1].seq(), 1);
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("versions.jsonl");
+    let mut store = LocalStore::open(&path).unwrap();
+    for version in &versions {
+        store.stage(version.clone());
+    }
+    store.commit().unwrap();
+    drop(LocalStore::open(&path).unwrap());
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert!(!text.contains("\"place\":0"), "{text}");
+    assert!(text.contains("\"place\":1"), "{text}");
+}
+
+#[test]
+fn invalid_journal_line_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("versions.jsonl");
+    std::fs::write(&path, "{}\n{\"stored\":{\"by\":\"me\",\"ids\":[]}}\n").unwrap();
+    let error = LocalStore::open(&path).unwrap_err();
+    assert!(
+        matches!(error, JournalError::InvalidLine { line: 1, .. }),
+        "{error}"
+    );
+}
+
+#[test]
+fn next_log_position_follows_the_highest_stored() {
+    let versions = versions(&[(0, 1), (0, 2)]);
+    let mut store = LocalStore::in_memory();
+    let author = Account::from_seed([9; 16]).did();
+    assert_eq!(
+        store.next_log_position(&author, "app.note"),
+        LogPosition { n: 0, prev: None }
+    );
+    for version in versions.iter().rev() {
+        store.stage(version.clone());
+    }
+    let next = LogPosition {
+        n: 2,
+        prev: Some(versions[1].id()),
+    };
+    assert_eq!(store.next_log_position(&author, "app.note"), next);
+    assert_eq!(
+        store.next_log_position(&author, "app.other"),
+        LogPosition { n: 0, prev: None }
+    );
+}

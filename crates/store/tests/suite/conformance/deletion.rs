@@ -1,0 +1,51 @@
+//! Deleting all rows of a space that is no longer hosted.
+
+use store::{Store, StoreError};
+
+use super::model::{commit, insert_batch, stored, version};
+use super::{host_space, new_space, space};
+
+pub(crate) async fn an_unhosted_space_is_deleted_and_others_are_not(store: &dyn Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let other = (2..).find(|number| store.shard_of(&space(*number)) == lease.shard);
+    let (other, _) = host_space(store, other.unwrap()).await;
+    let rows: Vec<_> = (0..50).map(version).collect();
+    commit(store, &lease, space_id, insert_batch(rows.clone())).await;
+    commit(store, &lease, other, insert_batch(rows.clone())).await;
+    store
+        .store_writer(&lease, &space_id, [1; 16])
+        .await
+        .unwrap();
+
+    let before = store.hosted_spaces(None, 9).await.unwrap()[0].revision;
+    assert!(!store.begin_deleting(&lease, &space_id).await.unwrap());
+    // Rows of a hosted space are not deleted.
+    store.delete_rows(&lease, &space_id).await.unwrap();
+    assert_eq!(store.hosted_spaces(None, 9).await.unwrap()[0].versions, 50);
+    assert!(store.unhost_space(&lease, &space_id).await.unwrap());
+    assert!(store.begin_deleting(&lease, &space_id).await.unwrap());
+    assert!(store.begin_deleting(&lease, &space_id).await.unwrap());
+    let deleting = store.spaces_to_delete(lease.shard, 9).await.unwrap();
+    assert_eq!(deleting, [space_id]);
+    let early = store.host_space(&lease, &new_space(1)).await;
+    assert!(matches!(early, Err(StoreError::Deleting)), "{early:?}");
+
+    while !store.delete_rows(&lease, &space_id).await.unwrap() {}
+    store.finish_deleting(&lease, &space_id).await.unwrap();
+    assert_eq!(store.spaces_to_delete(lease.shard, 9).await.unwrap(), []);
+    let hosted = store.host_space(&lease, &new_space(1)).await.unwrap();
+    assert_eq!(hosted.versions, 0);
+    assert!(
+        hosted.revision >= before,
+        "the revision must not fall behind the backup"
+    );
+    assert_eq!(
+        store
+            .unflushed_versions(&space_id, usize::MAX)
+            .await
+            .unwrap(),
+        []
+    );
+    let remaining = store.versions(&other, &[rows[0].id], 1_000).await.unwrap();
+    assert_eq!(remaining, [stored(&rows[0])]);
+}

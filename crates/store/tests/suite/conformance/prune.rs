@@ -1,0 +1,215 @@
+//! Pruning: removing the non-system collections of a space that is now hosted only as a carry
+//! space.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::rows::{Batch, IngestMode, VersionRow};
+use minca_record::content_id::ContentId;
+use minca_sync::shallow::Depth;
+use store::{Lease, SegmentReplacement, SuspensionTarget};
+
+use super::files::batch_with_files;
+use super::files_model::file;
+use super::hosting_helpers::{account_of, add_pass, attach_and_lease, pass_target, remove_pass};
+use super::model::{Model, as_edit, commit, insert_batch, version};
+use super::{Database, new_space, space};
+
+/// The number of records in `notes`: enough to need several pruning steps.
+const PRUNABLE_RECORDS: u64 = 2_500;
+
+type Versions = BTreeMap<ContentId, VersionRow>;
+
+/// A version in a system collection.
+fn system_version(number: u64) -> VersionRow {
+    VersionRow {
+        collection: "sys.profile".to_owned(),
+        proof: Some(b"a note".to_vec()),
+        ..version(number)
+    }
+}
+
+/// Sets up a carry space that holds versions of all kinds and was the target of a pass that has
+/// since been removed.
+async fn prunable_carry_space(store: &dyn Database, retain_until: u64) -> (Lease, Model) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 2).await;
+    add_pass(store, &lease, 2, &pass_target(1)).await;
+    let mut model = Model::default();
+    let edited = version(3);
+    let edit = VersionRow {
+        seq: 1,
+        genesis: Some(edited.id),
+        key: edited.key.clone(),
+        proof: Some(b"another note".to_vec()),
+        timestamp: edited.timestamp + PRUNABLE_RECORDS,
+        ..version(PRUNABLE_RECORDS + 1)
+    };
+    let mut edits = insert_batch(vec![edit]);
+    edits.records[0].first = Some(edited.id);
+    edits.drop_bodies = vec![edited.id];
+    for batch in [
+        insert_batch((0..PRUNABLE_RECORDS).map(version).collect()),
+        edits,
+        insert_batch(vec![VersionRow {
+            timestamp: 0,
+            ..as_edit(version(PRUNABLE_RECORDS + 3))
+        }]),
+        batch_with_files(PRUNABLE_RECORDS + 2, &[file(1)]),
+        insert_batch((10_000..10_003).map(system_version).collect()),
+    ] {
+        model.apply(&batch);
+        commit(store, &lease, space(1), batch).await;
+    }
+    remove_pass(store, &lease, 2, 1, retain_until).await;
+    (lease, model)
+}
+
+pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(
+    store: &dyn Database,
+) {
+    let (lease, mut model) = prunable_carry_space(store, 300).await;
+    let space_id = space(1);
+    let system_bytes: u64 = (10_000..10_003)
+        .map(|number| system_version(number).stored_bytes())
+        .sum();
+    let bytes_used = async || {
+        let policy = store.open_space(&space_id).await.unwrap().unwrap().policy;
+        let IngestMode::SystemOnly {
+            used_bytes: bytes, ..
+        } = policy.mode
+        else {
+            panic!("{policy:?}");
+        };
+        assert_eq!(store.bytes_used(&space_id).await.unwrap(), bytes);
+        bytes
+    };
+    assert_eq!(
+        bytes_used().await,
+        system_bytes,
+        "only system collections count towards the quota"
+    );
+
+    let to_prune = async |now| store.spaces_to_prune(lease.shard, now, 9).await.unwrap();
+    assert_eq!(to_prune(299).await, []);
+    assert!(store.prune(&lease, &space_id, 299).await.unwrap());
+    model.check(store, space_id).await;
+    assert_eq!(to_prune(300).await, [space_id]);
+    // The space is still hosted, so it is not deleted as a whole.
+    let orphaned = store.orphaned_spaces(lease.shard, 300, 9).await;
+    assert_eq!(orphaned.unwrap(), []);
+    let started = store.begin_deleting_orphan(&lease, &space_id, 300).await;
+    assert!(!started.unwrap());
+    assert_eq!(
+        store
+            .references(&space_id)
+            .await
+            .unwrap()
+            .unwrap()
+            .delete_at,
+        None
+    );
+
+    let mut steps = 1;
+    while !store.prune(&lease, &space_id, 300).await.unwrap() {
+        steps += 1;
+        let sums =
+            BTreeMap::from_iter(store.open_space(&space_id).await.unwrap().unwrap().sums)["notes"];
+        assert_eq!(
+            sums.at(Depth::Shallow),
+            sums.at(Depth::Full),
+            "no remaining edit is a stub"
+        );
+    }
+    assert!(steps > 1, "pruning must proceed in small steps");
+    let (kept, pruned): (Versions, Versions) = std::mem::take(&mut model.versions)
+        .into_iter()
+        .partition(|(_, row)| row.collection == "sys.profile");
+    let dropped = pruned.iter().filter(|(_, row)| row.body.is_some());
+    model.files.apply(&Batch {
+        drop_bodies: dropped.map(|(id, _)| *id).collect(),
+        ..Batch::default()
+    });
+    model.versions = kept;
+    let versions = &model.versions;
+    model
+        .records
+        .retain(|_, head| versions.contains_key(&head.current));
+    model.check(store, space_id).await;
+    assert_eq!(to_prune(300).await, []);
+    assert_eq!(bytes_used().await, system_bytes);
+
+    // Pruned versions are never flushed, and compaction removes those already in the bucket.
+    let unflushed = store
+        .unflushed_versions(&space_id, usize::MAX)
+        .await
+        .unwrap();
+    assert_eq!(unflushed.len(), 3);
+    let removed = store.removed_versions(&space_id).await.unwrap();
+    let all: BTreeSet<&ContentId> = removed.iter().collect();
+    assert!(all.into_iter().eq(pruned.keys()));
+    let to_compact = async || {
+        let min_age = Duration::ZERO;
+        let spaces = store.spaces_to_compact(lease.shard, min_age, 9).await;
+        spaces.unwrap()
+    };
+    assert_eq!(to_compact().await, [space_id]);
+    let replacement = SegmentReplacement {
+        dropped: removed,
+        ..SegmentReplacement::default()
+    };
+    let replaced = store
+        .replace_segments(&lease, &space_id, &replacement)
+        .await;
+    replaced.unwrap();
+    store.mark_compacted(&lease, &space_id).await.unwrap();
+    assert_eq!(store.removed_versions(&space_id).await.unwrap(), []);
+    assert_eq!(to_compact().await, []);
+}
+
+pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn Database) {
+    let (lease, model) = prunable_carry_space(store, 300).await;
+    let space_id = space(1);
+    let all = model.versions.len() as u64;
+    assert!(!store.prune(&lease, &space_id, 300).await.unwrap());
+    let version_count = async || {
+        let rows = store.hosted_spaces(None, 9).await.unwrap();
+        let row = rows.into_iter().find(|row| row.space == space_id);
+        row.unwrap().versions
+    };
+    let remaining = version_count().await;
+    assert!(remaining < all, "{remaining} of {all}");
+    add_pass(store, &lease, 2, &pass_target(1)).await;
+    assert!(store.prune(&lease, &space_id, 300).await.unwrap());
+    assert_eq!(version_count().await, remaining);
+
+    // A pruned version can be inserted again like any other.
+    let removed = store.removed_versions(&space_id).await.unwrap();
+    let reinserted = (0..PRUNABLE_RECORDS).map(version);
+    let reinserted = reinserted.filter(|row| removed.contains(&row.id)).take(5);
+    commit(store, &lease, space_id, insert_batch(reinserted.collect())).await;
+    assert_eq!(version_count().await, remaining + 5);
+}
+
+pub(crate) async fn data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned(
+    store: &dyn Database,
+) {
+    let (lease, _) = prunable_carry_space(store, 300).await;
+    let space_id = space(1);
+    let to_prune = async || store.spaces_to_prune(lease.shard, 400, 9).await.unwrap();
+    assert_eq!(to_prune().await, [space_id]);
+    add_pass(store, &lease, 2, &pass_target(1)).await;
+    let account = SuspensionTarget::Account(account_of(&space(2)));
+    store.set_suspended(&account, true).await.unwrap();
+    assert_eq!(to_prune().await, [], "the suspension may be lifted");
+    store.set_suspended(&account, false).await.unwrap();
+
+    store.host_space(&lease, &new_space(1)).await.unwrap();
+    remove_pass(store, &lease, 2, 1, 300).await;
+    assert!(store.unhost_space(&lease, &space_id).await.unwrap());
+    assert_eq!(
+        to_prune().await,
+        [],
+        "data hosted by the operator is retained"
+    );
+}

@@ -1,0 +1,331 @@
+//! Storage usage of carry spaces and their passed spaces, and the effects of exceeding the quota.
+
+use engine::rows::IngestMode;
+use hosting::policy::Policy;
+use hosting::quota::{QuotaLevel, RequestedSpace};
+use hosting::subscription::Subscription;
+use minca_record::content_id::ContentId;
+use store::{PassTarget, SubscriptionChange, Usage, remaining_quota};
+
+use super::hosting_helpers::{add_pass, attach_and_lease, hosted_numbers, pass_target};
+use super::model::{commit, insert_batch, version};
+use super::subscriptions::id;
+use super::{Database, new_space, space};
+
+async fn usage(store: &dyn Database, carry_space: u32) -> Usage {
+    store.usage(&space(carry_space)).await.unwrap()
+}
+
+/// A passed space that is hosted for this pass only.
+fn passed(number: u32, bytes: u64) -> RequestedSpace {
+    RequestedSpace {
+        space: space(number),
+        bytes,
+        is_hosted: true,
+        is_freeze_exempt: false,
+    }
+}
+
+pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn Database) {
+    assert_eq!(usage(store, 1).await, Usage::default());
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 2).await;
+    for number in [9, 7, 8] {
+        add_pass(store, &lease, 1, &pass_target(number)).await;
+    }
+    let waiting_target = PassTarget {
+        is_waiting: true,
+        ..pass_target(6)
+    };
+    add_pass(store, &lease, 1, &waiting_target).await;
+    let row = version(1);
+    let bytes = row.stored_bytes();
+    for number in [1, 7] {
+        commit(
+            store,
+            &lease,
+            space(number),
+            insert_batch(vec![row.clone()]),
+        )
+        .await;
+    }
+    let mut expected = Usage {
+        carry_space_bytes: bytes,
+        passed: vec![passed(9, 0), passed(7, bytes), passed(8, 0), passed(6, 0)],
+    };
+    expected.passed[3].is_hosted = false;
+    assert_eq!(usage(store, 1).await, expected);
+    // Rewriting a pass keeps its position.
+    add_pass(store, &lease, 1, &pass_target(9)).await;
+    assert_eq!(usage(store, 1).await, expected);
+
+    add_pass(store, &lease, 2, &pass_target(7)).await;
+    add_pass(
+        store,
+        &lease,
+        2,
+        &PassTarget {
+            is_waiting: true,
+            ..pass_target(9)
+        },
+    )
+    .await;
+    add_pass(store, &lease, 1, &pass_target(2)).await;
+    store.host_space(&lease, &new_space(8)).await.unwrap();
+    expected.passed.push(passed(2, 0));
+    for index in [1, 2, 4] {
+        expected.passed[index].is_freeze_exempt = true;
+    }
+    assert_eq!(usage(store, 1).await, expected);
+    store
+        .set_quota_state(&space(2), &[space(9)], &[], QuotaLevel::FarOver)
+        .await
+        .unwrap();
+    for index in [1, 4] {
+        expected.passed[index].is_freeze_exempt = false;
+    }
+    assert_eq!(usage(store, 1).await, expected);
+}
+
+pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &dyn Database) {
+    let track = async |is_full, now| {
+        store
+            .track_quota_reached(&space(1), is_full, now)
+            .await
+            .unwrap()
+    };
+    assert_eq!(track(true, 5).await, None);
+    attach_and_lease(store, 1, 1).await;
+    assert_eq!(track(true, 10).await, Some(10));
+    assert_eq!(track(true, 20).await, Some(10));
+    assert_eq!(track(false, 30).await, None);
+    assert_eq!(track(true, 40).await, Some(40));
+}
+
+pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_quota(
+    store: &dyn Database,
+) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 2).await;
+    for number in [7, 8] {
+        add_pass(store, &lease, 1, &pass_target(number)).await;
+    }
+    let write = async |carry_space, quota_state| {
+        let id = space(carry_space);
+        let written = store.set_quota_state(&id, &[], &[], quota_state);
+        written.await.unwrap();
+    };
+    let mode_of = async |number| {
+        let opened = store.open_space(&space(number)).await.unwrap();
+        let references = store.references(&space(number)).await.unwrap().unwrap();
+        let mode = opened.unwrap().policy.mode;
+        assert_eq!(references.are_files_paused, mode == IngestMode::NoNewFiles);
+        assert!(!references.is_frozen);
+        mode
+    };
+    let all = async || [mode_of(7).await, mode_of(8).await];
+    let under_quota = async |number| {
+        store
+            .carry_spaces_under_quota(&space(number))
+            .await
+            .unwrap()
+    };
+    assert_eq!(under_quota(7).await, [space(1)]);
+    for quota_state in [QuotaLevel::Full, QuotaLevel::FarOver] {
+        write(1, quota_state).await;
+        assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
+    }
+    // A space newly passed by a subscription at its quota is paused too.
+    add_pass(store, &lease, 1, &pass_target(9)).await;
+    assert_eq!(mode_of(9).await, IngestMode::NoNewFiles);
+    // Another subscription is under quota.
+    add_pass(store, &lease, 2, &pass_target(7)).await;
+    assert_eq!(all().await, [IngestMode::All, IngestMode::NoNewFiles]);
+    assert_eq!(
+        (under_quota(7).await, under_quota(8).await),
+        (vec![space(2)], vec![])
+    );
+    write(2, QuotaLevel::Full).await;
+    assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
+    store.host_space(&lease, &new_space(8)).await.unwrap();
+    assert_eq!(all().await, [IngestMode::NoNewFiles, IngestMode::All]);
+    write(1, QuotaLevel::Under).await;
+    assert_eq!(all().await, [IngestMode::All; 2]);
+    assert_eq!(
+        (under_quota(7).await, under_quota(8).await),
+        (vec![space(1)], vec![])
+    );
+}
+
+pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscriptions(
+    store: &dyn Database,
+) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 2).await;
+    for carry_space in [1, 2] {
+        add_pass(store, &lease, carry_space, &pass_target(7)).await;
+    }
+    let row = version(1);
+    let bytes = row.stored_bytes();
+    commit(store, &lease, space(7), insert_batch(vec![row])).await;
+    let remaining = async || {
+        remaining_quota(store, &Policy::free(None), &space(7))
+            .await
+            .unwrap()
+    };
+    assert_eq!(remaining().await, None, "there is no quota");
+    set_quota(store, 1, Some(bytes + 10)).await;
+    assert_eq!(
+        remaining().await,
+        None,
+        "the other subscription is unlimited"
+    );
+    set_quota(store, 2, Some(bytes + 20)).await;
+    assert_eq!(remaining().await, Some(20));
+    // A subscription over its quota has nothing remaining, even before it is measured again.
+    set_quota(store, 2, Some(bytes - 1)).await;
+    assert_eq!(remaining().await, Some(10));
+    set_quota(store, 1, Some(1)).await;
+    assert_eq!(remaining().await, Some(0));
+    store.host_space(&lease, &new_space(7)).await.unwrap();
+    assert_eq!(remaining().await, None, "the operator hosts the space");
+}
+
+/// Sets a subscription's quota override.
+async fn set_quota(store: &dyn Database, subscription: u32, quota: Option<u64>) {
+    let existing = store.subscription(&id(subscription)).await.unwrap();
+    let existing = existing.unwrap();
+    let revision = existing.revision;
+    let next = Subscription {
+        quota,
+        revision: revision + 1,
+        ..existing
+    };
+    let change = SubscriptionChange::new(&next, Some(revision));
+    store.write_subscription(&change).await.unwrap();
+}
+
+pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
+    store: &dyn Database,
+) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    for number in [6, 7, 8] {
+        let is_waiting = number != 8;
+        add_pass(
+            store,
+            &lease,
+            1,
+            &PassTarget {
+                is_waiting,
+                ..pass_target(number)
+            },
+        )
+        .await;
+    }
+    assert_eq!(hosted_numbers(store).await, [1, 8]);
+    let write = async |waiting: &[ContentId]| {
+        store
+            .set_quota_state(&space(1), waiting, &[], QuotaLevel::Under)
+            .await
+            .unwrap();
+        hosted_numbers(store).await
+    };
+    let all = [space(6), space(7), space(8)];
+    assert_eq!(write(&all).await, [1, 8]);
+    assert_eq!(write(&all[1..]).await, [1, 6, 8]);
+    add_pass(
+        store,
+        &lease,
+        1,
+        &PassTarget {
+            is_waiting: true,
+            ..pass_target(6)
+        },
+    )
+    .await;
+    assert_eq!(hosted_numbers(store).await, [1, 6, 8]);
+    assert_eq!(write(&[]).await, [1, 6, 7, 8]);
+    // Carry space 2 is not attached, so this has no effect.
+    store
+        .set_quota_state(&space(2), &all, &all, QuotaLevel::FarOver)
+        .await
+        .unwrap();
+    assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
+}
+
+/// Collects the carry spaces to measure, in pages of two.
+async fn to_measure(store: &dyn Database, quota: Option<u64>) -> Vec<ContentId> {
+    let (mut found, mut after, mut pages) = (Vec::new(), None, 0);
+    loop {
+        let page = store.carry_spaces_to_measure(quota, after, 2).await;
+        let (ids, last) = page.unwrap();
+        assert!(ids.len() <= 2);
+        found.extend(ids);
+        after = last;
+        pages += 1;
+        if after.is_none() {
+            assert!(pages <= 3);
+            return found;
+        }
+    }
+}
+
+pub(crate) async fn carry_spaces_that_may_exceed_their_quota_are_measured(store: &dyn Database) {
+    let mut lease = None;
+    for number in 0..5 {
+        lease = Some(attach_and_lease(store, number, number).await);
+    }
+    let lease = lease.unwrap();
+    let ids = |numbers: &[u32]| {
+        let mut ids: Vec<_> = numbers.iter().map(|number| space(*number)).collect();
+        ids.sort_by_key(|id| *id.digest());
+        ids
+    };
+    let row = version(1);
+    let bytes = row.stored_bytes();
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    for number in [0, 1, 7] {
+        commit(
+            store,
+            &lease,
+            space(number),
+            insert_batch(vec![row.clone()]),
+        )
+        .await;
+    }
+    assert_eq!(to_measure(store, None).await, []);
+    assert_eq!(to_measure(store, Some(2 * bytes + 1)).await, []);
+    assert_eq!(to_measure(store, Some(2 * bytes)).await, ids(&[1]));
+    assert_eq!(to_measure(store, Some(bytes)).await, ids(&[0, 1]));
+    // The largest quota among the attached subscriptions applies.
+    let set = async |subscription, quota| set_quota(store, subscription, quota).await;
+    set(0, Some(bytes)).await;
+    set(1, Some(2 * bytes + 1)).await;
+    assert_eq!(to_measure(store, None).await, ids(&[0]));
+    assert_eq!(to_measure(store, Some(1)).await, ids(&[0]));
+    attach_and_lease(store, 5, 0).await;
+    assert_eq!(to_measure(store, None).await, []);
+    assert_eq!(to_measure(store, Some(1)).await, ids(&[0]));
+    // A carry space with a waiting or frozen pass, or one marked full, is always measured.
+    add_pass(
+        store,
+        &lease,
+        2,
+        &PassTarget {
+            is_waiting: true,
+            ..pass_target(8)
+        },
+    )
+    .await;
+    add_pass(store, &lease, 3, &pass_target(8)).await;
+    store
+        .set_quota_state(&space(3), &[], &[space(8)], QuotaLevel::Under)
+        .await
+        .unwrap();
+    store
+        .set_quota_state(&space(4), &[], &[], QuotaLevel::Full)
+        .await
+        .unwrap();
+    assert_eq!(to_measure(store, None).await, ids(&[2, 3, 4]));
+    assert_eq!(to_measure(store, Some(u64::MAX)).await, ids(&[2, 3, 4]));
+}

@@ -1,0 +1,412 @@
+//! A naive reference model of space references, and a randomized test against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hosting::quota::QuotaLevel;
+use hosting::references::Reference;
+use minca_record::did::Did;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::{RngExt, SeedableRng};
+use store::{Lease, PassTarget, SpaceReferences, SuspensionTarget};
+
+use super::hosting_helpers::{
+    account_of, add_pass, attach, detach, hosted_numbers, pass_target, remove_pass,
+};
+use super::subscriptions::id;
+use super::{Database, lease_for, new_space, space, space_subscriptions};
+
+/// The number of test spaces. The first `CARRY_SPACES` of them also serve as carry spaces.
+const SPACES: u32 = 8;
+const CARRY_SPACES: u32 = 4;
+const SUBSCRIPTIONS: u32 = 5;
+
+#[derive(Clone, Copy, Debug)]
+struct Pass {
+    carry_space: u32,
+    space: u32,
+    is_waiting: bool,
+    is_frozen: bool,
+}
+
+#[derive(Default)]
+struct Model {
+    /// The carry space of each subscription that has one.
+    attached: BTreeMap<u32, u32>,
+    passes: Vec<Pass>,
+    /// Spaces with their own subscription: whether each is frozen, and its quota state.
+    space_subscriptions: BTreeMap<u32, (bool, QuotaLevel)>,
+    /// The quota state of each attached carry space. A missing entry means under quota.
+    quota_states: BTreeMap<u32, QuotaLevel>,
+    by_operator: BTreeSet<u32>,
+    accounts_suspended: BTreeSet<Did>,
+    spaces_suspended: BTreeSet<u32>,
+    /// Spaces that have a row, with the retention deadline left by removed references.
+    rows: BTreeMap<u32, Option<u64>>,
+    being_deleted: BTreeSet<u32>,
+}
+
+impl Model {
+    fn is_attached(&self, carry_space: u32) -> bool {
+        self.attached
+            .values()
+            .any(|attached| *attached == carry_space)
+    }
+
+    fn is_account_active(&self, carry_space: u32) -> bool {
+        let account = account_of(&space(carry_space));
+        !self.accounts_suspended.contains(&account)
+    }
+
+    /// The passes for a space that are not waiting for quota.
+    fn passes_for(&self, space: u32) -> impl Iterator<Item = &Pass> {
+        let passes = self.passes.iter();
+        passes.filter(move |pass| pass.space == space && !pass.is_waiting)
+    }
+
+    /// Whether any subscription, suspended or not, references the space.
+    fn is_referenced(&self, space: u32) -> bool {
+        self.is_attached(space)
+            || self.space_subscriptions.contains_key(&space)
+            || self.passes_for(space).next().is_some()
+    }
+
+    /// Whether a subscription that is not suspended references the space.
+    fn has_active_reference(&self, space: u32) -> bool {
+        let mut passes = self.passes_for(space);
+        (self.is_attached(space) && self.is_account_active(space))
+            || self.space_subscriptions.contains_key(&space)
+            || passes.any(|pass| self.is_account_active(pass.carry_space))
+    }
+
+    fn is_hosted(&self, space: u32) -> bool {
+        (self.by_operator.contains(&space) || self.has_active_reference(space))
+            && !self.spaces_suspended.contains(&space)
+            && !self.being_deleted.contains(&space)
+    }
+
+    /// Whether the space is frozen, and whether its files are paused.
+    fn quota_restrictions(&self, space: u32) -> (bool, bool) {
+        let passes = self.passes_for(space);
+        let passes = passes.filter(|pass| self.is_account_active(pass.carry_space));
+        let passes = passes.map(|pass| {
+            let quota_state = self.quota_states.get(&pass.carry_space);
+            (pass.is_frozen, quota_state.copied().unwrap_or_default())
+        });
+        let all: Vec<_> = passes
+            .chain(self.space_subscriptions.get(&space).copied())
+            .collect();
+        if all.is_empty() || !self.is_hosted(space) || self.by_operator.contains(&space) {
+            return (false, false);
+        }
+        let is_frozen = all.iter().all(|(freezes, _)| *freezes);
+        let is_under_quota = all.contains(&(false, QuotaLevel::Under));
+        (is_frozen, !is_frozen && !is_under_quota)
+    }
+
+    fn delete_at(&self, space: u32) -> Option<u64> {
+        let is_retained = self.by_operator.contains(&space)
+            || self.is_referenced(space)
+            || self.spaces_suspended.contains(&space)
+            || self.being_deleted.contains(&space);
+        let keep_until = self.rows.get(&space).copied().flatten();
+        keep_until.filter(|_| !is_retained)
+    }
+
+    fn references(&self, number: u32) -> Option<SpaceReferences> {
+        let attached = self.attached.iter();
+        let mut references: Vec<(Reference, bool)> = attached
+            .flat_map(|(subscription, carry_space)| {
+                let id = id(*subscription);
+                let passes = self.passes.iter();
+                let passes =
+                    passes.filter(|pass| pass.carry_space == *carry_space && pass.space == number);
+                let passes = passes.map(move |pass| (Reference::Pass(id), pass.is_waiting));
+                let own = (*carry_space == number).then_some((Reference::CarrySpace(id), false));
+                passes.chain(own).collect::<Vec<_>>()
+            })
+            .collect();
+        references.extend(
+            self.space_subscriptions
+                .get(&number)
+                .map(|_| (Reference::SelfFunded, false)),
+        );
+        references.sort_unstable();
+        let is_suspended = self.spaces_suspended.contains(&number);
+        let is_known = self.rows.contains_key(&number) || is_suspended || !references.is_empty();
+        let (is_frozen, are_files_paused) = self.quota_restrictions(number);
+        is_known.then(|| SpaceReferences {
+            is_hosted: self.is_hosted(number),
+            by_operator: self.by_operator.contains(&number),
+            by_subscriptions: references,
+            is_suspended,
+            is_frozen,
+            are_files_paused,
+            delete_at: self.delete_at(number),
+        })
+    }
+
+    /// Creates the missing rows of referenced spaces.
+    fn create_rows(&mut self) {
+        for space in 0..SPACES {
+            if self.by_operator.contains(&space) || self.has_active_reference(space) {
+                self.rows.entry(space).or_default();
+            }
+        }
+    }
+
+    /// Extends a space's retention deadline after a reference was removed.
+    fn retain_until(&mut self, space: u32, until: u64) {
+        if let Some(keep_until) = self.rows.get_mut(&space) {
+            *keep_until = Some(until).max(*keep_until);
+        }
+    }
+
+    fn attach(&mut self, subscription: u32, carry_space: Option<u32>, delete_at: u64) {
+        let before = match carry_space {
+            Some(carry_space) => self.attached.insert(subscription, carry_space),
+            None => self.attached.remove(&subscription),
+        };
+        let Some(detached) = before.filter(|before| !self.is_attached(*before)) else {
+            return;
+        };
+        self.quota_states.remove(&detached);
+        self.retain_until(detached, delete_at);
+        for pass in self
+            .passes
+            .extract_if(.., |pass| pass.carry_space == detached)
+            .collect::<Vec<_>>()
+        {
+            if !pass.is_waiting {
+                self.retain_until(pass.space, delete_at);
+            }
+        }
+    }
+
+    fn add_pass(&mut self, carry_space: u32, space: u32, is_waiting: bool) {
+        let mut passes = self.passes.iter_mut();
+        let existing = passes.find(|pass| (pass.carry_space, pass.space) == (carry_space, space));
+        match existing {
+            Some(pass) => pass.is_waiting &= is_waiting,
+            None => self.passes.push(Pass {
+                carry_space,
+                space,
+                is_waiting,
+                is_frozen: false,
+            }),
+        }
+    }
+
+    fn remove_pass(&mut self, carry_space: u32, space: u32, delete_at: u64) {
+        let matches = |pass: &Pass| (pass.carry_space, pass.space) == (carry_space, space);
+        let existing = self.passes.iter().position(matches);
+        if existing.is_some_and(|index| !self.passes.remove(index).is_waiting) {
+            self.retain_until(space, delete_at);
+        }
+    }
+
+    async fn check(&self, store: &dyn Database, lease: &Lease, now: u64) {
+        let expected: Vec<u32> = (0..SPACES)
+            .filter(|number| self.is_hosted(*number))
+            .collect();
+        assert_eq!(hosted_numbers(store).await, expected);
+        let mut orphaned = BTreeSet::new();
+        for number in 0..SPACES {
+            let references = store.references(&space(number)).await.unwrap();
+            assert_eq!(references, self.references(number), "space {number}");
+            if self
+                .delete_at(number)
+                .is_some_and(|delete_at| delete_at <= now)
+            {
+                orphaned.insert(space(number));
+            }
+        }
+        let found = store.orphaned_spaces(lease.shard, now, 99).await.unwrap();
+        assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), orphaned);
+    }
+}
+
+/// A random subset of the space numbers.
+fn random_spaces(rng: &mut StdRng) -> BTreeSet<u32> {
+    (0..SPACES).filter(|_| rng.random_bool(0.3)).collect()
+}
+
+fn random_quota_state(rng: &mut StdRng) -> QuotaLevel {
+    let all = [QuotaLevel::Under, QuotaLevel::Full, QuotaLevel::FarOver];
+    *all.choose(rng).unwrap()
+}
+
+/// Applies one random reference change to both the store and the model.
+async fn random_change(
+    store: &dyn Database,
+    lease: &Lease,
+    model: &mut Model,
+    rng: &mut StdRng,
+    now: u64,
+) {
+    let number = rng.random_range(0..SPACES);
+    let carry_space = rng.random_range(0..CARRY_SPACES);
+    let subscription = rng.random_range(0..SUBSCRIPTIONS);
+    let delete_at = now + rng.random_range(0..10);
+    match rng.random_range(0..19) {
+        0 | 1 => {
+            attach(store, subscription, carry_space, delete_at).await;
+            model.attach(subscription, Some(carry_space), delete_at);
+        }
+        2 => {
+            detach(store, subscription, delete_at).await;
+            model.attach(subscription, None, delete_at);
+        }
+        3 => {
+            let existing = store.subscription(&id(subscription)).await.unwrap();
+            let Some(existing) = existing else { return };
+            let deleted = store.delete_subscription(&existing.id, existing.revision, delete_at);
+            assert!(deleted.await.unwrap());
+            model.attach(subscription, None, delete_at);
+        }
+        4..=6 => {
+            let target = PassTarget {
+                is_waiting: rng.random_bool(0.3),
+                ..pass_target(number)
+            };
+            add_pass(store, lease, carry_space, &target).await;
+            if model.is_attached(carry_space) && carry_space != number {
+                model.add_pass(carry_space, number, target.is_waiting);
+            }
+        }
+        7 => {
+            remove_pass(store, lease, carry_space, number, delete_at).await;
+            model.remove_pass(carry_space, number, delete_at);
+        }
+        8 | 9 => {
+            let [waiting, frozen] = [random_spaces(rng), random_spaces(rng)];
+            let ids = |numbers: &BTreeSet<u32>| {
+                let ids = numbers.iter().map(|number| space(*number));
+                ids.collect::<Vec<_>>()
+            };
+            let (wait, freeze) = (ids(&waiting), ids(&frozen));
+            let quota_state = random_quota_state(rng);
+            let id = space(carry_space);
+            let written = store.set_quota_state(&id, &wait, &freeze, quota_state);
+            written.await.unwrap();
+            if model.is_attached(carry_space) {
+                model.quota_states.insert(carry_space, quota_state);
+            }
+            for pass in model
+                .passes
+                .iter_mut()
+                .filter(|pass| pass.carry_space == carry_space)
+            {
+                pass.is_waiting &= waiting.contains(&pass.space);
+                pass.is_frozen = frozen.contains(&pass.space);
+            }
+        }
+        10 if !model.being_deleted.contains(&number) => {
+            store.host_space(lease, &new_space(number)).await.unwrap();
+            model.by_operator.insert(number);
+        }
+        11 => {
+            let stopped = store.unhost_space(lease, &space(number)).await.unwrap();
+            assert_eq!(stopped, model.by_operator.remove(&number));
+            if stopped && !model.is_referenced(number) {
+                model.rows.insert(number, None);
+            }
+        }
+        12 => {
+            let is_suspended = rng.random_bool(0.5);
+            let account = account_of(&space(carry_space));
+            let changed = store
+                .set_suspended(&SuspensionTarget::Account(account), is_suspended)
+                .await;
+            let suspended = &mut model.accounts_suspended;
+            let expected = match is_suspended {
+                true => suspended.insert(account),
+                false => suspended.remove(&account),
+            };
+            assert_eq!(changed.unwrap(), expected);
+        }
+        13 => {
+            let is_suspended = rng.random_bool(0.5);
+            let changed = store
+                .set_suspended(&SuspensionTarget::Space(space(number)), is_suspended)
+                .await;
+            let suspended = &mut model.spaces_suspended;
+            let expected = match is_suspended {
+                true => suspended.insert(number),
+                false => suspended.remove(&number),
+            };
+            assert_eq!(changed.unwrap(), expected);
+        }
+        14 => {
+            space_subscriptions::subscribe(store, number).await;
+            model.space_subscriptions.entry(number).or_default();
+        }
+        15..=17 => {
+            space_subscriptions::unsubscribe(store, number, delete_at).await;
+            if model.space_subscriptions.remove(&number).is_some() {
+                model.retain_until(number, delete_at);
+            }
+        }
+        18 => {
+            let freezes = rng.random_bool(0.5);
+            let frozen = freezes.then_some(space(number));
+            let reference_id = space_subscriptions::reference_id(number);
+            let quota_state = random_quota_state(rng);
+            let written = store.set_quota_state(&reference_id, &[], frozen.as_slice(), quota_state);
+            written.await.unwrap();
+            if let Some(own) = model.space_subscriptions.get_mut(&number) {
+                *own = (freezes, quota_state);
+            }
+        }
+        _ => {}
+    }
+    model.create_rows();
+}
+
+/// Finishes a deletion that is in progress, or else tries to start one.
+async fn random_deletion(
+    store: &dyn Database,
+    lease: &Lease,
+    model: &mut Model,
+    rng: &mut StdRng,
+    now: u64,
+) {
+    if let Some(number) = model.being_deleted.iter().copied().choose(rng) {
+        while !store.delete_rows(lease, &space(number)).await.unwrap() {}
+        store.finish_deleting(lease, &space(number)).await.unwrap();
+        model.being_deleted.remove(&number);
+        model.rows.remove(&number);
+        return model.create_rows();
+    }
+    let known: Vec<u32> = model.rows.keys().copied().collect();
+    let Some(number) = known.choose(rng).copied() else {
+        return;
+    };
+    let started = store
+        .begin_deleting_orphan(lease, &space(number), now)
+        .await;
+    let is_due = model
+        .delete_at(number)
+        .is_some_and(|delete_at| delete_at <= now);
+    assert_eq!(started.unwrap(), is_due);
+    if is_due {
+        model.being_deleted.insert(number);
+    }
+}
+
+pub(crate) async fn random_reference_changes_match_the_model(store: &dyn Database) {
+    let lease = lease_for(store, space(0)).await;
+    let rng = &mut StdRng::seed_from_u64(1);
+    let mut model = Model::default();
+    let mut deleted = 0;
+    for now in 0..1_200 {
+        if rng.random_bool(0.2) {
+            random_deletion(store, &lease, &mut model, rng, now).await;
+            deleted += model.being_deleted.len();
+        } else {
+            random_change(store, &lease, &mut model, rng, now).await;
+        }
+        model.check(store, &lease, now).await;
+    }
+    assert!(deleted > 5, "too few orphaned spaces were deleted");
+}
