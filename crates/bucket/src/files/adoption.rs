@@ -59,7 +59,7 @@ async fn reset_stale_files(
     space: &ContentId,
     listed: &[ListedFile],
 ) -> Result<(), FlushError> {
-    let mut stale: HashSet<StoredFile> = listed.iter().map(ListedFile::to_stored).collect();
+    let mut stale: HashSet<StoredFile> = listed.iter().map(|file| file.to_stored()).collect();
     let mut after = None;
     loop {
         let page = store.stored_files(space, after, PAGE_SIZE).await?;

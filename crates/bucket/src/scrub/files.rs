@@ -52,7 +52,7 @@ pub(super) async fn scrub_files(
         file.has_list && file.size > 0 && !referenced.contains(&file.location.file)
     };
     let orphaned = listed.iter().filter(is_orphaned);
-    report.orphaned_files = orphaned.map(ListedFile::to_stored).collect();
+    report.orphaned_files = orphaned.map(|file| file.to_stored()).collect();
     let unrecorded = unrecorded.into_iter().map(|file| Inconsistency {
         kind: InconsistencyKind::FileNotInStore { file },
         repair_source: RepairSource::Bucket,
