@@ -8,39 +8,39 @@
     dead_code
 )]
 
-#[path = "../tests/suite/requests/figures.rs"]
-mod figures;
 #[path = "../tests/suite/support/mod.rs"]
 mod support;
+#[path = "../tests/suite/requests/workloads.rs"]
+mod workloads;
 
-use figures::{
+use workloads::{
     MAX_DELETE_REQUESTS, MAX_FILE_REQUESTS, MAX_PUTS_PER_DAY, MAX_SPACE_AMPLIFICATION, OBJECTS,
     WRITES,
 };
 
 #[tokio::main]
 async fn main() {
-    let day = figures::active_day_requests().await;
+    let day = workloads::active_day_requests().await;
     println!(
-        "a space written to {WRITES} times in 8 hours: {} puts, {} lists, {} deletes a day, bar {MAX_PUTS_PER_DAY} puts: {}",
+        "a space with {WRITES} writes in 8 hours: {} puts, {} lists, {} deletes a day, target {MAX_PUTS_PER_DAY} puts: {}",
         day.puts,
         day.lists,
         day.deletes,
         verdict(day.puts <= MAX_PUTS_PER_DAY)
     );
-    let requests = figures::space_deletion_requests().await;
+    let requests = workloads::space_deletion_requests().await;
     println!(
-        "deleting a space of {OBJECTS} segments: {requests} requests, bar {MAX_DELETE_REQUESTS}: {}",
+        "deleting a space of {OBJECTS} segments: {requests} requests, target {MAX_DELETE_REQUESTS}: {}",
         verdict(requests <= MAX_DELETE_REQUESTS)
     );
-    let (to_write, to_read) = figures::large_file_requests().await;
+    let (to_write, to_read) = workloads::large_file_requests().await;
     println!(
-        "a file of 1 GiB: {to_write} requests to put, {to_read} to read, bars {MAX_FILE_REQUESTS:?}: {}",
+        "a file of 1 GiB: {to_write} requests to write, {to_read} to read, targets {MAX_FILE_REQUESTS:?}: {}",
         verdict(to_write <= MAX_FILE_REQUESTS.0 && to_read <= MAX_FILE_REQUESTS.1)
     );
-    let (before, after) = figures::space_amplification().await;
+    let (before, after) = workloads::space_amplification().await;
     println!(
-        "bytes in the bucket for each byte held: {after:.2} once compacted ({before:.2} before), bar {MAX_SPACE_AMPLIFICATION}: {}",
+        "bucket bytes per stored byte: {after:.2} after compaction ({before:.2} before), target {MAX_SPACE_AMPLIFICATION}: {}",
         verdict(after <= MAX_SPACE_AMPLIFICATION)
     );
 }

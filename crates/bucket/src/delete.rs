@@ -1,18 +1,18 @@
-//! Deletes a space that is no longer hosted, first from the bucket and then from the store (08
-//! §16).
+//! Deletes a space that is no longer hosted, first from the bucket and then from the store
+//! (08 §16).
 //!
 //! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket for
-//! the duration. The lease is checked before each request, so that a paused host cannot damage a
-//! space that is hosted again.
+//! the duration. Calling `begin_deleting` again before each request checks the lease, so that a
+//! paused host cannot damage a space that is hosted again.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, Store, StoreError};
 
-use crate::bucket::Bucket;
-use crate::deletion_log::DeletionKind;
-use crate::error::BucketError;
-use crate::files::{FileLocation, delete_dropped_files};
-use crate::flush::{FlushError, own_writers};
+use crate::client::{Bucket, DeletionKind};
+use crate::error::{BucketError, FlushError};
+use crate::files::delete_dropped_files;
+use crate::keys::FileLocation;
+use crate::metadata::own_writers;
 
 /// Objects deleted per lease check. Matches the size limit of a bulk delete request.
 const DELETE_BATCH_SIZE: usize = 1_000;
@@ -36,7 +36,8 @@ pub async fn delete_space(
         Ok(false) | Err(StoreError::NotHosted) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
-    // After a database rollback, an unreadable document may say that the space is hosted again.
+    // Fail on unreadable metadata. After a database rollback, it may be the only record that the
+    // space is hosted again.
     match bucket.get_metadata(space).await {
         Ok(_) | Err(BucketError::NotFound) => {}
         Err(error) => return Err(error.into()),

@@ -1,12 +1,34 @@
 //! The bucket's key layout (05 §16.2, 08 §14.1).
 
 use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 use minca_record::hex;
-
-use crate::files::FileLocation;
+use store::StoredFile;
 
 /// A store writer's id, 128 random bits (05 §16.2).
-pub(crate) type WriterId = [u8; 16];
+pub type WriterId = [u8; 16];
+
+/// The location of a file in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FileLocation {
+    /// The space that the file belongs to.
+    pub space: ContentId,
+    /// The store writer that uploaded it.
+    pub writer: WriterId,
+    /// The file's id.
+    pub file: FileId,
+}
+
+impl FileLocation {
+    /// The location of a stored file.
+    pub fn from_stored(space: &ContentId, file: &StoredFile) -> FileLocation {
+        FileLocation {
+            space: *space,
+            writer: file.writer,
+            file: file.named.id,
+        }
+    }
+}
 
 /// Markers of the host's own store writers, by space.
 pub(crate) const WRITERS: &str = "host/writers";
@@ -80,6 +102,7 @@ pub(crate) fn parse_writer_marker(name: &str) -> Option<WriterId> {
     hex::decode_exact(name.strip_suffix(DOCUMENT_SUFFIX)?)
 }
 
+/// The metadata backups of hosted spaces.
 pub(crate) const SPACE_METADATA: &str = "host/carried";
 
 pub(crate) fn space_metadata(space: &ContentId) -> String {
@@ -90,6 +113,9 @@ pub(crate) fn space_metadata(space: &ContentId) -> String {
 pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
     ContentId::parse(name.strip_suffix(DOCUMENT_SUFFIX)?).ok()
 }
+
+/// Key of the owner record.
+pub const OWNER_KEY: &str = "host/owner.json";
 
 pub(crate) fn checkpoint(slot: u64) -> String {
     format!("{HOST}/checkpoint/{slot}")

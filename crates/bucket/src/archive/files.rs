@@ -1,8 +1,7 @@
 //! Exports files to an archive and imports them from one.
 //!
 //! Each chunk list precedes its file, so an import can verify chunks while streaming. An export
-//! verifies them too: corruption first noticed at the destination may be noticed after the old host
-//! is gone.
+//! verifies them too, because the source host may be gone by the time of the import.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -16,10 +15,10 @@ use tar::Entry;
 
 use super::ArchiveError;
 use super::write::{ArchiveWriter, tar_header};
-use crate::bucket::{Bucket, READ_ATTEMPTS};
+use crate::client::{Bucket, READ_ATTEMPTS};
 use crate::error::BucketError;
-use crate::files::{FILE_PART_BYTES, FileLocation, SCAN_RANGE_BYTES};
-use crate::keys::{self, WriterId};
+use crate::files::{FILE_PART_BYTES, SCAN_RANGE_BYTES};
+use crate::keys::{self, FileLocation, WriterId};
 
 /// Tar entries are padded to a multiple of this size.
 const TAR_BLOCK_BYTES: u64 = 512;

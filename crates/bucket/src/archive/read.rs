@@ -18,9 +18,9 @@ use tar::{Entry, EntryType};
 
 use super::files::import_file;
 use super::{ArchiveError, EntryPath, MANIFEST_FORMAT};
-use crate::bucket::Bucket;
-use crate::files::{FileLocation, MAX_CHUNK_LIST_BYTES};
-use crate::keys::WriterId;
+use crate::client::Bucket;
+use crate::files::MAX_CHUNK_LIST_BYTES;
+use crate::keys::{FileLocation, WriterId};
 
 /// Exported segments are at most 1 MiB, unless they contain a single larger version.
 const MAX_ARCHIVED_SEGMENT_BYTES: u64 = 32 << 20;
@@ -40,11 +40,7 @@ impl ArchivedSpace {
     /// The row for hosting this space. It has the initial read key; later keys come from the
     /// history.
     pub fn to_new_space(&self) -> NewSpace {
-        NewSpace {
-            space: self.constitution.id(),
-            constitution: self.constitution.canonical(),
-            read_key: self.constitution.read_key().copied(),
-        }
+        NewSpace::from(&self.constitution)
     }
 }
 
@@ -147,9 +143,6 @@ impl<R: Read + Seek> ArchiveReader<R> {
     ///
     /// The spaces are not hosted until [`store::Control::import`] is called. An interrupted import
     /// must be restarted from the beginning.
-    ///
-    /// # Errors
-    /// [`ArchiveError`].
     pub async fn import(
         &mut self,
         bucket: &Bucket,
@@ -168,43 +161,33 @@ impl<R: Read + Seek> ArchiveReader<R> {
         let mut tar = tar::Archive::new(&mut self.file);
         for (entry, index) in tar.entries()?.raw(true).zip(1..) {
             let mut entry = entry?;
-            let (id, name) = match parse_entry_path(&entry, index)? {
-                Some(EntryPath::Segment(id, name)) => (id, name),
-                Some(EntryPath::ChunkList(..)) => {
-                    let expected = "a chunk list of at most 256 KiB";
-                    list = read_entry(&mut entry, index, MAX_CHUNK_LIST_BYTES, expected)?;
-                    continue;
+            let changed = ArchiveError::Incomplete("it changed during the import");
+            match parse_entry_path(&entry, index)? {
+                Some(EntryPath::Segment(space, name)) => {
+                    let stats = stats.get_mut(&space).ok_or(changed)?;
+                    let bytes = read_segment_entry(&mut entry, index, &name)?;
+                    let packed = repack_valid_versions(&bytes, space, &mut validator, stats);
+                    if !packed.is_empty() {
+                        counter += 1;
+                        let put = bucket.put_segment(&space, &writer, counter, packed.finish());
+                        put.await?;
+                    }
                 }
+                Some(EntryPath::ChunkList(..)) => list = read_chunk_list_entry(&mut entry, index)?,
                 Some(EntryPath::File(space, file)) => {
+                    let stats = stats.get_mut(&space).ok_or(changed)?;
                     let location = FileLocation {
                         space,
                         writer,
                         file,
                     };
-                    let Some(stats) = stats.get_mut(&space) else {
-                        return Err(ArchiveError::Incomplete("it changed during the import"));
-                    };
-                    match import_file(bucket, &location, &std::mem::take(&mut list), &mut entry)
-                        .await?
-                    {
+                    let list = std::mem::take(&mut list);
+                    match import_file(bucket, &location, &list, &mut entry).await? {
                         true => stats.files += 1,
                         false => stats.refused_files += 1,
                     }
-                    continue;
                 }
-                _ => continue,
-            };
-            if !self.spaces.contains_key(&id) {
-                // The file changed after validation.
-                return Err(ArchiveError::Incomplete("it changed during the import"));
-            }
-            let bytes = read_segment_entry(&mut entry, index, &name)?;
-            let stats = stats.entry(id).or_default();
-            let packed = repack_valid_versions(&bytes, id, &mut validator, stats);
-            if !packed.is_empty() {
-                counter += 1;
-                let put = bucket.put_segment(&id, &writer, counter, packed.finish());
-                put.await?;
+                _ => {}
             }
         }
         Ok(stats)
@@ -259,6 +242,14 @@ fn read_segment_entry(
     }
     let expected = "a segment that matches the hash in its name";
     Err(ArchiveError::InvalidEntry { index, expected })
+}
+
+fn read_chunk_list_entry(
+    entry: &mut Entry<'_, impl Read>,
+    index: u64,
+) -> Result<Vec<u8>, ArchiveError> {
+    let expected = "a chunk list of at most 256 KiB";
+    read_entry(entry, index, MAX_CHUNK_LIST_BYTES, expected)
 }
 
 fn read_json_entry(entry: &mut Entry<'_, impl Read>, index: u64) -> Result<Value, ArchiveError> {

@@ -13,10 +13,12 @@ use store::{HostedSpace, StoreError};
 use tar::{Builder, Header};
 
 use super::{ArchiveError, MANIFEST_FORMAT};
-use crate::bucket::{encode_writer_marker, json_number};
 use crate::keys::{self, WriterId};
-use crate::segmenter::{DEFAULT_SEGMENT_BYTES, PackedSegment, Segmenter};
-use crate::space_metadata::SpaceMetadata;
+use crate::metadata::{SpaceMetadata, encode_writer_marker};
+use crate::segments::{PackedSegment, Segmenter};
+
+/// The size limit of an exported segment.
+const SEGMENT_BYTES: usize = 1024 * 1024;
 
 /// Permissions of unpacked files.
 const FILE_MODE: u32 = 0o644;
@@ -73,7 +75,7 @@ impl<W: Write> ArchiveWriter<W> {
 
         let mut stats = ExportStats::default();
         self.referenced_files.clear();
-        let mut segmenter = Segmenter::new(DEFAULT_SEGMENT_BYTES);
+        let mut segmenter = Segmenter::new(SEGMENT_BYTES);
         while let Some(version) = versions.next().await {
             let version = version?;
             self.referenced_files.extend(referenced_files(&version));
@@ -86,8 +88,8 @@ impl<W: Write> ArchiveWriter<W> {
         }
         let mut manifest_entry = Object::new();
         manifest_entry.insert("id", space.to_string());
-        manifest_entry.insert("segments", json_number(stats.segments));
-        manifest_entry.insert("versions", json_number(stats.versions));
+        manifest_entry.insert("segments", stats.segments);
+        manifest_entry.insert("versions", stats.versions);
         self.spaces.push(manifest_entry);
         Ok(stats)
     }
@@ -98,7 +100,7 @@ impl<W: Write> ArchiveWriter<W> {
     /// [`ArchiveError::Io`].
     pub fn finish(mut self) -> Result<W, ArchiveError> {
         let mut manifest = Object::new();
-        manifest.insert("v", json_number(MANIFEST_FORMAT));
+        manifest.insert("v", MANIFEST_FORMAT);
         let spaces = std::mem::take(&mut self.spaces).into_iter();
         manifest.insert("spaces", spaces.map(Value::from).collect::<Vec<_>>());
         self.append_entry(keys::ARCHIVE_MANIFEST, &manifest.canonical())?;
@@ -124,7 +126,7 @@ impl<W: Write> ArchiveWriter<W> {
     /// Records the file count of the most recently added space in the manifest.
     pub(super) fn set_file_count(&mut self, files: u64) {
         if let Some(manifest_entry) = self.spaces.last_mut() {
-            manifest_entry.insert("files", json_number(files));
+            manifest_entry.insert("files", files);
         }
     }
 

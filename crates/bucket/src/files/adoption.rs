@@ -9,10 +9,10 @@ use minca_record::files::{FileId, FileRef};
 use store::{Lease, Store, StoreError, StoredFile};
 
 use super::{FileLocation, ListedFile};
-use crate::bucket::Bucket;
-use crate::error::BucketError;
-use crate::flush::{FlushError, own_writers};
+use crate::client::Bucket;
+use crate::error::{BucketError, FlushError};
 use crate::keys::WriterId;
+use crate::metadata::own_writers;
 
 /// Files per store query.
 const PAGE_SIZE: usize = 1_000;

@@ -5,8 +5,8 @@ use minca_record::files::FileRef;
 use store::{Lease, Store};
 
 use super::FileLocation;
-use crate::bucket::Bucket;
-use crate::flush::FlushError;
+use crate::client::Bucket;
+use crate::error::FlushError;
 
 /// Files per step. With their chunk lists, they fill one bulk delete request.
 const DELETE_BATCH_SIZE: usize = 500;

@@ -19,38 +19,15 @@ use minca_record::hex;
 use object_store::PutPayload;
 use store::StoredFile;
 
-use crate::bucket::Bucket;
-use crate::deletion_log::DeletionKind;
+use crate::client::{Bucket, DeletionKind};
 use crate::error::BucketError;
-use crate::keys::{self, WriterId};
+use crate::keys::{self, FileLocation, WriterId};
 
 pub use adoption::adopt_files;
 pub(crate) use adoption::{pending_file_ids, unrecorded_files, writers_with_files};
 pub use engine::rows::FILE_PART_BYTES;
 pub use gc::delete_dropped_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
-
-/// The location of a file in the bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileLocation {
-    /// The space that the file belongs to.
-    pub space: ContentId,
-    /// The store writer that uploaded it.
-    pub writer: [u8; 16],
-    /// The file's id.
-    pub file: FileId,
-}
-
-impl FileLocation {
-    /// The location of a stored file.
-    pub fn from_stored(space: &ContentId, file: &StoredFile) -> FileLocation {
-        FileLocation {
-            space: *space,
-            writer: file.writer,
-            file: file.named.id,
-        }
-    }
-}
 
 /// A file found in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,9 +53,6 @@ impl ListedFile {
 
 impl Bucket {
     /// Uploads a file of at most one part ([`FILE_PART_BYTES`] bytes).
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn put_file(
         &self,
         location: &FileLocation,
@@ -93,9 +67,6 @@ impl Bucket {
     }
 
     /// Writes a file's chunk list next to the file.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn put_chunk_list(
         &self,
         location: &FileLocation,
@@ -106,27 +77,20 @@ impl Bucket {
     }
 
     /// Lists a space's files, sorted by store writer and id.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn list_files(&self, space: &ContentId) -> Result<Vec<ListedFile>, BucketError> {
-        let folder = keys::files(space);
-        let prefix = self.path(&folder);
+        let mut objects = self.list_parsed(&keys::files(space), |key, object| {
+            let (writer, name) = key.split_once('/')?;
+            let list_id = name.strip_suffix(keys::CHUNK_LIST_SUFFIX);
+            let file = FileId::parse(list_id.unwrap_or(name))?;
+            let content_size = list_id.is_none().then_some(object.size);
+            Some((hex::decode_exact(writer)?, file, content_size))
+        });
         let mut files: BTreeMap<(WriterId, FileId), (u64, bool)> = BTreeMap::new();
-        let mut listed = self.list(&folder);
-        while let Some(object) = listed.try_next().await? {
-            let parts = object.location.prefix_match(&prefix);
-            let Some(found) = parts.and_then(|parts| {
-                let parts: Vec<_> = parts.collect();
-                parse_file_key(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())
-            }) else {
-                continue;
-            };
-            let (writer, file, is_list) = found;
+        while let Some((writer, file, content_size)) = objects.try_next().await? {
             let (size, has_list) = files.entry((writer, file)).or_default();
-            match is_list {
-                true => *has_list = true,
-                false => *size = object.size,
+            match content_size {
+                Some(content_size) => *size = content_size,
+                None => *has_list = true,
             }
         }
         let files = files.into_iter();
@@ -155,14 +119,4 @@ impl Bucket {
         self.deletions().record(DeletionKind::File, locations.len());
         Ok(())
     }
-}
-
-/// Parses a key below a space's file prefix into `(writer, file id, is chunk list)`.
-fn parse_file_key(parts: &[&str]) -> Option<(WriterId, FileId, bool)> {
-    let [writer, name] = parts else {
-        return None;
-    };
-    let id = name.strip_suffix(keys::CHUNK_LIST_SUFFIX);
-    let file = FileId::parse(id.unwrap_or(name))?;
-    Some((hex::decode_exact(writer)?, file, id.is_some()))
 }

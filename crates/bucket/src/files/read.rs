@@ -10,7 +10,7 @@ use minca_record::hash::sha256;
 use object_store::{GetOptions, GetRange, ObjectStoreExt};
 
 use super::FileLocation;
-use crate::bucket::{Bucket, READ_ATTEMPTS};
+use crate::client::{Bucket, READ_ATTEMPTS, ReadOutcome};
 use crate::error::BucketError;
 use crate::keys;
 
@@ -24,27 +24,17 @@ pub(crate) const SCAN_RANGE_BYTES: u64 = 64 * CHUNK_SIZE;
 impl Bucket {
     /// Reads a file's chunk list. Returns `None` if it is missing, or does not match the file's id
     /// and `size` after retries.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn chunk_list(
         &self,
         location: &FileLocation,
         size: u64,
     ) -> Result<Option<ChunkList>, BucketError> {
         let key = keys::chunk_list(location);
-        for _ in 0..READ_ATTEMPTS {
-            let bytes = match self.get(&key, MAX_CHUNK_LIST_BYTES).await {
-                Ok(bytes) => bytes,
-                Err(BucketError::NotFound) => return Ok(None),
-                Err(error) => return Err(error),
-            };
-            let list = bytes.and_then(|bytes| ChunkList::parse(&location.file, size, &bytes).ok());
-            if list.is_some() {
-                return Ok(list);
-            }
+        let parse = |bytes: Bytes| ChunkList::parse(&location.file, size, &bytes).ok();
+        match self.get_parsed(&key, MAX_CHUNK_LIST_BYTES, parse).await? {
+            ReadOutcome::Valid(list) => Ok(Some(list)),
+            ReadOutcome::Missing | ReadOutcome::Corrupt => Ok(None),
         }
-        Ok(None)
     }
 
     /// Streams a non-empty range of a file with a single request. The caller must verify the

@@ -5,16 +5,13 @@ use object_store::PutPayload;
 use object_store::multipart::PartId;
 
 use super::FileLocation;
-use crate::bucket::Bucket;
+use crate::client::Bucket;
 use crate::error::BucketError;
 use crate::keys;
 
 impl Bucket {
     /// Starts a multipart upload. Returns its id, which any process can use to resume or abort it.
     /// The id is empty if the provider has no upload ids.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn begin_upload(&self, location: &FileLocation) -> Result<String, BucketError> {
         let path = self.path(&keys::file(location));
         let result = self.store().create_multipart(&path).await;
@@ -22,8 +19,8 @@ impl Bucket {
     }
 
     /// Uploads the part at the zero-based `index` and returns its tag. Every part but the last must
-    /// have [`FILE_PART_BYTES`](super::FILE_PART) bytes. The part is durable on return. If it is uploaded
-    /// again, the latest tag applies.
+    /// have [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The part is durable on return. If it
+    /// is uploaded again, the latest tag applies.
     ///
     /// # Errors
     /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
@@ -74,9 +71,6 @@ impl Bucket {
     }
 
     /// Aborts an upload and discards its parts. Succeeds if the upload no longer exists.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn abort_upload(
         &self,
         location: &FileLocation,

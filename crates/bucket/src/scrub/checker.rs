@@ -1,16 +1,18 @@
 //! Revalidates stored versions. This is CPU-bound and runs on blocking threads.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use engine::rows::{RowSet, StoredVersion, VersionMeta};
 use engine::{Judge, ValidatedVersion, Validator};
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json;
-use minca_record::version::{join, supersedes};
+use minca_record::version::supersedes;
+use parking_lot::Mutex;
 
-use super::inconsistency::InconsistencyKind;
+use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;
+use crate::segments::encode_version;
 
 /// Validates the versions of one space. Shared between threads.
 pub(super) struct VersionChecker {
@@ -40,7 +42,14 @@ pub(super) struct VersionOutcome {
 }
 
 impl VersionChecker {
-    pub(super) fn new(space: ContentId, judge: Option<Judge>) -> VersionChecker {
+    /// Replays the `access` history if all of its versions are valid.
+    pub(super) fn new(constitution: Constitution, access: &[StoredVersion]) -> VersionChecker {
+        let (space, mut validator) = (constitution.id(), Validator::default());
+        let is_valid = |stored| validate(&mut validator, space, &encode_version(stored)).is_ok();
+        let judge = match access.iter().all(is_valid) {
+            true => Judge::open(constitution, access).ok(),
+            false => None,
+        };
         VersionChecker {
             space,
             judge: judge.map(Mutex::new),
@@ -50,10 +59,10 @@ impl VersionChecker {
 
     /// Runs `work` with a validator from the pool.
     pub(super) fn with_validator<T>(&self, work: impl FnOnce(&mut Validator) -> T) -> T {
-        let pooled = lock(&self.validators).pop();
+        let pooled = self.validators.lock().pop();
         let mut validator = pooled.unwrap_or_default();
         let result = work(&mut validator);
-        lock(&self.validators).push(validator);
+        self.validators.lock().push(validator);
         result
     }
 
@@ -66,7 +75,7 @@ impl VersionChecker {
         };
         let mut checked = self.with_validator(check);
         if let Some(judge) = &self.judge {
-            let mut judge = lock(judge);
+            let mut judge = judge.lock();
             for (outcome, validated) in &mut checked {
                 if let Some(validated) = validated {
                     outcome.inconsistency = check_access(&mut judge, page, validated);
@@ -77,6 +86,17 @@ impl VersionChecker {
     }
 }
 
+/// Parses and validates an encoded version. The error is the refusal reason.
+fn validate(
+    validator: &mut Validator,
+    space: ContentId,
+    encoded: &[u8],
+) -> Result<ValidatedVersion, &'static str> {
+    let value = json::from_slice(encoded, json::MAX_MESSAGE_DEPTH).map_err(|_| "no-json")?;
+    let validated = validator.validate(value, space);
+    validated.map_err(|refusal| refusal.reason())
+}
+
 /// Checks one version, and returns its validated form if it is consistent.
 fn check_version(
     validator: &mut Validator,
@@ -84,24 +104,12 @@ fn check_version(
     page: &VersionPage,
     stored: &StoredVersion,
 ) -> (VersionOutcome, Option<ValidatedVersion>) {
-    let (proof, body) = (stored.proof.as_deref(), stored.body.as_deref());
-    let encoded = join(&stored.envelope, proof, body);
-    let id = stored.id;
-    let validated = match json::from_slice(&encoded, json::MAX_MESSAGE_DEPTH) {
-        Ok(value) => validator
-            .validate(value, space)
-            .map_err(|refusal| refusal.reason()),
-        Err(_) => Err("no-json"),
-    };
-    let length = |piece: Option<&[u8]>| piece.map_or(0, <[u8]>::len);
-    let (inconsistency, validated) = match validated {
-        Err(reason) => (
-            Some(InconsistencyKind::Corrupt {
-                version: id,
-                reason,
-            }),
-            None,
-        ),
+    let (id, encoded) = (stored.id, encode_version(stored));
+    let (inconsistency, validated) = match validate(validator, space, &encoded) {
+        Err(reason) => {
+            let version = id;
+            (Some(InconsistencyKind::Corrupt { version, reason }), None)
+        }
         Ok(validated) => match check_rows(page, id, &validated) {
             Some(kind) => (Some(kind), None),
             None => (None, Some(validated)),
@@ -110,8 +118,8 @@ fn check_version(
     let is_corrupt = matches!(inconsistency, Some(InconsistencyKind::Corrupt { .. }));
     let outcome = VersionOutcome {
         id,
-        digest: VersionDigest::new(&encoded, body.is_some(), !is_corrupt),
-        bytes: (stored.envelope.len() + length(proof) + length(body)) as u64,
+        digest: VersionDigest::new(&encoded, stored.body.is_some(), !is_corrupt),
+        bytes: stored.stored_bytes() as u64,
         inconsistency,
     };
     (outcome, validated)
@@ -161,9 +169,4 @@ fn check_access(
         version: version.id(),
         reason,
     })
-}
-
-/// Ignores poisoning: a panic cannot leave the guarded data in a state that affects later reads.
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,15 +3,15 @@
 use std::collections::HashSet;
 
 use minca_record::content_id::ContentId;
-use store::{Lease, SegmentKey, SegmentReplacement, Store};
+use store::{Lease, SegmentKey, SegmentReplacement, Store, StoredFile};
 
-use super::files::repair_files;
-use super::inconsistency::{InconsistencyKind, RepairSource};
-use super::{ScrubProgress, ScrubReport, ScrubThrottle, check_unrecorded_segments, scrub_versions};
-use crate::bucket::Bucket;
-use crate::flush::{FlushError, flush_space, own_writers};
-use crate::reconciliation::schedule_restore;
-use crate::space_metadata::SpaceMetadata;
+use super::report::{FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport};
+use super::{ScrubProgress, ScrubThrottle, Scrubber};
+use crate::client::Bucket;
+use crate::error::FlushError;
+use crate::keys::{FileLocation, WriterId};
+use crate::metadata::{SpaceMetadata, own_writers};
+use crate::segments::{flush_space, schedule_restore};
 
 /// Versions queued for flushing per store call.
 const REQUEUE_BATCH_SIZE: usize = 10_000;
@@ -53,7 +53,7 @@ pub async fn repair_space(
     lease: &Lease,
     space: &ContentId,
     report: &ScrubReport,
-    new_writer_id: [u8; 16],
+    new_writer_id: WriterId,
     now: u64,
     segment_bytes: usize,
 ) -> Result<RepairReport, FlushError> {
@@ -67,67 +67,31 @@ pub async fn repair_space(
     if report.needs_restore() {
         schedule_restore(store, lease, space).await?;
         repair.is_restore_scheduled = true;
-        repair
-            .remaining
-            .inconsistencies
-            .retain(|found| found.repair_source == RepairSource::Unrepairable);
+        let remaining = &mut repair.remaining.inconsistencies;
+        remaining.retain(|found| found.repair_source == RepairSource::Unrepairable);
         return Ok(repair);
     }
+
     repair.files = repair_files(store, bucket, lease, space, report).await?;
-    repair
-        .remaining
-        .inconsistencies
-        .retain(|found| !found.kind.is_about_file());
+    repair.remaining.remove(InconsistencyKind::is_about_file);
     if repair.remaining.inconsistencies.is_empty() {
         return Ok(repair);
     }
     // A flush copies pending versions verbatim, so a corrupt one would spoil its whole segment.
-    let tally = store.space_counters(space).await?.unwrap_or_default();
-    let unflushed: HashSet<ContentId> = tally.unflushed.into_iter().collect();
-    let has_corrupt_unflushed = report.inconsistencies.iter().any(|inconsistency| {
-        matches!(&inconsistency.kind, InconsistencyKind::Corrupt { version, .. } if unflushed.contains(version))
-    });
-    if has_corrupt_unflushed {
+    let counters = store.space_counters(space).await?.unwrap_or_default();
+    let unflushed: HashSet<ContentId> = counters.unflushed.into_iter().collect();
+    if report.contains(|kind| {
+        matches!(kind, InconsistencyKind::Corrupt { version, .. } if unflushed.contains(version))
+    }) {
         return Ok(repair);
     }
 
-    if report
-        .inconsistencies
-        .iter()
-        .any(|found| found.kind == InconsistencyKind::MissingMetadata)
-        && let Some(opened) = store.open_space(space).await?
-    {
-        let policy = store.read_policy(space).await?;
-        let metadata = SpaceMetadata {
-            space: *space,
-            constitution: opened.constitution,
-            read_key: policy.and_then(|policy| policy.read_key),
-            revision: 0,
-            by_operator: true,
-        };
-        bucket.put_metadata(&metadata).await?;
-        // The host rewrites the metadata with the correct revision.
-        store.mark_metadata_backed_up(lease, space, 0).await?;
+    if report.contains(|kind| *kind == InconsistencyKind::MissingMetadata) {
+        rewrite_metadata(store, bucket, lease, space).await?;
     }
-    let missing = report
-        .inconsistencies
-        .iter()
-        .filter_map(|found| match found.kind {
-            InconsistencyKind::NotInBucket { version } => Some(version),
-            _ => None,
-        });
-    let missing: Vec<ContentId> = missing.collect();
-    for batch in missing.chunks(REQUEUE_BATCH_SIZE) {
-        store.requeue_for_flush(lease, space, batch).await?;
-    }
-    let old = rebuildable_segments(store, space, report).await?;
-    let replacement = SegmentReplacement {
-        old: old.clone(),
-        ..SegmentReplacement::default()
-    };
-    store.replace_segments(lease, space, &replacement).await?;
+    let mut faulty = requeue_faulty_segments(store, lease, space, report).await?;
     loop {
-        let flushed = flush_space(
+        let flush = flush_space(
             store,
             bucket,
             lease,
@@ -135,66 +99,150 @@ pub async fn repair_space(
             new_writer_id,
             now,
             segment_bytes,
-        )
-        .await?;
+        );
+        let flushed = flush.await?;
         repair.written += flushed.versions;
         if !flushed.has_more {
             break;
         }
     }
     let own = own_writers(store, bucket, space, 0).await?;
-    let own = old
-        .into_iter()
-        .filter(|segment| own.contains_key(&segment.writer));
-    let own: Vec<SegmentKey> = own.collect();
-    bucket.delete_segments(space, &own).await?;
+    faulty.retain(|segment| own.contains_key(&segment.writer));
+    bucket.delete_segments(space, &faulty).await?;
 
-    let progress = ScrubProgress::default();
-    let remaining =
-        scrub_versions(store, bucket, space, ScrubThrottle::unlimited(), &progress).await?;
-    repair.remaining = remaining.unwrap_or_default();
-    let remaining = &repair.remaining.inconsistencies;
-    if !remaining.is_empty()
-        && remaining
-            .iter()
-            .all(|found| found.repair_source == RepairSource::Bucket)
-    {
+    let scrubber = Scrubber {
+        store,
+        bucket,
+        space,
+        throttle: ScrubThrottle::unlimited(),
+        progress: &ScrubProgress::default(),
+    };
+    let mut remaining = scrubber.scrub_versions().await?.unwrap_or_default();
+    let is_restorable = |found: &Inconsistency| found.repair_source == RepairSource::Bucket;
+    let found = &mut remaining.inconsistencies;
+    if !found.is_empty() && found.iter().all(is_restorable) {
         store.quarantine(lease, space).await?;
         repair.is_restore_scheduled = true;
-        repair.remaining.inconsistencies.clear();
+        found.clear();
     } else {
-        check_unrecorded_segments(store, bucket, space, &mut repair.remaining).await?;
+        scrubber.scrub_unrecorded_segments(&mut remaining).await?;
     }
-    Ok(repair)
+    Ok(RepairReport {
+        remaining,
+        ..repair
+    })
 }
 
-/// The faulty segments that can be rebuilt from the store.
-async fn rebuildable_segments(
+/// Writes provisional metadata, which the host later replaces with the correct revision.
+async fn rewrite_metadata(
     store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+) -> Result<(), FlushError> {
+    let Some(opened) = store.open_space(space).await? else {
+        return Ok(());
+    };
+    let policy = store.read_policy(space).await?;
+    let metadata = SpaceMetadata {
+        space: *space,
+        constitution: opened.constitution,
+        read_key: policy.and_then(|policy| policy.read_key),
+        revision: 0,
+        by_operator: true,
+    };
+    bucket.put_metadata(&metadata).await?;
+    Ok(store.mark_metadata_backed_up(lease, space, 0).await?)
+}
+
+/// Queues the versions that the bucket lacks for a flush, and drops the rows of the faulty segments
+/// that this flush replaces. Returns those segments.
+async fn requeue_faulty_segments(
+    store: &dyn Store,
+    lease: &Lease,
     space: &ContentId,
     report: &ScrubReport,
 ) -> Result<Vec<SegmentKey>, FlushError> {
-    let faulty = report
-        .inconsistencies
-        .iter()
-        .filter_map(|found| match &found.kind {
-            InconsistencyKind::Segment { writer, name, .. }
-                if found.repair_source == RepairSource::Store =>
-            {
-                Some((*writer, name.as_str()))
+    let (mut missing, mut faulty) = (Vec::new(), HashSet::new());
+    for found in &report.inconsistencies {
+        match (&found.kind, found.repair_source) {
+            (InconsistencyKind::NotInBucket { version }, _) => missing.push(*version),
+            (InconsistencyKind::Segment { writer, name, .. }, RepairSource::Store) => {
+                faulty.insert((*writer, name.as_str()));
             }
-            _ => None,
-        });
-    let faulty: HashSet<_> = faulty.collect();
-    if faulty.is_empty() {
-        return Ok(Vec::new());
+            _ => {}
+        }
     }
-    let mut rows = store.segments(space).await?;
-    rows.retain(|row| faulty.contains(&(row.writer, row.name.as_str())));
-    let keys = rows.into_iter().map(|row| SegmentKey {
-        writer: row.writer,
-        counter: row.counter,
-        name: row.name,
-    });
-    Ok(keys.collect())
+    for batch in missing.chunks(REQUEUE_BATCH_SIZE) {
+        store.requeue_for_flush(lease, space, batch).await?;
+    }
+    let mut replacement = SegmentReplacement::default();
+    if !faulty.is_empty() {
+        let mut rows = store.segments(space).await?;
+        rows.retain(|row| faulty.contains(&(row.writer, row.name.as_str())));
+        replacement.old = rows.iter().map(SegmentKey::from).collect();
+    }
+    store.replace_segments(lease, space, &replacement).await?;
+    Ok(replacement.old)
+}
+
+/// Repairs the file inconsistencies in `report` and returns their number. Lost files are queued to
+/// be fetched from devices again, unrecorded files are recorded, and orphaned files are queued for
+/// deletion.
+///
+/// # Errors
+/// The store or the bucket failed, or the lease has expired. A retry resumes the work.
+pub async fn repair_files(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    report: &ScrubReport,
+) -> Result<u64, FlushError> {
+    let record = |file: StoredFile| async move {
+        let recorded = store.finish_file_upload(lease, space, &file.named, file.writer);
+        recorded.await.map(drop)
+    };
+    let mut repaired = 0;
+    for found in &report.inconsistencies {
+        match found.kind {
+            InconsistencyKind::File { file, fault } => {
+                repair_stored_file(store, bucket, lease, space, file, fault).await?;
+            }
+            InconsistencyKind::FileNotInStore { file } => record(file).await?,
+            _ => continue,
+        }
+        repaired += 1;
+    }
+    for file in &report.orphaned_files {
+        // Recording an unreferenced file marks it as dropped.
+        record(*file).await?;
+    }
+    Ok(repaired)
+}
+
+/// Rewrites the chunk list of an intact file, and marks any other file as lost.
+async fn repair_stored_file(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    file: StoredFile,
+    fault: FileFault,
+) -> Result<(), FlushError> {
+    let (location, named) = (FileLocation::from_stored(space, &file), file.named);
+    if fault == FileFault::ChunkList
+        && let Some(list) = bucket.compute_chunk_list(&location, named.size).await?
+    {
+        return Ok(bucket.put_chunk_list(&location, &list).await?);
+    }
+    store.mark_file_lost(lease, space, &named.id).await?;
+    if fault == FileFault::Missing {
+        // A missing file may reappear, for example from a bucket replica, so cancel its deletion.
+        let size = bucket.file_size(&location).await?;
+        if size.is_none_or(|size| size == named.size) {
+            store.finish_deleting_files(lease, space, &[named]).await?;
+        }
+    }
+    Ok(())
 }

@@ -9,11 +9,11 @@ use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
 use store::SegmentRow;
 
+use super::Scrubber;
 use super::checker::VersionChecker;
-use super::inconsistency::{InconsistencyKind, SegmentFault};
+use super::report::{InconsistencyKind, SegmentFault};
 use super::version_index::VersionIndex;
-use super::{ScrubProgress, ScrubThrottle};
-use crate::bucket::Bucket;
+use crate::client::Bucket;
 use crate::error::BucketError;
 
 const PREFETCH_SEGMENTS: usize = 3;
@@ -24,74 +24,64 @@ pub(super) struct FaultySegment {
     pub(super) versions: Vec<ContentId>,
 }
 
-/// The state of a scan over a space's segments.
-pub(super) struct SegmentScan<'a> {
-    pub(super) bucket: &'a Bucket,
-    pub(super) space: &'a ContentId,
-    pub(super) checker: &'a Arc<VersionChecker>,
-    pub(super) index: VersionIndex,
-    pub(super) faulty: Vec<FaultySegment>,
+/// Compares each segment with `index`, in which it marks the versions that it finds.
+pub(super) async fn scan_segments(
+    scrubber: Scrubber<'_>,
+    checker: &Arc<VersionChecker>,
+    index: &mut VersionIndex,
+    rows: Vec<SegmentRow>,
+) -> Result<Vec<FaultySegment>, BucketError> {
+    let (bucket, space) = (scrubber.bucket, scrubber.space);
+    let fetched = rows.into_iter().map(|row| fetch(bucket, space, row));
+    let mut fetched = futures::stream::iter(fetched).buffered(PREFETCH_SEGMENTS);
+    let mut faulty = Vec::new();
+    let mut started_at = Instant::now();
+    while let Some((mut row, bytes)) = fetched.try_next().await? {
+        let fault = match bytes {
+            Ok(bytes) => compare(checker, index, &mut row, bytes).await?,
+            Err(fault) => {
+                index.record_unreadable(&row.versions);
+                Some(fault)
+            }
+        };
+        faulty.extend(fault.map(|fault| FaultySegment {
+            kind: InconsistencyKind::Segment {
+                writer: row.writer,
+                name: row.name,
+                fault,
+            },
+            versions: row.versions,
+        }));
+        scrubber.progress.add_segment();
+        scrubber.throttle.pause(started_at).await;
+        started_at = Instant::now();
+    }
+    Ok(faulty)
 }
 
-impl SegmentScan<'_> {
-    /// Compares each segment with the version index.
-    pub(super) async fn run(
-        &mut self,
-        rows: Vec<SegmentRow>,
-        throttle: ScrubThrottle,
-        progress: &ScrubProgress,
-    ) -> Result<(), BucketError> {
-        let (bucket, space) = (self.bucket, self.space);
-        let fetched = rows.into_iter().map(|row| fetch(bucket, space, row));
-        let mut fetched = futures::stream::iter(fetched).buffered(PREFETCH_SEGMENTS);
-        let mut started_at = Instant::now();
-        while let Some((mut row, bytes)) = fetched.try_next().await? {
-            let fault = match bytes {
-                Ok(bytes) => self.compare(&mut row, bytes).await?,
-                Err(fault) => {
-                    self.index.record_unreadable(&row.versions);
-                    Some(fault)
-                }
-            };
-            self.faulty.extend(fault.map(|fault| FaultySegment {
-                kind: InconsistencyKind::Segment {
-                    writer: row.writer,
-                    name: row.name,
-                    fault,
-                },
-                versions: row.versions,
-            }));
-            progress.add_segment();
-            throttle.pause(started_at).await;
-            started_at = Instant::now();
-        }
-        Ok(())
-    }
-
-    async fn compare(
-        &mut self,
-        row: &mut SegmentRow,
-        bytes: Bytes,
-    ) -> Result<Option<SegmentFault>, BucketError> {
-        let length_matches = bytes.len() as u64 == row.bytes;
-        let checker = Arc::clone(self.checker);
-        let versions = std::mem::take(&mut row.versions);
-        let mut index = std::mem::take(&mut self.index);
-        let comparison = tokio::task::spawn_blocking(move || {
-            let space = checker.space;
-            let has_all = checker.with_validator(|validator| {
-                index.compare_segment(&versions, &bytes, space, validator)
-            });
-            (index, versions, has_all)
+/// Compares one segment on a blocking thread, which takes the index and returns it afterwards.
+async fn compare(
+    checker: &Arc<VersionChecker>,
+    index: &mut VersionIndex,
+    row: &mut SegmentRow,
+    bytes: Bytes,
+) -> Result<Option<SegmentFault>, BucketError> {
+    let length_matches = bytes.len() as u64 == row.bytes;
+    let checker = Arc::clone(checker);
+    let versions = std::mem::take(&mut row.versions);
+    let mut owned_index = std::mem::take(index);
+    let comparison = tokio::task::spawn_blocking(move || {
+        let has_all = checker.with_validator(|validator| {
+            owned_index.compare_segment(&versions, &bytes, checker.space, validator)
         });
-        let has_all;
-        (self.index, row.versions, has_all) =
-            comparison.await.map_err(|_| BucketError::CorruptSegment)?;
-        Ok(match has_all {
-            false => Some(SegmentFault::Versions),
-            true => (!length_matches).then_some(SegmentFault::Length),
-        })
-    }
+        (owned_index, versions, has_all)
+    });
+    let has_all;
+    (*index, row.versions, has_all) = comparison.await.map_err(|_| BucketError::CorruptSegment)?;
+    Ok(match has_all {
+        false => Some(SegmentFault::Versions),
+        true => (!length_matches).then_some(SegmentFault::Length),
+    })
 }
 
 /// Reads a segment, returning a fault if it is missing or corrupt.

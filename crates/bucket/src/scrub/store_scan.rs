@@ -10,68 +10,64 @@ use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
-use store::{Store, StoreError};
+use store::StoreError;
 use tokio::task::JoinHandle;
 
+use super::Scrubber;
 use super::checker::{VersionChecker, VersionOutcome, VersionPage};
-use super::inconsistency::InconsistencyKind;
+use super::report::InconsistencyKind;
 use super::version_index::VersionIndex;
-use super::{ScrubProgress, ScrubThrottle};
 
 const RUNS_PER_QUERY: usize = 8;
 
 /// The size limit of a page. A page has at least one version.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The state of a scan over a space's stored versions.
-pub(super) struct StoreScan<'a> {
-    pub(super) store: &'a dyn Store,
-    pub(super) space: ContentId,
-    pub(super) checker: Arc<VersionChecker>,
-    pub(super) throttle: ScrubThrottle,
-    pub(super) progress: &'a ScrubProgress,
+/// The result of scanning a space's stored versions.
+#[derive(Default)]
+pub(super) struct StoreSummary {
     pub(super) index: VersionIndex,
     pub(super) inconsistencies: Vec<InconsistencyKind>,
     pub(super) versions: u64,
     pub(super) bytes: u64,
+}
+
+/// Checks every stored version, and compares each collection with its recorded sums.
+pub(super) async fn scan_store(
+    scrubber: Scrubber<'_>,
+    checker: &Arc<VersionChecker>,
+    sums: &[(String, Sums)],
+) -> Result<StoreSummary, StoreError> {
+    let scan = StoreScan {
+        scrubber,
+        checker,
+        summary: StoreSummary::default(),
+        in_flight: VecDeque::new(),
+    };
+    scan.run(sums).await
+}
+
+struct StoreScan<'a> {
+    scrubber: Scrubber<'a>,
+    checker: &'a Arc<VersionChecker>,
+    summary: StoreSummary,
     in_flight: VecDeque<JoinHandle<Vec<VersionOutcome>>>,
 }
 
-impl<'a> StoreScan<'a> {
-    pub(super) fn new(
-        store: &'a dyn Store,
-        space: ContentId,
-        checker: Arc<VersionChecker>,
-        throttle: ScrubThrottle,
-        progress: &'a ScrubProgress,
-    ) -> StoreScan<'a> {
-        StoreScan {
-            store,
-            space,
-            checker,
-            throttle,
-            progress,
-            index: VersionIndex::default(),
-            inconsistencies: Vec::new(),
-            versions: 0,
-            bytes: 0,
-            in_flight: VecDeque::new(),
-        }
-    }
-
-    /// Scans every collection and compares it with its recorded sums.
-    pub(super) async fn run(&mut self, sums: &[(String, Sums)]) -> Result<(), StoreError> {
+impl StoreScan<'_> {
+    async fn run(mut self, sums: &[(String, Sums)]) -> Result<StoreSummary, StoreError> {
+        let (store, space) = (self.scrubber.store, self.scrubber.space);
         for (collection, sums) in sums {
             let mut is_consistent = true;
             for depth in Depth::ALL {
                 let names = std::slice::from_ref(collection);
-                let runs = self.store.runs(&self.space, names, depth).await?;
+                let runs = store.runs(space, names, depth).await?;
                 let runs = runs.into_iter().next().unwrap_or_default();
                 let (runs_match, total) = self.scan_runs(collection, depth, &runs).await?;
                 is_consistent &= runs_match && total == sums.at(depth);
             }
             if !is_consistent {
-                self.inconsistencies.push(InconsistencyKind::Sum {
+                self.summary.inconsistencies.push(InconsistencyKind::Sum {
                     collection: collection.clone(),
                 });
             }
@@ -79,7 +75,7 @@ impl<'a> StoreScan<'a> {
         while !self.in_flight.is_empty() {
             self.join_oldest().await;
         }
-        Ok(())
+        Ok(self.summary)
     }
 
     /// Scans a collection. Returns whether each run matches its recorded sum, and the total sum.
@@ -89,14 +85,12 @@ impl<'a> StoreScan<'a> {
         depth: Depth,
         runs: &[Run],
     ) -> Result<(bool, Sum), StoreError> {
+        let (store, space) = (self.scrubber.store, self.scrubber.space);
         let spans = covering_spans(runs);
         let (mut is_consistent, mut total) = (!runs.is_empty(), Sum::EMPTY);
         for (index, spans) in spans.chunks(RUNS_PER_QUERY).enumerate() {
-            let began = Instant::now();
-            let found = self
-                .store
-                .items(&self.space, collection, depth, spans)
-                .await?;
+            let started_at = Instant::now();
+            let found = store.items(space, collection, depth, spans).await?;
             for (items, run) in found.iter().zip(runs.iter().skip(index * RUNS_PER_QUERY)) {
                 let sum: Sum = items.iter().map(|item| &item.id).collect();
                 is_consistent &= sum == run.sum;
@@ -106,21 +100,19 @@ impl<'a> StoreScan<'a> {
             if depth == Depth::Full {
                 self.check_items(&items).await?;
             }
-            self.throttle.pause(began).await;
+            self.scrubber.throttle.pause(started_at).await;
         }
         Ok((is_consistent, total))
     }
 
     /// Loads the versions of `items` and spawns tasks to check them.
     async fn check_items(&mut self, items: &[Item]) -> Result<(), StoreError> {
+        let (store, space) = (self.scrubber.store, self.scrubber.space);
         let ids = items.iter().map(|item| ContentId::from_digest(item.id));
         let ids: Vec<ContentId> = ids.collect();
         let mut remaining = &ids[..];
         while !remaining.is_empty() {
-            let versions = self
-                .store
-                .versions(&self.space, remaining, PAGE_BYTES)
-                .await?;
+            let versions = store.versions(space, remaining, PAGE_BYTES).await?;
             let last = versions.last().map(|version| version.id);
             let last = remaining.iter().position(|id| Some(*id) == last);
             let Some(end) = last.map(|last| last + 1) else {
@@ -135,10 +127,10 @@ impl<'a> StoreScan<'a> {
                 versions,
             };
             remaining = &remaining[end..];
-            while self.in_flight.len() >= self.throttle.threads.max(1) {
+            while self.in_flight.len() >= self.scrubber.throttle.threads.max(1) {
                 self.join_oldest().await;
             }
-            let checker = Arc::clone(&self.checker);
+            let checker = Arc::clone(self.checker);
             let task = tokio::task::spawn_blocking(move || checker.check(&page));
             self.in_flight.push_back(task);
         }
@@ -147,19 +139,19 @@ impl<'a> StoreScan<'a> {
 
     /// Loads the rows of the versions, their records and those records' first versions.
     async fn load_rows(&self, versions: &[StoredVersion]) -> Result<RowSet, StoreError> {
+        let (store, space) = (self.scrubber.store, self.scrubber.space);
         let wanted = |versions: &[StoredVersion]| RowQuery {
             versions: versions.iter().map(|version| version.id).collect(),
             records: versions.iter().map(|version| version.key.clone()).collect(),
-            bodies: Vec::new(),
             ..RowQuery::default()
         };
-        let mut found = match self.store.read(&self.space, &wanted(versions)).await {
+        let mut found = match store.read(space, &wanted(versions)).await {
             // One row is corrupt. Load the others individually.
             Err(StoreError::Corrupt(_)) if versions.len() > 1 => {
                 let mut found = RowSet::default();
                 for version in versions {
                     let wanted = wanted(std::slice::from_ref(version));
-                    match self.store.read(&self.space, &wanted).await {
+                    match store.read(space, &wanted).await {
                         Ok(one) => {
                             found.versions.extend(one.versions);
                             found.records.extend(one.records);
@@ -183,7 +175,7 @@ impl<'a> StoreScan<'a> {
             versions: genesis_ids,
             ..RowQuery::default()
         };
-        match self.store.read(&self.space, &wanted).await {
+        match store.read(space, &wanted).await {
             Ok(first) => found.versions.extend(first.versions),
             // A corrupt row is reported when its own version is checked.
             Err(StoreError::Corrupt(_)) => {}
@@ -198,11 +190,11 @@ impl<'a> StoreScan<'a> {
         };
         // If the task panicked, its versions count as missing.
         for outcome in task.await.unwrap_or_default() {
-            self.versions += 1;
-            self.bytes += outcome.bytes;
-            self.index.insert(outcome.id, outcome.digest);
-            self.inconsistencies.extend(outcome.inconsistency);
-            self.progress.add_version();
+            self.summary.versions += 1;
+            self.summary.bytes += outcome.bytes;
+            self.summary.index.insert(outcome.id, outcome.digest);
+            self.summary.inconsistencies.extend(outcome.inconsistency);
+            self.scrubber.progress.add_version();
         }
     }
 }

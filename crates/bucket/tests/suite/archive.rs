@@ -31,12 +31,12 @@ const TARGET_WRITER: [u8; 16] = [2; 16];
 /// A space with enough versions by its founder to fill more than one segment.
 fn sample_space(founder: u64) -> (Constitution, Vec<Object>) {
     let constitution = space(&[&key(founder)], &[]);
-    let mut pen = VersionSigner::new(key(founder), &constitution);
+    let mut signer = VersionSigner::new(key(founder), &constitution);
     let text = "x".repeat(100_000);
     let names: Vec<String> = (0..15).map(|number| format!("note{number}")).collect();
     let versions = names
         .iter()
-        .map(|name| pen.write(&Draft::first(name, &text)));
+        .map(|name| signer.write(&Draft::first(name, &text)));
     let versions = versions.collect();
     (constitution, versions)
 }
@@ -153,7 +153,7 @@ async fn import_copies_versions_under_a_new_writer() {
 /// A space with one version that references `files`.
 fn space_with_files(founder: u64, files: &[&ChunkList]) -> (Constitution, Vec<Object>) {
     let constitution = space(&[&key(founder)], &[]);
-    let mut pen = VersionSigner::new(key(founder), &constitution);
+    let mut signer = VersionSigner::new(key(founder), &constitution);
     let named = files.iter().map(|list| {
         let mut named = Object::new();
         named.insert("hash", list.id().to_string());
@@ -161,7 +161,7 @@ fn space_with_files(founder: u64, files: &[&ChunkList]) -> (Constitution, Vec<Ob
         Value::from(named)
     });
     let named: Vec<Value> = named.collect();
-    let version = pen.write_with(&Draft::first("files", "text"), |version| {
+    let version = signer.write_with(&Draft::first("files", "text"), |version| {
         version.insert("files", named);
     });
     (constitution, vec![version])
@@ -192,7 +192,7 @@ async fn files_are_verified_on_export_and_import() {
     let id = constitution.id();
     let folder = tempfile::tempdir().unwrap();
     let open_folder = |name: &str| FolderStore::open(folder.path().join(name), "host");
-    let source = Bucket::new(Arc::new(open_folder("here").await.unwrap()), "").unwrap();
+    let source = Bucket::new(Arc::new(open_folder("source").await.unwrap()), "").unwrap();
     let location = |writer, list: &ChunkList| FileLocation {
         space: id,
         writer,
@@ -230,7 +230,7 @@ async fn files_are_verified_on_export_and_import() {
     assert_eq!(added.bytes, whole);
     let bytes = archive.finish().unwrap();
 
-    let target = Bucket::new(Arc::new(open_folder("there").await.unwrap()), "").unwrap();
+    let target = Bucket::new(Arc::new(open_folder("target").await.unwrap()), "").unwrap();
     let imported = open_archive(&bytes)
         .unwrap()
         .import(&target, TARGET_WRITER, NOW)
@@ -407,7 +407,6 @@ async fn invalid_archive_is_rejected_with_a_reason() {
             let mut header = Header::new_ustar();
             header.set_entry_type(kind);
             header.set_path("export.json").unwrap();
-            // An attacker could declare a size that exhausts memory here.
             header.set_size(0);
             header.set_cksum();
             tar.append(&header, &b""[..]).unwrap();

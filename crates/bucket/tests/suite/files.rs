@@ -304,9 +304,9 @@ async fn files_are_listed_and_deleted_with_their_lists() {
             .map(|file| file.listed(with_list(file.location)));
         assert_eq!(listed, expected.collect::<Vec<_>>(), "{backend}");
 
-        let places: Vec<FileLocation> = files[1..].iter().map(|file| file.location).collect();
+        let locations: Vec<FileLocation> = files[1..].iter().map(|file| file.location).collect();
         for _ in 0..2 {
-            bucket.delete_files(&places).await.unwrap();
+            bucket.delete_files(&locations).await.unwrap();
             let listed = bucket.list_files(&space).await.unwrap();
             assert_eq!(listed, [files[0].listed(false)], "{backend}");
         }

@@ -7,13 +7,13 @@
 )]
 
 mod archive;
-mod bucket;
+mod backup;
 mod checkpoint;
 mod files;
-mod flush;
-mod folder_as_object_store;
+mod folder_conformance;
 mod folder_safety;
 mod foreign_objects;
+mod objects;
 mod remote;
 mod requests;
 mod subscriptions;

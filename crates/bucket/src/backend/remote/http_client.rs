@@ -1,0 +1,117 @@
+//! The HTTP client for remote buckets: timeouts, retries and TLS trust.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
+use super::secret::Reloader;
+use super::{OpenError, Secret, listing};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Covers sending the request and receiving the headers, and then each read of the body. There is
+/// no total timeout, because files can be large. Uploading a 64 MiB segment in this time needs
+/// 0.6 MB/s.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The retry policy for one request. It is short, because callers retry on their own and other
+/// spaces wait in the meantime.
+///
+/// `object_store` 0.14 (`client/retry.rs`) retries 5xx, 429 and 408 responses, and a 200 that
+/// contains `SlowDown`. Each delay is random, between the initial backoff and twice the previous
+/// delay. Throttling (503 on S3 and Azure, 429 on Google) therefore slows each request
+/// independently. `Retry-After` is ignored. Connection failures are retried too, as are timeouts of
+/// idempotent requests.
+pub(super) fn retry_config() -> RetryConfig {
+    RetryConfig {
+        backoff: BackoffConfig {
+            init_backoff: Duration::from_millis(200),
+            max_backoff: Duration::from_secs(5),
+            base: 2.0,
+        },
+        max_retries: 5,
+        retry_timeout: Duration::from_secs(15),
+    }
+}
+
+pub(super) fn client_options(allow_http: bool) -> ClientOptions {
+    ClientOptions::new()
+        .with_connect_timeout(CONNECT_TIMEOUT)
+        .with_allow_http(allow_http)
+}
+
+/// Gives `object_store` HTTP clients that follow the [`outbound`] policy and filter listings.
+#[derive(Debug)]
+pub(super) struct Connector {
+    certificates: Option<Secret>,
+}
+
+impl Connector {
+    /// `certificates` are additional CAs in PEM.
+    pub(super) fn new(certificates: Option<Secret>) -> Result<Self, OpenError> {
+        if let Some(pem) = &certificates {
+            parse_certificates(pem.initial())?;
+        }
+        Ok(Self { certificates })
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        // `object_store` overrides these two options for instance metadata services.
+        let allow_http = options
+            .get_config_value(&ClientConfigKey::AllowHttp)
+            .is_some_and(|value| value == "true");
+        let connect_timeout = options
+            .get_config_value(&ClientConfigKey::ConnectTimeout)
+            .and_then(|value| value.strip_suffix('s')?.parse().ok())
+            .map_or(CONNECT_TIMEOUT, Duration::from_secs);
+        let client = Reloader::new(&self.certificates, move |pems| {
+            let roots = pems
+                .first()
+                .map(|pem| parse_certificates(pem))
+                .transpose()?;
+            outbound::client_builder(&roots.unwrap_or_default())
+                .map_err(|_| OpenError::Certificates)?
+                .https_only(!allow_http)
+                .connect_timeout(connect_timeout)
+                .read_timeout(READ_TIMEOUT)
+                .build()
+                .map(HttpClient::new)
+                .map_err(|error| OpenError::InvalidConfig(outbound::describe(&error)))
+        });
+        client
+            .map(HttpClient::new)
+            .map_err(|error| object_store::Error::Generic {
+                store: "HTTP client",
+                source: error.into(),
+            })
+    }
+}
+
+#[async_trait]
+impl HttpService for Reloader<HttpClient> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let format = request.uri().query().and_then(listing::Format::from_query);
+        let response = self.get().await.execute(request).await?;
+        let Some(format) = format else {
+            return Ok(response);
+        };
+        let (parts, body) = response.into_parts();
+        let page = format.filter(&String::from_utf8_lossy(&body.bytes().await?));
+        Ok(HttpResponse::from_parts(parts, page.into()))
+    }
+}
+
+fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, OpenError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    found
+        .ok()
+        .filter(|found| !found.is_empty())
+        .ok_or(OpenError::Certificates)
+}

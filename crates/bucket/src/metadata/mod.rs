@@ -1,0 +1,71 @@
+//! The host's own documents under `host/` (08 §14): backups of spaces and subscriptions, writer and
+//! purge markers, and the owner record.
+
+mod owner;
+mod purge;
+mod spaces;
+mod subscriptions;
+mod writers;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use minca_record::content_id::ContentId;
+
+use crate::client::{Bucket, MAX_OBJECT_BYTES};
+use crate::error::BucketError;
+use crate::keys;
+
+pub use spaces::{SpaceMetadata, back_up_metadata};
+pub use subscriptions::{SubscriptionBackup, back_up_subscription, delete_subscription_backup};
+pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
+pub use writers::{own_writers, store_writer};
+
+/// Format version shared by all of the host's documents (08 §14.1, §14.4).
+const DOCUMENT_FORMAT: u64 = 1;
+
+impl Bucket {
+    /// Whether no host has stored data here. Foreign objects do not count. Segments and files need
+    /// no listing, because a host writes a writer marker first.
+    ///
+    /// # Errors
+    /// The bucket cannot be listed.
+    pub async fn is_empty(&self) -> Result<bool, BucketError> {
+        Ok(self.hosted_space_ids().try_next().await?.is_none()
+            && self.writer_markers().try_next().await?.is_none()
+            && !self.has_subscriptions().await?
+            && self.pending_purges().await?.is_empty())
+    }
+
+    /// Saves a copy of an unreadable document that is about to be replaced.
+    async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
+        let bytes = self.get(key, MAX_OBJECT_BYTES).await?;
+        let bytes = bytes.ok_or(BucketError::InvalidDocument("larger than 256 MiB"))?;
+        let copy = format!("{}/{}", keys::QUARANTINE, ContentId::of(&bytes));
+        self.put(&copy, bytes).await?;
+        tracing::warn!(
+            "replacing an unreadable document in the bucket; a copy is in host/quarantine/"
+        );
+        Ok(())
+    }
+
+    /// The spaces that have a document directly in `folder`.
+    fn spaces_with_document(
+        &self,
+        folder: &str,
+    ) -> BoxStream<'static, Result<ContentId, BucketError>> {
+        self.list_parsed(folder, |key, _| keys::parse_space_document(key))
+    }
+}
+
+/// Ends the stream after the first error other than [`BucketError::InvalidDocument`].
+fn stop_after_fatal_error<T: Send + 'static>(
+    found: BoxStream<'_, Result<T, BucketError>>,
+) -> BoxStream<'_, Result<T, BucketError>> {
+    let truncated = found.scan(false, |has_failed, item| {
+        let should_yield = !*has_failed;
+        *has_failed =
+            matches!(&item, Err(error) if !matches!(error, BucketError::InvalidDocument(_)));
+        futures::future::ready(should_yield.then_some(item))
+    });
+    truncated.boxed()
+}

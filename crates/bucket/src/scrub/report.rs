@@ -1,0 +1,243 @@
+//! The result of a scrub, and the inconsistencies that it can contain.
+
+use minca_record::content_id::ContentId;
+use store::{SegmentKey, StoredFile};
+
+use crate::keys::WriterId;
+
+/// The result of scrubbing a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScrubReport {
+    /// Stored versions checked.
+    pub versions: u64,
+    /// Recorded segments read.
+    pub segments: u64,
+    /// Unrecorded segments whose versions are all in the store. Compaction deletes them.
+    pub redundant_segments: u64,
+    /// Stored files read.
+    pub files: u64,
+    /// Total size of those files.
+    pub file_bytes: u64,
+    /// Complete files that the host wrote but no version references, for example because the
+    /// version was deleted just before the database was lost. [`repair_files`] queues them for
+    /// deletion.
+    pub orphaned_files: Vec<StoredFile>,
+    /// The problems found.
+    pub inconsistencies: Vec<Inconsistency>,
+    /// Whether the space was skipped because it is waiting to be restored.
+    pub is_restore_pending: bool,
+}
+
+impl ScrubReport {
+    /// Whether the bucket has versions that the store lacks. The space must be restored before any
+    /// other repair, because its rows are stale.
+    pub fn needs_restore(&self) -> bool {
+        self.contains(|kind| matches!(kind, InconsistencyKind::SegmentNotInStore { .. }))
+    }
+
+    pub(super) fn contains(&self, predicate: impl Fn(&InconsistencyKind) -> bool) -> bool {
+        self.kinds().any(predicate)
+    }
+
+    pub(super) fn kinds(&self) -> impl Iterator<Item = &InconsistencyKind> {
+        self.inconsistencies.iter().map(|found| &found.kind)
+    }
+
+    pub(super) fn add(&mut self, kind: InconsistencyKind, repair_source: RepairSource) {
+        self.inconsistencies.push(Inconsistency {
+            kind,
+            repair_source,
+        });
+    }
+
+    pub(super) fn remove(&mut self, predicate: impl Fn(&InconsistencyKind) -> bool) {
+        self.inconsistencies.retain(|found| !predicate(&found.kind));
+    }
+}
+
+/// A problem found by a scrub, and how to repair it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inconsistency {
+    /// The problem and its location.
+    pub kind: InconsistencyKind,
+    /// The source of the correct data.
+    pub repair_source: RepairSource,
+}
+
+/// The kinds of [`Inconsistency`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum InconsistencyKind {
+    /// The stored constitution is invalid or belongs to another space.
+    Constitution,
+    /// A stored version no longer passes validation (02 §9 steps 1–6). `reason` is the protocol's
+    /// refusal reason, or `no-json`.
+    Corrupt {
+        version: ContentId,
+        reason: &'static str,
+    },
+    /// A version's row does not match its content.
+    Row { version: ContentId },
+    /// The space's replayed access history refuses a stored version (02 §9.4).
+    Refused {
+        version: ContentId,
+        reason: &'static str,
+    },
+    /// The version supersedes the head that the store has for its record.
+    Head { version: ContentId },
+    /// The version is recorded for a segment but missing from the store.
+    NotInStore { version: ContentId },
+    /// No segment has an identical copy of the version, and it is not waiting for a flush.
+    NotInBucket { version: ContentId },
+    /// The count and sum of a collection, or of one of its runs, do not match its versions.
+    Sum { collection: String },
+    /// The space's byte or version total is wrong.
+    Totals,
+    /// The space's metadata backup is missing or invalid, so a restore would miss the space.
+    MissingMetadata,
+    /// A recorded segment is missing from the bucket or differs from its row.
+    Segment {
+        writer: WriterId,
+        name: String,
+        fault: SegmentFault,
+    },
+    /// One of the host's own segments is unrecorded and holds versions that the store lacks.
+    SegmentNotInStore { segment: SegmentKey },
+    /// A stored file is missing or corrupt in the bucket.
+    File { file: StoredFile, fault: FileFault },
+    /// A file that the store still plans to fetch is already in the bucket.
+    FileNotInStore { file: StoredFile },
+}
+
+/// A problem with a file in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FileFault {
+    /// The file is missing or truncated.
+    Missing,
+    /// The content does not match the file id.
+    Corrupt,
+    /// The file is intact, but its chunk list is missing or invalid.
+    ChunkList,
+}
+
+/// A problem with a segment in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SegmentFault {
+    /// The object does not exist.
+    Missing,
+    /// The content does not match the hash in the name.
+    Corrupt,
+    /// The length differs from the recorded length.
+    Length,
+    /// The segment lacks versions that are recorded for it.
+    Versions,
+}
+
+/// The source of the data that can repair an inconsistency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RepairSource {
+    /// The store has the data that the bucket lacks.
+    Store,
+    /// The bucket has the data that the store lacks, so the space must be restored.
+    Bucket,
+    /// Neither has the data. Only a device with a copy can supply it.
+    Devices,
+    /// There is no known repair.
+    Unrepairable,
+}
+
+impl InconsistencyKind {
+    /// Whether the scrub may have been unable to read some of the space's versions.
+    pub(super) fn hides_versions(&self) -> bool {
+        matches!(
+            self,
+            Self::Corrupt { .. }
+                | Self::NotInStore { .. }
+                | Self::Segment { .. }
+                | Self::SegmentNotInStore { .. }
+        )
+    }
+
+    /// Whether it concerns a sum or total, which a concurrent write invalidates.
+    pub(super) fn is_aggregate(&self) -> bool {
+        matches!(self, Self::Sum { .. } | Self::Totals)
+    }
+
+    pub(super) fn is_about_file(&self) -> bool {
+        matches!(self, Self::File { .. } | Self::FileNotInStore { .. })
+    }
+
+    /// A stable identifier for machine-readable output.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Constitution => "constitution",
+            Self::Corrupt { .. } => "damaged",
+            Self::Row { .. } => "row",
+            Self::Refused { .. } => "refused",
+            Self::Head { .. } => "head",
+            Self::NotInStore { .. } => "not-in-store",
+            Self::NotInBucket { .. } => "not-in-bucket",
+            Self::Sum { .. } => "sum",
+            Self::Totals => "totals",
+            Self::MissingMetadata => "not-listed",
+            Self::Segment { .. } => "segment",
+            Self::SegmentNotInStore { .. } => "segment-not-in-store",
+            Self::File { .. } => "file",
+            Self::FileNotInStore { .. } => "file-not-in-store",
+        }
+    }
+
+    /// The affected version, if any.
+    pub fn version(&self) -> Option<ContentId> {
+        match self {
+            Self::Corrupt { version, .. }
+            | Self::Row { version }
+            | Self::Refused { version, .. }
+            | Self::Head { version }
+            | Self::NotInStore { version }
+            | Self::NotInBucket { version } => Some(*version),
+            Self::Constitution
+            | Self::Sum { .. }
+            | Self::Totals
+            | Self::MissingMetadata
+            | Self::Segment { .. }
+            | Self::SegmentNotInStore { .. }
+            | Self::File { .. }
+            | Self::FileNotInStore { .. } => None,
+        }
+    }
+}
+
+impl SegmentFault {
+    /// A stable identifier for machine-readable output.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Corrupt => "damaged",
+            Self::Length => "length",
+            Self::Versions => "versions",
+        }
+    }
+}
+
+impl FileFault {
+    /// A stable identifier for machine-readable output.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Corrupt => "damaged",
+            Self::ChunkList => "list",
+        }
+    }
+}
+
+impl RepairSource {
+    /// A stable identifier for machine-readable output.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Store => "store",
+            Self::Bucket => "bucket",
+            Self::Devices => "devices",
+            Self::Unrepairable => "nothing",
+        }
+    }
+}

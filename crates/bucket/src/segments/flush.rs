@@ -1,0 +1,109 @@
+//! Flushes versions from the store to the bucket as segments (05 §16.4 "Push").
+
+use engine::rows::StoredVersion;
+use minca_record::content_id::ContentId;
+use minca_record::segment::SegmentName;
+use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store};
+
+use super::segmenter::{PackedSegment, Segmenter};
+use crate::client::Bucket;
+use crate::error::FlushError;
+use crate::keys::WriterId;
+use crate::metadata::ensure_marked_writer;
+
+/// The result of one flush.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FlushStats {
+    /// Segments written: 1, or 0 if nothing was pending.
+    pub segments: u64,
+    /// Versions written.
+    pub versions: u64,
+    /// Bytes written.
+    pub bytes: u64,
+    /// Whether versions are still pending, because they did not fit or were committed concurrently.
+    pub has_more: bool,
+}
+
+/// Writes one segment of a space's unflushed versions, as the store writer of the lease term. The
+/// segment has at most `segment_bytes`, unless it contains a single larger version. Repeat while
+/// [`FlushStats::has_more`] is set to flush everything.
+///
+/// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
+/// seconds.
+///
+/// The segment is recorded in the store after it is written, so a crash in between loses nothing.
+/// The retry reuses the name if the versions and the term are unchanged. Otherwise it creates a
+/// harmless duplicate, which compaction removes.
+pub async fn flush_space(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    new_writer_id: WriterId,
+    now: u64,
+    segment_bytes: usize,
+) -> Result<FlushStats, FlushError> {
+    let versions = store.unflushed_versions(space, segment_bytes).await?;
+    if versions.is_empty() {
+        store.refresh_flush_state(lease, space).await?;
+        return Ok(FlushStats::default());
+    }
+    let writer = ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;
+    let mut stats = FlushStats::default();
+    if let Some(segment) = first_segment(&versions, segment_bytes) {
+        drop(versions);
+        let counter = writer.last_counter + 1;
+        let row = upload_segment(store, bucket, lease, space, writer.id, counter, segment).await?;
+        store.record_segment(lease, space, &row).await?;
+        stats.segments = 1;
+        stats.versions = row.versions.len() as u64;
+        stats.bytes = row.bytes;
+    }
+    stats.has_more = store.flush_backlog(space).await?.is_some();
+    Ok(stats)
+}
+
+/// Packs as many versions as fit in one segment. The rest wait for the next flush, so that only the
+/// last segment of a backlog is small.
+fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<PackedSegment> {
+    let mut segmenter = Segmenter::new(segment_bytes);
+    for version in versions {
+        if let Some(full) = segmenter.push(version) {
+            return Some(full);
+        }
+    }
+    segmenter.finish()
+}
+
+/// Uploads a segment and returns the row that the caller must record.
+///
+/// Until then, the segment is queued for deletion in the store. Otherwise it could leak, if the PUT
+/// takes effect but reports a failure and listings lag.
+pub(super) async fn upload_segment(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    writer: WriterId,
+    counter: u64,
+    segment: PackedSegment,
+) -> Result<SegmentRow, FlushError> {
+    let row = SegmentRow {
+        writer,
+        counter,
+        name: SegmentName::new(counter, &segment.bytes).to_string(),
+        bytes: segment.bytes.len() as u64,
+        versions: segment.versions,
+    };
+    let pending_deletion = SegmentReplacement {
+        old: vec![SegmentKey::from(&row)],
+        ..SegmentReplacement::default()
+    };
+    store
+        .replace_segments(lease, space, &pending_deletion)
+        .await?;
+    bucket
+        .put_segment(space, &writer, counter, segment.bytes)
+        .await?;
+    Ok(row)
+}

@@ -1,0 +1,198 @@
+//! Reconciles a space's segment rows with a bucket that may be newer than the database.
+
+use std::collections::HashSet;
+
+use engine::rows::RowQuery;
+use minca_record::content_id::ContentId;
+use minca_record::segment::SegmentName;
+use store::{
+    BackedUpSpace, Lease, NewSpace, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError,
+};
+
+use super::{ListedSegment, READ_BATCH_SIZE, SegmentEntry, parse_segment};
+use crate::client::Bucket;
+use crate::error::{BucketError, FlushError};
+use crate::metadata::own_writers;
+
+/// The host's own segments that the database has no row for.
+#[derive(Debug, Default)]
+pub struct UnrecordedSegments {
+    /// The number of segments whose versions are all in the database.
+    pub redundant: u64,
+    /// Segments with versions that the database lacks.
+    pub newer: Vec<SegmentKey>,
+    /// Segments that cannot be parsed.
+    pub unreadable: Vec<SegmentKey>,
+}
+
+/// Finds and reads the unrecorded segments of a space.
+///
+/// # Errors
+/// The store or the bucket failed.
+pub async fn unrecorded_segments(
+    store: &dyn Store,
+    bucket: &Bucket,
+    space: &ContentId,
+) -> Result<UnrecordedSegments, FlushError> {
+    let listed = bucket.list_segments(space).await?;
+    let own = own_writers(store, bucket, space, 0).await?;
+    let mut recorded: HashSet<_> = store.segment_keys(space).await?.into_iter().collect();
+    recorded.extend(store.replaced_segments(space).await?);
+    let removed = store.removed_versions(space).await?.into_iter().collect();
+    let mut found = UnrecordedSegments::default();
+    for segment in &listed {
+        let key = SegmentKey::from(segment);
+        if recorded.contains(&key) || !own.contains_key(&key.writer) {
+            continue;
+        }
+        match classify_unrecorded(store, bucket, space, segment, &removed).await? {
+            UnrecordedSegment::Redundant(_) => found.redundant += 1,
+            UnrecordedSegment::Newer => found.newer.push(key),
+            UnrecordedSegment::Unreadable => found.unreadable.push(key),
+            UnrecordedSegment::Deleted => {}
+        }
+    }
+    Ok(found)
+}
+
+/// The classification of a segment that is in the bucket but not recorded in the store.
+pub(super) enum UnrecordedSegment {
+    /// The store has all of its versions.
+    Redundant(SegmentRow),
+    /// It contains data that the store lacks.
+    Newer,
+    /// It cannot be parsed.
+    Unreadable,
+    /// It was deleted, and the listing is stale.
+    Deleted,
+}
+
+pub(super) async fn classify_unrecorded(
+    store: &dyn Store,
+    bucket: &Bucket,
+    space: &ContentId,
+    segment: &ListedSegment,
+    removed: &HashSet<ContentId>,
+) -> Result<UnrecordedSegment, FlushError> {
+    let read = bucket.get_segment(space, &segment.writer, &segment.name);
+    let bytes = match read.await {
+        Ok(bytes) => bytes,
+        Err(BucketError::CorruptSegment) => return Ok(UnrecordedSegment::Unreadable),
+        Err(BucketError::NotFound) => return Ok(UnrecordedSegment::Deleted),
+        Err(error) => return Err(error.into()),
+    };
+    let mut versions = Vec::new();
+    let entries: Option<Vec<SegmentEntry>> = parse_segment(&bytes)
+        .and_then(|entries| entries.iter().map(SegmentEntry::from_json).collect());
+    let Some(entries) = entries else {
+        return Ok(UnrecordedSegment::Unreadable);
+    };
+    for batch in entries.chunks(READ_BATCH_SIZE) {
+        let mut wanted = RowQuery {
+            versions: batch.iter().map(|entry| entry.id).collect(),
+            records: batch.iter().map(|entry| entry.key.clone()).collect(),
+            ..RowQuery::default()
+        };
+        wanted.records.sort_unstable();
+        wanted.records.dedup();
+        let found = store.read(space, &wanted).await?;
+        for entry in batch {
+            let Some(stored) = found.versions.get(&entry.id) else {
+                if removed.contains(&entry.id) {
+                    versions.push(entry.id);
+                    continue;
+                }
+                return Ok(UnrecordedSegment::Newer);
+            };
+            let current = found.records.get(&entry.key).map(|record| record.current);
+            let should_be_whole = stored.retain || current == Some(entry.id);
+            if entry.is_whole && !stored.whole && should_be_whole {
+                return Ok(UnrecordedSegment::Newer);
+            }
+            versions.push(entry.id);
+        }
+    }
+    Ok(UnrecordedSegment::Redundant(SegmentRow {
+        writer: segment.writer,
+        counter: segment.name.counter,
+        name: segment.name.to_string(),
+        bytes: segment.bytes,
+        versions,
+    }))
+}
+
+/// Schedules a hosted space for restore, keeping its rows. None of its data is deleted until the
+/// restore has finished.
+///
+/// # Errors
+/// The store failed.
+pub async fn schedule_restore(
+    store: &dyn Store,
+    lease: &Lease,
+    space: &ContentId,
+) -> Result<(), StoreError> {
+    let opened = store
+        .open_space(space)
+        .await?
+        .ok_or(StoreError::NotHosted)?;
+    let backup = BackedUpSpace {
+        space: NewSpace {
+            space: *space,
+            constitution: opened.constitution,
+            read_key: store
+                .read_policy(space)
+                .await?
+                .and_then(|policy| policy.read_key),
+        },
+        revision: 0,
+        last_written_at: 0,
+        by_operator: false,
+    };
+    store
+        .schedule_restores(lease, &[backup], true)
+        .await
+        .map(drop)
+}
+
+/// Drops the rows of the `unlisted` segments that are confirmed missing from the bucket. Their
+/// versions are queued for another flush, unless a remaining segment contains them.
+///
+/// # Errors
+/// The store or the bucket failed.
+pub async fn forget_missing_segments(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    unlisted: HashSet<SegmentKey>,
+) -> Result<(), FlushError> {
+    let mut missing = HashSet::new();
+    for key in unlisted {
+        let Some(name) = SegmentName::parse(&key.name) else {
+            continue;
+        };
+        // A listing can lag, so confirm with a direct request.
+        match bucket.get_segment(space, &key.writer, &name).await {
+            Err(BucketError::NotFound) => drop(missing.insert(key)),
+            Ok(_) | Err(BucketError::CorruptSegment) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (mut backed_up, mut lost) = (HashSet::new(), HashSet::new());
+    for row in store.segments(space).await? {
+        match missing.contains(&SegmentKey::from(&row)) {
+            true => lost.extend(row.versions),
+            false => backed_up.extend(row.versions),
+        }
+    }
+    let lost: Vec<ContentId> = lost.difference(&backed_up).copied().collect();
+    store.requeue_for_flush(lease, space, &lost).await?;
+    let replacement = SegmentReplacement {
+        old: missing.into_iter().collect(),
+        ..SegmentReplacement::default()
+    };
+    Ok(store.replace_segments(lease, space, &replacement).await?)
+}
