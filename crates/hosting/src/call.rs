@@ -66,16 +66,11 @@ impl Call {
     /// # Errors
     /// Returns [`RouteError`] if no call matches.
     pub fn parse(method: &str, path: &str) -> Result<(Did, Call), RouteError> {
-        let rest = path
-            .strip_prefix(SUBSCRIPTIONS_PATH)
-            .ok_or(RouteError::NotFound)?;
-        let mut prefixes = DID_PREFIXES.iter();
-        let rest = prefixes.find_map(|prefix| rest.strip_prefix(prefix));
-        let rest = rest.ok_or(RouteError::NotFound)?;
-        let (key, resource) = match rest.split_once('/') {
-            Some((key, resource)) => (key, Some(resource)),
-            None => (rest, None),
-        };
+        let (did, resource) = split_path(path, SUBSCRIPTIONS_PATH)?;
+        let key = DID_PREFIXES
+            .iter()
+            .find_map(|prefix| did.strip_prefix(prefix));
+        let key = key.ok_or(RouteError::NotFound)?;
         // An invalid key cannot sign requests, so no subscription can exist for it.
         let subscription =
             Did::parse(&format!("did:key:{key}")).map_err(|_| RouteError::NotFound)?;
@@ -101,11 +96,7 @@ impl SpaceCall {
     /// # Errors
     /// Returns [`RouteError`] if no call matches.
     pub fn parse(method: &str, path: &str) -> Result<(ContentId, SpaceCall), RouteError> {
-        let rest = path.strip_prefix(SPACES_PATH).ok_or(RouteError::NotFound)?;
-        let (space, resource) = match rest.split_once('/') {
-            Some((space, resource)) => (space, Some(resource)),
-            None => (rest, None),
-        };
+        let (space, resource) = split_path(path, SPACES_PATH)?;
         let space = ContentId::parse(space).map_err(|_| RouteError::NotFound)?;
         let call = match (resource, method) {
             (None, "GET") => SpaceCall::Status,
@@ -119,4 +110,13 @@ impl SpaceCall {
         };
         Ok((space, call))
     }
+}
+
+/// Splits `<prefix><id>[/<resource>]` into the id and the resource.
+fn split_path<'a>(path: &'a str, prefix: &str) -> Result<(&'a str, Option<&'a str>), RouteError> {
+    let rest = path.strip_prefix(prefix).ok_or(RouteError::NotFound)?;
+    Ok(match rest.split_once('/') {
+        Some((id, resource)) => (id, Some(resource)),
+        None => (rest, None),
+    })
 }

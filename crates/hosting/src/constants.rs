@@ -1,5 +1,10 @@
 //! Protocol constants of part 08: paths, labels, collections and versions.
 
+/// An hour, in seconds.
+pub(crate) const HOUR: u64 = 60 * 60;
+/// A day, in seconds.
+pub(crate) const DAY: u64 = 24 * HOUR;
+
 /// Path of the host's description (08 §3).
 pub const DESCRIPTION_PATH: &str = "/.well-known/minca-host";
 /// The format of a host's description.

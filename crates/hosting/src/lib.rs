@@ -10,6 +10,7 @@
 //! - [`self_funded`] accepts the pass of a space that has its own subscription.
 //! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
 //!   is hosted and how long it is retained afterwards.
+//! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`sweep`] expires unpaid subscriptions.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //!
@@ -18,21 +19,17 @@
 //!
 //! [`Subscription::extend_paid_until`]: subscription::Subscription::extend_paid_until
 
-pub mod attach;
+mod auth;
 pub mod call;
-pub mod carry_space;
+mod carry;
 pub mod constants;
 pub mod description;
 pub mod device;
-pub mod document;
 mod json_writer;
 pub mod pass;
-pub mod policy;
 pub mod quota;
-pub mod references;
-pub mod replay;
-pub mod request;
-pub mod self_funded;
-pub mod status;
 pub mod subscription;
-pub mod sweep;
+
+pub use auth::{replay, request};
+pub use carry::{attach, carry_space};
+pub use subscription::{document, policy, references, self_funded, status, sweep};

@@ -41,8 +41,8 @@ pub struct RequestedSpace {
     pub bytes: u64,
     /// Whether the space is already hosted for this subscription.
     pub is_hosted: bool,
-    /// Whether another reference lets the space grow, that is, one that does not come from a
-    /// subscription [far over](QuotaLevel::FarOver) its quota.
+    /// Whether the space has another reference that keeps it from being frozen. References from
+    /// subscriptions [far over](QuotaLevel::FarOver) their quota do not count.
     pub is_freeze_exempt: bool,
 }
 

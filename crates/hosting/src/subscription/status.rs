@@ -7,11 +7,11 @@ use minca_record::signature::{Signature, parse_signature};
 use minca_record::signing::SigningKey;
 use thiserror::Error;
 
+use super::policy::Policy;
+use super::{State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
-use crate::policy::Policy;
 use crate::quota::{QuotaLevel, QuotaReport};
-use crate::subscription::{State, Subscription, SubscriptionId};
 
 /// A subscription's status, as reported by the host.
 #[derive(Clone, Debug, PartialEq)]

@@ -14,9 +14,9 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use super::{Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember};
 use crate::constants::{BUCKET_SECRET_LABEL, SEALED_SUBSCRIPTION_LABEL};
 use crate::json_writer::ObjectWriter;
-use crate::subscription::{Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember};
 
 /// Bucket prefix of subscription documents.
 pub const SUBSCRIPTIONS_PREFIX: &str = "host/subscriptions";
@@ -130,14 +130,10 @@ pub fn encode(
     );
     out.add_optional("quota", subscription.quota);
     match secret {
-        None => {
-            write_secrets(subscription, &mut out);
-            write_unknown(subscription, true, &mut out);
-        }
+        None => write_secrets(subscription, &mut out),
         Some((secret, nonce)) => {
             let mut secrets = ObjectWriter::new();
             write_secrets(subscription, &mut secrets);
-            write_unknown(subscription, true, &mut secrets);
             if !secrets.is_empty() {
                 let plaintext = Zeroizing::new(secrets.finish());
                 let name = document_name(&subscription.id);
@@ -145,10 +141,11 @@ pub fn encode(
             }
         }
     }
-    write_unknown(subscription, false, &mut out);
+    write_unknown(subscription, |member| !member.is_sealed, &mut out);
     Ok(out.finish().into_bytes())
 }
 
+/// Writes the members that are encrypted if there is a secret.
 fn write_secrets(subscription: &Subscription, out: &mut ObjectWriter) {
     if let Some(carry) = &subscription.carry {
         let mut member = ObjectWriter::new();
@@ -163,11 +160,16 @@ fn write_secrets(subscription: &Subscription, out: &mut ObjectWriter) {
     if let Some(invoice) = &subscription.invoice {
         out.add_raw("invoice", invoice.json.as_str());
     }
+    write_unknown(subscription, |member| member.is_sealed, out);
 }
 
-fn write_unknown(subscription: &Subscription, is_sealed: bool, out: &mut ObjectWriter) {
+fn write_unknown(
+    subscription: &Subscription,
+    filter: fn(&UnknownMember) -> bool,
+    out: &mut ObjectWriter,
+) {
     for (name, member) in &subscription.unknown {
-        if member.is_sealed == is_sealed {
+        if filter(member) {
             out.add_raw(name, member.json.as_str());
         }
     }
@@ -287,9 +289,8 @@ impl Members {
     fn invoice(&mut self) -> Result<Option<Invoice>, DocumentError> {
         let json = self.0.get("invoice").cloned();
         let at = self.take_with("invoice", |value| value.as_object()?.get("at")?.as_u64())?;
-        Ok(json.zip(at).map(|(json, at)| Invoice {
-            issued_at: at,
-            json,
-        }))
+        Ok(json
+            .zip(at)
+            .map(|(json, issued_at)| Invoice { issued_at, json }))
     }
 }

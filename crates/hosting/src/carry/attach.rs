@@ -7,9 +7,9 @@ use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use thiserror::Error;
 
-use crate::carry_space::CarrySpaceReader;
-use crate::policy::Policy;
-use crate::subscription::{Carry, State, Subscription, SubscriptionId};
+use super::carry_space::CarrySpaceReader;
+use crate::subscription::policy::Policy;
+use crate::subscription::{Carry, Subscription, SubscriptionId};
 
 /// Maximum length of an invite to a carry space, in characters.
 pub const MAX_INVITE_LENGTH: usize = 16_000;
@@ -112,16 +112,10 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     if !context.policy.allows_account(&account) {
         return Err(AttachError::NotAllowed);
     }
-    let is_current = |subscription: &Subscription| {
-        subscription.state(context.policy, context.now) != State::Lapsed
-    };
-    let mut subscription = match context.subscription {
-        Some(subscription) if is_current(subscription) => subscription.clone(),
-        None if context.policy.is_free => {
-            Subscription::new(SubscriptionId::Account(context.subscriber), context.now)
-        }
-        _ => return Err(AttachError::NotPaid),
-    };
+    let id = SubscriptionId::Account(context.subscriber);
+    let mut subscription =
+        Subscription::paid_or_free(id, context.subscription, context.policy, context.now)
+            .ok_or(AttachError::NotPaid)?;
     let carry_space = parse_invite(invite, &account, context.now)?;
     let carry = Carry {
         account,

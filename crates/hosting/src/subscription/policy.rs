@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minca_record::did::Did;
 use thiserror::Error;
 
-const DAY: u64 = 24 * 60 * 60;
+use crate::constants::DAY;
 
 /// Default grace period after the paid period ends.
 pub const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;

@@ -1,11 +1,12 @@
 //! Decides what the periodic sweep does with unpaid or disallowed subscriptions (08 §8.3).
 
-use crate::policy::Policy;
-use crate::references::EndReason;
-use crate::subscription::{INVOICE_TTL_SECONDS, State, Subscription};
+use super::policy::Policy;
+use super::references::EndReason;
+use super::{INVOICE_TTL_SECONDS, State, Subscription};
+use crate::constants::DAY;
 
 /// How long a subscription that was never paid is retained after its creation.
-pub const NEVER_PAID_RETENTION_SECONDS: u64 = 14 * 24 * 60 * 60;
+pub const NEVER_PAID_RETENTION_SECONDS: u64 = 14 * DAY;
 
 /// The sweep runs only if the host and database clocks differ by at most this much.
 pub const MAX_CLOCK_SKEW_SECONDS: u64 = 60;
@@ -25,12 +26,11 @@ impl SweepAction {
     /// Decides the action for one subscription at `now`, in Unix seconds. Called on every sweep and
     /// whenever the allowlist changes.
     pub fn decide(subscription: &Subscription, policy: &Policy, now: u64) -> SweepAction {
-        let may_still_be_paid = subscription.awaits_payment(now)
-            || (subscription.paid_until == 0
-                && subscription
-                    .created_at
-                    .saturating_add(NEVER_PAID_RETENTION_SECONDS)
-                    >= now);
+        let retained_until = subscription
+            .created_at
+            .saturating_add(NEVER_PAID_RETENTION_SECONDS);
+        let is_new = subscription.paid_until == 0 && retained_until >= now;
+        let may_still_be_paid = is_new || subscription.awaits_payment(now);
         let is_lapsed = subscription.state(policy, now) == State::Lapsed;
         if is_lapsed && !may_still_be_paid {
             return SweepAction::Delete;

@@ -1,7 +1,7 @@
 //! Replay protection for signed requests (08 §5.3).
 
+use super::request::SignedRequest;
 use crate::call::Call;
-use crate::request::SignedRequest;
 
 /// How long a replay key is stored, counted from the request's timestamp. This covers the whole
 /// period in which the request could be accepted again, including the permitted clock skew.

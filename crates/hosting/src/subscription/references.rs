@@ -2,9 +2,8 @@
 //!
 //! The store tracks each reference separately, so removing one does not affect the others.
 
-use crate::subscription::SubscriptionId;
-
-const HOUR: u64 = 60 * 60;
+use super::SubscriptionId;
+use crate::constants::{DAY, HOUR};
 
 /// Retention period for a space whose carry space was detached, closed, replaced or swept.
 ///
@@ -14,7 +13,7 @@ pub const DETACHED_RETENTION_SECONDS: u64 = 12 * HOUR;
 
 /// Retention period for a space whose pass was removed. It is longer because the removal may be a
 /// mistake.
-pub const PASS_REMOVED_RETENTION_SECONDS: u64 = 7 * 24 * HOUR;
+pub const PASS_REMOVED_RETENTION_SECONDS: u64 = 7 * DAY;
 
 /// Storage limit for a carry space that has no other reference (08 §10.1).
 pub const MAX_CARRY_SPACE_BYTES: u64 = 64 << 20;

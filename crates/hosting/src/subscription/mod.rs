@@ -1,4 +1,12 @@
-//! The subscription model and its lifecycle states (08 §4, §8).
+//! The subscription model and its lifecycle states (08 §4, §8). The submodules cover its policy,
+//! status reports, backups and expiry.
+
+pub mod document;
+pub mod policy;
+pub mod references;
+pub mod self_funded;
+pub mod status;
+pub mod sweep;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,14 +16,15 @@ use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use thiserror::Error;
 
+use crate::constants::DAY;
 use crate::json_writer::canonical_string;
 use crate::pass::Pass;
-use crate::policy::Policy;
+use policy::Policy;
 
 const SPACE_PREFIX: &str = "space:";
 
 /// How long an invoice remains payable.
-pub const INVOICE_TTL_SECONDS: u64 = 7 * 24 * 60 * 60;
+pub const INVOICE_TTL_SECONDS: u64 = 7 * DAY;
 
 /// Identifies a subscription by its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,6 +125,21 @@ impl Subscription {
             pass: None,
             invoice: None,
             unknown: BTreeMap::new(),
+        }
+    }
+
+    /// The subscription that a request may add spaces to: `existing` unless it has lapsed, or a new
+    /// one on a free host. Returns `None` if a payment is required first.
+    pub(crate) fn paid_or_free(
+        id: SubscriptionId,
+        existing: Option<&Subscription>,
+        policy: &Policy,
+        now: u64,
+    ) -> Option<Subscription> {
+        match existing {
+            Some(existing) if existing.state(policy, now) == State::Lapsed => None,
+            Some(existing) => Some(existing.clone()),
+            None => policy.is_free.then(|| Subscription::new(id, now)),
         }
     }
 

@@ -5,9 +5,9 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use thiserror::Error;
 
+use super::policy::Policy;
+use super::{JsonText, Subscription, SubscriptionId};
 use crate::pass::{Pass, PassError, pass_body};
-use crate::policy::Policy;
-use crate::subscription::{JsonText, State, Subscription, SubscriptionId};
 
 /// The host state that a submitted pass is checked against.
 #[derive(Clone, Copy, Debug)]
@@ -71,13 +71,10 @@ pub fn accept_pass(
     if !policy.allows_self_funded() {
         return Err(SubmitPassError::AllowlistOnly);
     }
-    let mut subscription = match context.subscription {
-        Some(existing) if existing.state(policy, context.now) != State::Lapsed => existing.clone(),
-        None if policy.is_free => {
-            Subscription::new(SubscriptionId::Space(context.space), context.now)
-        }
-        _ => return Err(SubmitPassError::NotPaid),
-    };
+    let id = SubscriptionId::Space(context.space);
+    let mut subscription =
+        Subscription::paid_or_free(id, context.subscription, policy, context.now)
+            .ok_or(SubmitPassError::NotPaid)?;
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).unwrap_or(Value::Null);
     let body = body.as_object().and_then(|body| body.get("pass"));
     let body = body.unwrap_or(&Value::Null);

@@ -1,0 +1,4 @@
+//! Authentication of API requests: signatures and replay protection (08 §5).
+
+pub mod replay;
+pub mod request;
