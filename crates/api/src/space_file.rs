@@ -87,8 +87,7 @@ pub fn parse(bytes: &[u8], read_key: Option<&str>) -> Result<NewSpace, SpaceFile
         return Err(SpaceFileError::ReadKeyForPublicSpace);
     }
     Ok(NewSpace {
-        space: constitution.id(),
-        constitution: constitution.canonical(),
         read_key: explicit_key.or(constitution.read_key().copied()),
+        ..NewSpace::from(&constitution)
     })
 }

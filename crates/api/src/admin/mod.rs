@@ -1,7 +1,7 @@
 //! The admin API, served on its own port by every process.
 //!
-//! Every request needs the admin token, which keeps out web pages and other local users. Requests that
-//! change state are recorded in the [audit log](store::AuditTrail).
+//! Every request needs the admin token, which keeps out web pages and other local users. Requests
+//! that change state are recorded in the [audit log](store::AuditStore).
 
 mod addresses;
 mod audit;
@@ -10,12 +10,10 @@ mod bucket;
 mod cluster;
 mod error;
 mod openapi;
-mod operator_spaces;
 mod spaces;
 mod subscription_views;
 mod subscriptions;
 mod suspensions;
-mod sweep;
 mod token;
 
 use std::sync::Arc;
@@ -33,8 +31,7 @@ use error::AdminError;
 pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
-pub use operator_spaces::{CarriedView, CarryRequest};
-pub use spaces::{ReferenceView, SpaceView};
+pub use spaces::{CarriedView, CarryRequest, ReferenceView, SpaceView};
 pub use subscription_views::{
     QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };
@@ -95,12 +92,9 @@ pub fn openapi_document() -> OpenApi {
 /// The router and its OpenAPI document.
 fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
     OpenApiRouter::with_openapi(openapi::base_document())
-        .routes(routes!(
-            operator_spaces::list_spaces,
-            operator_spaces::add_space
-        ))
-        .routes(routes!(spaces::get_space, operator_spaces::remove_space))
-        .routes(routes!(operator_spaces::import_space))
+        .routes(routes!(spaces::list_spaces, spaces::add_space))
+        .routes(routes!(spaces::get_space, spaces::remove_space))
+        .routes(routes!(spaces::import_space))
         .routes(routes!(bucket::flush))
         .routes(routes!(bucket::pause_bucket, bucket::resume_bucket))
         .routes(routes!(subscriptions::list_subscriptions))
@@ -112,7 +106,7 @@ fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
         .routes(routes!(subscriptions::set_paid_until))
         .routes(routes!(suspensions::list_suspensions))
         .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
-        .routes(routes!(sweep::sweep))
+        .routes(routes!(subscriptions::sweep))
         .routes(routes!(cluster::get_cluster))
         .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
         .routes(routes!(audit::list_audit_entries))

@@ -1,4 +1,4 @@
-//! The routes that list, inspect and update subscriptions.
+//! The routes that list, inspect, update and sweep subscriptions.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::subscription_views::{SubscriptionDetails, SubscriptionView, UsageView};
 use super::{Admin, PAGE_SIZE};
+use crate::hosting::SweepReport;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -133,6 +134,22 @@ pub(super) async fn set_paid_until(
         .await
 }
 
+/// Removes lapsed subscriptions now, without waiting for the leader's next sweep.
+#[utoipa::path(
+    post,
+    path = "/admin/sweep",
+    responses((status = OK, body = SweepReport), AdminError)
+)]
+pub(super) async fn sweep(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<SweepReport>, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    let swept = admin.audited(AuditEvent::new("sweep"), async move {
+        Ok(service.sweep().await?)
+    });
+    Ok(Json(swept.await?))
+}
+
 /// How an update treats a subscription that does not exist.
 #[derive(Clone, Copy)]
 enum IfMissing {
@@ -233,7 +250,7 @@ impl Admin {
 
 /// Parses a subscription id. The `space:` prefix is optional.
 fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
-    let space = super::operator_spaces::parse_space(text).map(SubscriptionId::Space);
+    let space = super::spaces::parse_space(text).map(SubscriptionId::Space);
     space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
 }
 

@@ -1,5 +1,6 @@
 //! Bearer authentication of the admin API.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -25,11 +26,7 @@ impl AdminToken {
         let presented = presented
             .and_then(|value| value.strip_prefix("Bearer "))
             .unwrap_or_default();
-        let differences = presented
-            .bytes()
-            .zip(self.0.bytes())
-            .fold(0, |sum, (a, b)| sum | (a ^ b));
-        presented.len() == self.0.len() && differences == 0
+        verify_slices_are_equal(presented.as_bytes(), self.0.as_bytes()).is_ok()
     }
 }
 

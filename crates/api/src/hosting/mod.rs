@@ -1,17 +1,14 @@
 //! The hosting API on the public port (08 §3, §5 to §9), and the jobs that maintain subscriptions.
 //!
+//! Both the request `handler` and the leader's `jobs` build on the [`SubscriptionService`].
+//!
 //! The payment and reminder endpoints are not implemented and return 404.
 
-mod attach;
-mod backup;
 mod handler;
 mod jobs;
-mod limits;
 mod local_only;
 mod response;
-mod restore;
 mod service;
-mod space;
 
 use std::sync::Arc;
 
@@ -29,8 +26,7 @@ use response::{json, with_route};
 
 pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
-pub use restore::{RestoreError, RestoreReport, restore};
-pub use service::SubscriptionService;
+pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

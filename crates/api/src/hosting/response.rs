@@ -7,6 +7,9 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use front::RouteLabel;
+use hosting::attach::AttachError;
+use hosting::call::RouteError;
+use hosting::self_funded::SubmitPassError;
 use store::{ControlError, StoreError};
 
 /// An error response. The message is human-readable and reveals no stored data.
@@ -25,6 +28,11 @@ impl ApiError {
             message: message.to_string(),
             retry_after: None,
         }
+    }
+
+    fn with_code(code: u16, message: impl ToString) -> ApiError {
+        let status = StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_REQUEST);
+        ApiError::new(status, message)
     }
 
     pub(super) fn too_many_requests(retry_after: Duration) -> ApiError {
@@ -56,6 +64,24 @@ impl ApiError {
             response.headers_mut().insert(RETRY_AFTER, seconds);
         }
         response
+    }
+}
+
+impl From<RouteError> for ApiError {
+    fn from(error: RouteError) -> ApiError {
+        ApiError::with_code(error.http_status(), error)
+    }
+}
+
+impl From<AttachError> for ApiError {
+    fn from(error: AttachError) -> ApiError {
+        ApiError::with_code(error.http_status(), error)
+    }
+}
+
+impl From<SubmitPassError> for ApiError {
+    fn from(error: SubmitPassError) -> ApiError {
+        ApiError::with_code(error.http_status(), error)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The singleton jobs, which run only in the process that holds the leader lease.
 //!
-//! Every job runs at the start of each term, so frequent leader changes cannot postpone it. A leader
-//! that has not yet noticed its replacement is stopped by the fence on its database writes.
+//! Every job runs at the start of each term, so frequent leader changes cannot postpone it. A
+//! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
 
 mod backup;
 mod quota;

@@ -1,4 +1,5 @@
-//! The sweep: removes lapsed subscriptions and releases unreferenced restored spaces (08 §8.3, §15).
+//! The sweep: removes lapsed subscriptions and releases unreferenced restored spaces
+//! (08 §8.3, §15).
 
 use bucket::DeletionKind;
 use futures::StreamExt;
@@ -65,9 +66,7 @@ impl SubscriptionService {
         }
         deferred.defer(self.sweep_disallowed(now, &mut report).await)?;
         while has_unclaimed {
-            let delete_at = self
-                .deadline(EndReason::PassRemoved.retention_seconds())
-                .await?;
+            let delete_at = self.delete_at(EndReason::PassRemoved).await?;
             let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
             report.released_spaces += released;
             has_unclaimed = released == PAGE_SIZE as u64;
@@ -156,7 +155,7 @@ impl SubscriptionService {
             let is_done = match SweepAction::decide(&subscription, &self.policy, now) {
                 SweepAction::Keep => return Ok(()),
                 SweepAction::Delete => {
-                    let delete_at = self.deadline(EndReason::Swept.retention_seconds()).await?;
+                    let delete_at = self.delete_at(EndReason::Swept).await?;
                     let deleted = self.store.delete_subscription(id, revision, delete_at);
                     let deleted = deleted.await?;
                     report.deleted_subscriptions += u64::from(deleted);
@@ -168,7 +167,7 @@ impl SubscriptionService {
                 SweepAction::Detach(reason) => {
                     subscription.detach();
                     let change = SubscriptionChange {
-                        delete_at: self.deadline(reason.retention_seconds()).await?,
+                        delete_at: self.delete_at(reason).await?,
                         ..SubscriptionChange::new(&subscription, Some(revision))
                     };
                     let written = self.store.write_subscription(&change).await?;

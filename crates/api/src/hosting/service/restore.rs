@@ -9,10 +9,7 @@ use hosting::references::EndReason;
 use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
-use super::attach::MAX_ATTEMPTS;
-
-/// Subscriptions written to the database in one step.
-const PAGE_SIZE: usize = 500;
+use super::{MAX_ATTEMPTS, PAGE_SIZE};
 
 /// Why a restore stopped. Running it again is safe.
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +33,8 @@ pub struct RestoreReport {
     pub unreadable: u64,
 }
 
-/// Inserts the subscriptions that the database lacks and merges the others. Idempotent. A carry space's
-/// passes are read once that space is restored. `now` is in seconds since 1970.
+/// Inserts the subscriptions that the database lacks and merges the others. Idempotent. A carry
+/// space's passes are read once that space is restored. `now` is in seconds since 1970.
 ///
 /// # Errors
 /// If a database or bucket operation fails.

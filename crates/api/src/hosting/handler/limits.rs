@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use store::RateLimit;
 use tokio::time::Instant;
 
-use super::response::ApiError;
-use super::{Settings, SubscriptionService};
+use crate::hosting::response::ApiError;
+use crate::hosting::{Settings, SubscriptionService};
 
 /// Bounds memory, because clients can create keys and IPv6 addresses freely.
 const MAX_KEYS: usize = 100_000;

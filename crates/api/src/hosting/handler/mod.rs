@@ -1,5 +1,9 @@
 //! Request handling: rate limiting, authentication, dispatch and the signed status.
 
+mod attach;
+mod limits;
+mod self_funded;
+
 use std::sync::Arc;
 
 use axum::body::{self, Body, Bytes};
@@ -19,9 +23,9 @@ use tokio::sync::Semaphore;
 
 use super::Settings;
 use super::SubscriptionService;
-use super::limits::RateLimits;
 use super::response::{ApiError, public_json};
-use super::space::is_space_request;
+use limits::RateLimits;
+use self_funded::is_space_request;
 
 /// The request body limit (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -31,8 +35,8 @@ const MAX_CONCURRENT_SIGNATURES: usize = 2;
 
 /// The state behind the hosting routes.
 pub(super) struct Handler {
-    pub(super) service: Arc<SubscriptionService>,
-    pub(super) limits: RateLimits,
+    service: Arc<SubscriptionService>,
+    limits: RateLimits,
     key: SigningKey,
     /// The host description, as JSON.
     description: String,
@@ -139,8 +143,32 @@ impl Handler {
         self.status(id).await
     }
 
+    async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        self.service.back_up(id).await.map_err(|error| {
+            // No job reports a bucket that only this process cannot reach.
+            tracing::warn!(%error, "could not back up a subscription; check the bucket");
+            ApiError::unavailable()
+        })
+    }
+
+    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait too,
+    /// because the original request may have timed out here.
+    async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        let Some(subscription) = self.service.store.subscription(id).await? else {
+            return Ok(());
+        };
+        let (applied, backed_up) = tokio::join!(self.service.wait_applied(id), self.back_up(id));
+        backed_up?;
+        applied?;
+        if let Some(carry) = &subscription.carry {
+            // A carry space that was attached before may already hold acknowledged passes.
+            self.service.wait_for_passes(&carry.space).await?;
+        }
+        Ok(())
+    }
+
     /// The subscription's signed status.
-    pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
+    async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
         let found = self.service.store.subscription(&id).await?;
         let usage = match &found {
             Some(subscription) => self.usage(subscription).await?,
@@ -169,8 +197,8 @@ impl Handler {
                 until: since.saturating_add(policy.grace_seconds),
             });
         }
-        // A client that reads this status from a paid host closes its carry space permanently (06
-        // §4).
+        // A client that reads such a status from a paid host closes its carry space permanently
+        // (06 §4), so the status must first be confirmed against the backup.
         let is_dropped = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);
@@ -212,7 +240,7 @@ impl Handler {
     }
 
     /// Runs CPU-bound work on a blocking thread, with bounded concurrency.
-    pub(super) async fn run_blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Handler) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
@@ -223,15 +251,8 @@ impl Handler {
     }
 }
 
-impl From<RouteError> for ApiError {
-    fn from(error: RouteError) -> ApiError {
-        let status = StatusCode::from_u16(error.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), error)
-    }
-}
-
 /// The response of the payment and reminder endpoints (08 §18 to §20).
-pub(super) fn payments_unsupported() -> ApiError {
+fn payments_unsupported() -> ApiError {
     ApiError::new(
         StatusCode::NOT_FOUND,
         "this host does not support payments or reminders",
@@ -239,7 +260,7 @@ pub(super) fn payments_unsupported() -> ApiError {
 }
 
 /// Buffers a body of at most `max_bytes`.
-pub(super) async fn read_body(stream: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
+async fn read_body(stream: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
     body::to_bytes(stream, max_bytes).await.map_err(|_| {
         let message = format!("expected a body of at most {max_bytes} bytes");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)

@@ -1,4 +1,5 @@
-//! Requests about a space's own subscription (08 §6.2, §19). They are unsigned: the pass is the proof.
+//! Requests about a self-funded space's own subscription (08 §6.2, §19). They are unsigned, because
+//! the pass authorizes them.
 
 use std::sync::Arc;
 
@@ -9,14 +10,14 @@ use front::AddressKey;
 use hosting::call::SpaceCall;
 use hosting::constants::SPACES_PATH;
 use hosting::references::EndReason;
-use hosting::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
+use hosting::self_funded::{AcceptedPass, SubmitPassContext, accept_pass};
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
-use super::attach::MAX_ATTEMPTS;
-use super::handler::{Handler, payments_unsupported, read_body};
-use super::response::ApiError;
+use super::{Handler, payments_unsupported, read_body};
+use crate::hosting::response::ApiError;
+use crate::hosting::service::MAX_ATTEMPTS;
 
 /// The body limit for a pass, which includes a constitution (08 §17.2).
 const MAX_PASS_BYTES: usize = 1 << 20;
@@ -82,10 +83,7 @@ impl Handler {
             }
             let change = SubscriptionChange {
                 space: Some(&NewSpace::from(pass.space())),
-                delete_at: self
-                    .service
-                    .deadline(EndReason::Replaced.retention_seconds())
-                    .await?,
+                delete_at: self.service.delete_at(EndReason::Replaced).await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
@@ -93,12 +91,5 @@ impl Handler {
             }
         }
         Err(ApiError::unavailable())
-    }
-}
-
-impl From<SubmitPassError> for ApiError {
-    fn from(error: SubmitPassError) -> ApiError {
-        let status = StatusCode::from_u16(error.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), error)
     }
 }

@@ -2,12 +2,16 @@
 //!
 //! All state is in the database and the bucket, so every process gives the same answers.
 
+mod backup;
+mod restore;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Bucket, SubscriptionBackup};
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
+use hosting::references::EndReason;
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{
@@ -16,6 +20,11 @@ use store::{
 };
 use tokio::time::timeout;
 
+pub use restore::{RestoreError, RestoreReport, restore};
+
+/// Bounds the retries of a write that conflicts with concurrent changes.
+pub(super) const MAX_ATTEMPTS: u32 = 8;
+
 /// Rows per database query.
 pub(super) const PAGE_SIZE: usize = 500;
 
@@ -23,7 +32,7 @@ pub(super) const PAGE_SIZE: usize = 500;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a request waits for the bucket or for another process.
-pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Access to the host's subscriptions. It needs no local worker and runs no tasks.
 #[derive(Clone)]
@@ -116,11 +125,16 @@ impl SubscriptionService {
         })
     }
 
-    /// The time `delay` seconds from now, in seconds since 1970. It is read from the database, so that
-    /// a slow clock in this process cannot shorten a retention period.
-    pub(super) async fn deadline(&self, delay: u64) -> Result<u64, StoreError> {
+    /// The deletion time of a space whose last reference ends now, in seconds since 1970.
+    pub(super) async fn delete_at(&self, reason: EndReason) -> Result<u64, StoreError> {
+        let now = self.latest_time().await?;
+        Ok(now.saturating_add(reason.retention_seconds()))
+    }
+
+    /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a
+    /// slow clock in this process cannot shorten a retention period.
+    async fn latest_time(&self) -> Result<u64, StoreError> {
         let now = (self.clock)();
-        let latest = check_clock(&*self.cluster, now).await?.latest();
-        Ok(now.max(latest).saturating_add(delay))
+        Ok(now.max(check_clock(&*self.cluster, now).await?.latest()))
     }
 }

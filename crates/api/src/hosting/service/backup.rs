@@ -1,7 +1,7 @@
 //! Writes subscriptions to the bucket (08 §14.2).
 //!
-//! Any process may do so without a lock: each revision has its own key and a sweep leaves a tombstone,
-//! so a late write only adds a superseded object.
+//! Any process may do so without a lock: each revision has its own key and a sweep leaves a
+//! tombstone, so a late write only adds a superseded object.
 
 use bucket::{SubscriptionBackup, back_up_subscription};
 use futures::future::join_all;
@@ -10,9 +10,8 @@ use jobs::Error;
 use store::Topic;
 use tokio::time::timeout;
 
-use super::attach::MAX_ATTEMPTS;
 use super::restore::merge_backup;
-use super::service::{SubscriptionService, WAIT_TIMEOUT};
+use super::{MAX_ATTEMPTS, SubscriptionService, WAIT_TIMEOUT};
 
 /// Subscriptions that a flush backs up concurrently.
 const FLUSH_BATCH_SIZE: usize = 8;
@@ -67,7 +66,7 @@ impl SubscriptionService {
     }
 
     /// Writes the subscription's current revision, unless it is backed up or was swept.
-    pub(super) async fn write_backup(&self, id: &SubscriptionId) -> Result<(), Error> {
+    pub(crate) async fn write_backup(&self, id: &SubscriptionId) -> Result<(), Error> {
         let (store, bucket, secret) = (&*self.store, &self.bucket, &*self.secret);
         for _ in 0..MAX_ATTEMPTS {
             let Some(row) = store.subscription(id).await? else {
@@ -86,7 +85,7 @@ impl SubscriptionService {
     }
 
     /// Merges a subscription's backup into its row. Returns whether the row changed.
-    pub(super) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
+    pub(crate) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
         let backup = self.bucket.subscription_backup(id, &self.secret).await?;
         if let SubscriptionBackup::Unreadable(_) = backup {
             return Err(
@@ -95,7 +94,7 @@ impl SubscriptionService {
                     .into(),
             );
         }
-        let is_changed = merge_backup(&*self.store, id, &backup, self.deadline(0).await?).await?;
+        let is_changed = merge_backup(&*self.store, id, &backup, self.latest_time().await?).await?;
         if is_changed {
             tracing::info!("merged a subscription's backup into the database");
             self.control.notify().await;

@@ -13,11 +13,9 @@ use hosting::request::SignedRequest;
 use hosting::subscription::SubscriptionId;
 use store::{AcceptedRequest, NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
-use super::handler::Handler;
-use super::response::ApiError;
-
-/// Bounds the retries of a write that conflicts with concurrent changes.
-pub(super) const MAX_ATTEMPTS: u32 = 8;
+use super::Handler;
+use crate::hosting::response::ApiError;
+use crate::hosting::service::MAX_ATTEMPTS;
 
 impl Handler {
     /// Attaches the carry space whose invite is in `body`.
@@ -66,10 +64,7 @@ impl Handler {
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: self
-                    .service
-                    .deadline(EndReason::Replaced.retention_seconds())
-                    .await?,
+                delete_at: self.service.delete_at(EndReason::Replaced).await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
@@ -102,10 +97,7 @@ impl Handler {
             };
             let change = SubscriptionChange {
                 request: Some(&request),
-                delete_at: self
-                    .service
-                    .deadline(EndReason::Detached.retention_seconds())
-                    .await?,
+                delete_at: self.service.delete_at(EndReason::Detached).await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
@@ -143,36 +135,5 @@ impl Handler {
             now,
             expires_at,
         }))
-    }
-
-    pub(super) async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
-        self.service.back_up(id).await.map_err(|error| {
-            // No job reports a bucket that only this process cannot reach.
-            tracing::warn!(%error, "could not back up a subscription; check the bucket");
-            ApiError::unavailable()
-        })
-    }
-
-    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait too,
-    /// because the original request may have timed out here.
-    pub(super) async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
-        let Some(subscription) = self.service.store.subscription(id).await? else {
-            return Ok(());
-        };
-        let (applied, backed_up) = tokio::join!(self.service.wait_applied(id), self.back_up(id));
-        backed_up?;
-        applied?;
-        if let Some(carry) = &subscription.carry {
-            // A carry space that was attached before may already hold acknowledged passes.
-            self.service.wait_for_passes(&carry.space).await?;
-        }
-        Ok(())
-    }
-}
-
-impl From<AttachError> for ApiError {
-    fn from(error: AttachError) -> ApiError {
-        let status = StatusCode::from_u16(error.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), error)
     }
 }
