@@ -13,6 +13,7 @@ mod connection;
 mod front;
 mod http;
 mod limits;
+mod mailbox;
 mod metrics;
 mod routing;
 mod shared;

@@ -1,13 +1,13 @@
 //! State shared by a front-end's tasks.
 
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
-use crate::connection::verifier::Verifier;
 use crate::http::proxy::TrustedProxy;
 use crate::limits::address::AddressHasher;
 use crate::limits::concurrency::AddressLimiter;
 use crate::limits::memory::MemoryBudget;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
+use crate::limits::verifier::Verifier;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;

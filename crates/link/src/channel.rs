@@ -133,9 +133,6 @@ impl<M> fmt::Debug for LinkReceiver<M> {
     }
 }
 
-/// Receives a worker's messages.
-pub type FrontReceiver = LinkReceiver<ToFront>;
-
 /// One end of a link, which sends `S` and receives `R`.
 #[derive(Debug)]
 pub struct End<S, R> {

@@ -24,7 +24,7 @@ mod queue;
 mod transport;
 
 pub use channel::{
-    End, FrontEnd, FrontReceiver, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
+    End, FrontEnd, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
 };
 pub use coop::consume_budget_for;
 pub use credit::Window;

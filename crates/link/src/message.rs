@@ -4,6 +4,9 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
+/// The close code for an evicted or refused connection (04 §4).
+pub(crate) const TRY_AGAIN_LATER: u16 = 1013;
+
 /// Identifies a client socket at one end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);

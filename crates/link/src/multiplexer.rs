@@ -11,11 +11,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Permit};
 
 use crate::channel::stream_channel;
+use crate::message::TRY_AGAIN_LATER;
 use crate::queue::{Frame, Message, QUANTUM, Reassembler, SendQueue};
 use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, ToFront, ToWorker, WorkerEnd};
-
-/// The close code for an evicted or refused connection (04 §4).
-const TRY_AGAIN_LATER: u16 = 1013;
 
 /// A worker's limits for all front-ends together.
 ///
@@ -27,8 +25,8 @@ pub struct Limits {
     pub connections: usize,
     /// Open connections of one client address.
     pub connections_per_address: usize,
-    /// Bytes of unprocessed messages. Applies only while a remote front-end is connected: the local
-    /// one has the same budget, and enforces it by backpressure.
+    /// Bytes of unprocessed messages. Applies only while a remote front-end is connected, because
+    /// a local front-end enforces the same budget by backpressure.
     pub inbound_bytes: usize,
     /// Bytes queued for front-ends. Evictions come from the longest queue.
     pub outbound_bytes: usize,
@@ -58,7 +56,7 @@ pub struct Multiplexer {
 
 struct State {
     sessions: HashMap<u64, SessionState>,
-    /// Keyed by the worker's id, like `lookups`.
+    /// Both maps are keyed by the id that the worker sees.
     connections: HashMap<u64, Connection>,
     lookups: HashMap<u64, Origin>,
     last_id: u64,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
+use crate::message::TRY_AGAIN_LATER;
 use crate::queue::Frame;
 use crate::{ConnectionId, ReadPolicy, ToFront, ToWorker};
 
@@ -94,7 +95,7 @@ impl From<Frame<ToFront>> for pb::ToFront {
             ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
             ToFront::Refused { code, .. } => Kind::Refused(close(code, false)),
             // A front-end that ignores the flag still closes with "try again later".
-            ToFront::Limited { .. } => Kind::Refused(close(1013, true)),
+            ToFront::Limited { .. } => Kind::Refused(close(TRY_AGAIN_LATER, true)),
             ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
             ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),
             ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),

@@ -128,7 +128,7 @@ impl Garage {
             if log.contains("Error") || log.contains("panicked") {
                 return Err(log);
             }
-            sleep_briefly();
+            crate::poll::sleep_briefly();
         }
         let setup_log = std::fs::read_to_string(folder.join("setup.log"));
         Err(setup_log.unwrap_or_default())
@@ -176,12 +176,4 @@ s3_region = "{REGION}"
     );
     let mut file = File::create(folder.join("garage.toml")).unwrap();
     file.write_all(settings.as_bytes()).unwrap();
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "blocking is harmless during test setup"
-)]
-fn sleep_briefly() {
-    std::thread::sleep(Duration::from_millis(10));
 }

@@ -1,5 +1,13 @@
 //! Fixtures shared by the tests and benchmarks of several crates.
 //!
+//! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
+//! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
+//!   [`metered_bucket`].
+//! - Other processes: [`postgres_server`] and [`cluster`]. [`services`] checks that a test declares
+//!   the programs it needs.
+//! - Network: [`wan_proxy`], [`tls_proxy`] and [`file_client`].
+//! - Assertions: [`poll`].
+//!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 

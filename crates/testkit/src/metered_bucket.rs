@@ -39,8 +39,13 @@ impl RequestCounts {
 pub struct MeteredBucket<S: ?Sized> {
     inner: Arc<S>,
     requests: Arc<Mutex<RequestCounts>>,
-    /// The current and peak numbers of in-flight GETs.
-    gets: Arc<Mutex<(usize, usize)>>,
+    gets: Arc<Mutex<Concurrency>>,
+}
+
+#[derive(Debug, Default)]
+struct Concurrency {
+    current: usize,
+    peak: usize,
 }
 
 impl<S: ?Sized> Clone for MeteredBucket<S> {
@@ -76,7 +81,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MeteredBucket<S> {
 
     /// The peak number of concurrent GETs.
     pub fn max_concurrent_gets(&self) -> usize {
-        self.gets.lock().unwrap().1
+        self.gets.lock().unwrap().peak
     }
 
     fn record(&self, record: impl FnOnce(&mut RequestCounts)) {
@@ -104,7 +109,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MeteredBucket<S> {
 
 impl<S: ObjectStore + MultipartStore + ?Sized> std::fmt::Display for MeteredBucket<S> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "counted {}", self.inner)
+        write!(formatter, "metered {}", self.inner)
     }
 }
 
@@ -112,7 +117,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> std::fmt::Display for MeteredBuck
 impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for MeteredBucket<S> {
     async fn put_opts(
         &self,
-        at: &Path,
+        path: &Path,
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
@@ -120,28 +125,29 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for MeteredBucket<S> 
             requests.puts += 1;
             requests.bytes_written += payload.content_length() as u64;
         });
-        self.inner.put_opts(at, payload, options).await
+        self.inner.put_opts(path, payload, options).await
     }
 
     async fn put_multipart_opts(
         &self,
-        at: &Path,
+        path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         self.record(|requests| requests.puts += 1);
-        self.inner.put_multipart_opts(at, options).await
+        self.inner.put_multipart_opts(path, options).await
     }
 
-    async fn get_opts(&self, at: &Path, options: GetOptions) -> Result<GetResult> {
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.record(|requests| requests.gets += 1);
         {
             let mut gets = self.gets.lock().unwrap();
-            *gets = (gets.0 + 1, gets.1.max(gets.0 + 1));
+            gets.current += 1;
+            gets.peak = gets.peak.max(gets.current);
         }
         // Yield, so that concurrently issued GETs overlap even if the inner store never blocks.
         tokio::task::yield_now().await;
-        let result = self.inner.get_opts(at, options).await;
-        self.gets.lock().unwrap().0 -= 1;
+        let result = self.inner.get_opts(path, options).await;
+        self.gets.lock().unwrap().current -= 1;
         let result = result?;
         self.record(|requests| requests.bytes_read += result.range.end - result.range.start);
         Ok(result)
@@ -183,14 +189,14 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for MeteredBucket<S> 
 
 #[async_trait]
 impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for MeteredBucket<S> {
-    async fn create_multipart(&self, at: &Path) -> Result<MultipartId> {
+    async fn create_multipart(&self, path: &Path) -> Result<MultipartId> {
         self.record(|requests| requests.puts += 1);
-        self.inner.create_multipart(at).await
+        self.inner.create_multipart(path).await
     }
 
     async fn put_part(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         index: usize,
         bytes: PutPayload,
@@ -199,21 +205,21 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for MeteredBucket<
             requests.puts += 1;
             requests.bytes_written += bytes.content_length() as u64;
         });
-        self.inner.put_part(at, id, index, bytes).await
+        self.inner.put_part(path, id, index, bytes).await
     }
 
     async fn complete_multipart(
         &self,
-        at: &Path,
+        path: &Path,
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
         self.record(|requests| requests.puts += 1);
-        self.inner.complete_multipart(at, id, parts).await
+        self.inner.complete_multipart(path, id, parts).await
     }
 
-    async fn abort_multipart(&self, at: &Path, id: &MultipartId) -> Result<()> {
+    async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
         self.record(|requests| requests.deletes += 1);
-        self.inner.abort_multipart(at, id).await
+        self.inner.abort_multipart(path, id).await
     }
 }

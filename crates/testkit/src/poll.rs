@@ -37,3 +37,12 @@ macro_rules! eventually_eq {
         }
     }};
 }
+
+/// Blocks the thread between attempts to reach a server that is starting.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "blocking is harmless during test setup"
+)]
+pub(crate) fn sleep_briefly() {
+    std::thread::sleep(Duration::from_millis(10));
+}

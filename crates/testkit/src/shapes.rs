@@ -139,12 +139,12 @@ impl History {
 
     fn write(
         &mut self,
-        pen: &mut VersionSigner,
+        signer: &mut VersionSigner,
         draft: &Draft<'_>,
         access_key: Option<&str>,
         body: &Object,
     ) -> Object {
-        let version = pen.sign(draft, Some(body.clone().into()), |version| {
+        let version = signer.sign(draft, Some(body.clone().into()), |version| {
             let seen: Vec<Value> = self.head.iter().map(|id| id.to_string().into()).collect();
             version.insert("seen", seen);
             version.insert(

@@ -1,6 +1,7 @@
 //! The WebSocket closing handshake.
 
 use crate::connection::peer::{Disconnect, Peer};
+use crate::websocket::close_codes::close_for_code;
 use crate::websocket::socket::MAX_READ;
 use link::consume_budget_for;
 use minca_sync::close::Close;
@@ -9,28 +10,6 @@ use std::io;
 use std::task::{Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-
-/// Supplies the reason text for each close code that the host sends.
-pub(crate) const CLOSES: [Close; 14] = [
-    Close::Normal,
-    Close::ShuttingDown,
-    Close::Framing,
-    Close::NotUtf8,
-    Close::Malformed,
-    Close::TooBig,
-    Close::InternalError,
-    Close::CouldNotOpen,
-    Close::TryAgainLater,
-    Close::MissingSpace,
-    Close::ExpectedHello,
-    Close::NotAReader,
-    Close::NoHello,
-    Close::Replaced,
-];
-
-fn close_for_code(code: u16) -> Option<Close> {
-    CLOSES.into_iter().find(|close| close.code() == code)
-}
 
 /// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
 pub(crate) async fn close<S>(peer: &mut Peer<S>, disconnect: Disconnect)

@@ -1,12 +1,10 @@
-//! The task that serves one WebSocket.
+//! The task that serves one WebSocket: it runs the handshake, relays messages and closes it.
 
-pub(crate) mod closing;
+mod closing;
 mod handshake;
-pub(crate) mod mailbox;
 mod peer;
 mod proof;
 mod relay;
 mod task;
-pub(crate) mod verifier;
 
 pub(crate) use task::serve;

@@ -1,12 +1,12 @@
 //! One socket's event loop, with its timeouts, rate limits and memory accounting.
 
 use crate::config::Timeouts;
-use crate::connection::mailbox::CloseCommand;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
 use crate::limits::rate::TokenBucket;
 use crate::limits::receive_timer::ReceiveTimer;
 use crate::limits::send_timer::SendTimer;
 use crate::limits::sockets::SocketPermit;
+use crate::mailbox::CloseCommand;
 use crate::shared::Shared;
 use crate::websocket::frame::{FrameError, Incoming};
 use crate::websocket::heartbeat::{Heartbeat, HeartbeatAction};
@@ -310,10 +310,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn record_write(&mut self, now: Instant, sent: WriteProgress) {
-        let Timeouts { send: stalled, .. } = self.shared.timeouts;
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
-            send_timer.record_write(now, sent.bytes, stalled, min_rate);
+            send_timer.record_write(now, sent.bytes, self.shared.timeouts.send, min_rate);
         }
         if let Some(bytes) = sent.message {
             self.permit.mailbox.record_written(bytes);
@@ -333,8 +332,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     fn check_timeouts(&mut self, now: Instant) -> Result<(), Disconnect> {
         let Timeouts {
             ping,
-            receive: arrival,
-            send: stalled,
+            receive,
+            send,
             ..
         } = self.shared.timeouts;
         match self.heartbeat.tick(now, ping) {
@@ -345,7 +344,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             }
         }
         if let Some((_, timer)) = &self.receive_timer
-            && timer.deadline(arrival) <= now
+            && timer.deadline(receive) <= now
         {
             return Err(self.timed_out("receive_timeout", DropReason::ReceiveTimeout));
         }
@@ -353,9 +352,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             self.send_timer = None;
             return Ok(());
         }
-        let send_timer = self
-            .send_timer
-            .get_or_insert(SendTimer::started(now, stalled));
+        let send_timer = self.send_timer.get_or_insert(SendTimer::started(now, send));
         if send_timer.deadline() <= now {
             return Err(self.timed_out("send_timeout", DropReason::SendTimeout));
         }

@@ -51,7 +51,7 @@ impl Claim {
     ///
     /// The close to send, which is the same for every invalid proof.
     pub(crate) fn verify(self, identity: &HostIdentity) -> Result<VerifiedPeer, Close> {
-        let held = match self.policy {
+        let access = match self.policy {
             ReadPolicy::Unavailable => return Err(Close::TryAgainLater),
             _ if ContentId::parse(&self.space).is_err() => SpaceAccess::NotHosted,
             ReadPolicy::NotHosted => SpaceAccess::NotHosted,
@@ -64,7 +64,7 @@ impl Claim {
             node: &identity.did,
             nonce: &self.nonce,
             space: &self.space,
-            access: held,
+            access,
         };
         let admitted = prepare_proof(&self.hello, &view).verify()?;
         let label = welcome_label(&self.space, &identity.did, &self.hello.nonce);

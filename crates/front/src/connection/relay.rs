@@ -1,7 +1,7 @@
 //! Relays messages between an admitted socket and its worker.
 
-use crate::connection::mailbox::CloseCommand;
 use crate::connection::peer::{Disconnect, Event, Peer};
+use crate::mailbox::CloseCommand;
 use crate::routing::Route;
 use crate::websocket::frame::Incoming;
 use bytes::Bytes;

@@ -1,9 +1,9 @@
 //! A socket's lifecycle: handshake, relay and close.
 
 use super::{closing, handshake, relay};
-use crate::connection::mailbox::CloseCommand;
 use crate::connection::peer::{Disconnect, Peer};
 use crate::http::server::Upgrade;
+use crate::mailbox::CloseCommand;
 use crate::routing::Route;
 use crate::shared::{Phase, Shared};
 use link::ToWorker;

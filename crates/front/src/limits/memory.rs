@@ -4,8 +4,8 @@
 //! messages delayed by the peer's rate limit. A backlog at the host causes only backpressure.
 
 use crate::config::Limits;
-use crate::connection::mailbox::{CloseCommand, Mailbox};
 use crate::limits::address::AddressKey;
+use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
 use link::ConnectionId;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,10 +1,10 @@
 //! The registry of open sockets, which enforces the socket limits of 04 §7.2.
 
 use crate::config::Limits;
-use crate::connection::mailbox::{CloseCommand, Mailbox};
 use crate::limits::address::AddressKey;
 use crate::limits::rate::TokenBucket;
 use crate::limits::suspended::SuspendedAddresses;
+use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
 use link::ConnectionId;
 use minca_sync::close::Close;
@@ -36,7 +36,7 @@ struct Inner {
     connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
     /// Pending handshakes that have not been evicted, oldest first.
     pending: BTreeMap<ConnectionId, Arc<Mailbox>>,
-    /// Handshakes that were held and are not yet admitted.
+    /// Handshakes that are held: they are waiting for a worker and no longer count as pending.
     held: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
@@ -48,8 +48,8 @@ struct AddressUsage {
     open: usize,
     pending: usize,
     upgrade_rate: TokenBucket,
-    /// The number of sockets that the host closed for its own reasons. The same number of new
-    /// sockets is exempt from the handshake limits.
+    /// New sockets that are exempt from the handshake limits: one for each socket that the host
+    /// closed through no fault of the client.
     redials: usize,
 }
 

@@ -2,7 +2,7 @@
 
 use super::session::{Route, Session};
 use super::{Directory, WorkerRef};
-use crate::connection::mailbox::Mailbox;
+use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use instrumentation::{GaugeGuard, child_span};

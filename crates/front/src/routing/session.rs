@@ -1,6 +1,6 @@
 //! One link session and the sockets routed over it. Dispatching never waits for a socket.
 
-use crate::connection::mailbox::{CloseCommand, Mailbox};
+use crate::mailbox::{CloseCommand, Mailbox};
 use link::{ConnectionId, LinkSender, ToFront, ToWorker, TrySendError};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;

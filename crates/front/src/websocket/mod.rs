@@ -1,5 +1,6 @@
 //! The WebSocket protocol (RFC 6455).
 
+pub(crate) mod close_codes;
 pub(crate) mod frame;
 pub(crate) mod heartbeat;
 pub(crate) mod socket;

@@ -1,6 +1,6 @@
 //! A poll-based WebSocket over a byte stream. An idle socket holds no buffers.
 
-use crate::connection::mailbox::Mailbox;
+use crate::mailbox::Mailbox;
 use crate::websocket::frame::{
     Decoder, FrameError, Incoming, close_frame, data_frame_header, ping_frame, pong_frame,
 };

@@ -181,7 +181,7 @@ impl Server {
                 "Postgres did not start: {}",
                 self.log()
             );
-            sleep_briefly();
+            crate::poll::sleep_briefly();
         }
     }
 
@@ -367,12 +367,4 @@ fn run(command: &mut Command) {
     let status = command.status().unwrap();
     let program: &OsStr = command.get_program();
     assert!(status.success(), "{} failed", program.display());
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "blocking is harmless during test setup"
-)]
-fn sleep_briefly() {
-    std::thread::sleep(Duration::from_millis(10));
 }

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Child;
 
-use super::{LOGIN, Server, free_port, sleep_briefly, unprivileged_command};
+use super::{LOGIN, Server, free_port, unprivileged_command};
 
 /// A running PgBouncer, killed when dropped.
 pub struct PgBouncer {
@@ -37,7 +37,7 @@ impl PgBouncer {
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let exited = pooler.process.try_wait().unwrap();
             assert_eq!(exited, None, "pgbouncer did not start; is it installed?");
-            sleep_briefly();
+            crate::poll::sleep_briefly();
         }
         pooler
     }

@@ -67,7 +67,7 @@ fn negotiate(peer: &MetadataMap) -> Result<u32, Status> {
     })
 }
 
-/// The outer errors of tonic and hyper say little more than "transport error".
+/// The innermost message. The outer errors of tonic and hyper report only "transport error".
 fn root_cause(mut error: &dyn Error) -> String {
     while let Some(source) = error.source() {
         error = source;
