@@ -105,7 +105,8 @@ impl<R: Read + Seek> ArchiveReader<R> {
                 Some(EntryPath::Manifest) => {
                     manifest = Some(parse_manifest(read_json_entry(&mut entry, index)?, index)?)
                 }
-                Some(EntryPath::ChunkList(..) | EntryPath::HostDocument) | None => {}
+                Some(EntryPath::ChunkList(..)) => drop(read_chunk_list_entry(&mut entry, index)?),
+                Some(EntryPath::HostDocument) | None => {}
             }
         }
         let manifest = manifest.ok_or(ArchiveError::Incomplete(

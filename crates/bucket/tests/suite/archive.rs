@@ -451,6 +451,16 @@ async fn invalid_archive_is_rejected_with_a_reason() {
     assert!(open_archive(b"").is_err());
 }
 
+#[test]
+fn oversized_chunk_list_is_rejected_before_the_import_starts() {
+    let (space, writer, file) = (ContentId::of(b"a space"), "ab".repeat(16), "cd".repeat(32));
+    let path = format!("files/{space}/{writer}/{file}.list");
+    let archive = |size| tar_with_file(&path, &vec![0; size], &[]);
+    assert!(open_archive(&archive(256 << 10)).is_ok());
+    let message = rejection_message(&archive((256 << 10) + 1));
+    assert!(message.contains("at most 256 KiB"), "{message}");
+}
+
 #[tokio::test]
 async fn import_skips_foreign_and_forged_versions() {
     let (constitution, versions) = sample_space(1);
