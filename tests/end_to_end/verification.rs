@@ -395,13 +395,13 @@ async fn bucket_damage_is_detected_and_repaired_from_the_database() {
 
     let (folder, config) = copy_data(&populated);
     std::fs::remove_dir_all(folder.path().join("bucket/host/carried")).unwrap();
-    assert_detected_and_repaired(&populated, &config, &[("not-listed", "store")]).await;
+    assert_detected_and_repaired(&populated, &config, &[("missing-metadata", "store")]).await;
 
     // The whole bucket is lost and replaced by an empty one.
     let (folder, config) = copy_data(&populated);
     std::fs::remove_dir_all(folder.path().join("bucket")).unwrap();
     std::fs::create_dir(folder.path().join("bucket")).unwrap();
-    let lost = [segment[0], ("not-listed", "store"), segment[1]];
+    let lost = [("missing-metadata", "store"), segment[0], segment[1]];
     assert_detected_and_repaired(&populated, &config, &lost).await;
 }
 

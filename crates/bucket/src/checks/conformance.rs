@@ -60,7 +60,7 @@ impl Check {
             Self::Listing => "listing",
             Self::BulkDelete => "bulk-delete",
             Self::LargeObject => "large-object",
-            Self::Cleanup => "nothing-left",
+            Self::Cleanup => "cleanup",
         }
     }
 }

@@ -15,7 +15,7 @@ pub enum DeletionKind {
     /// The records outside `sys.*` of one carry space.
     PrunedSpace,
     /// A space's document under `host/carried/`.
-    SpaceIndex,
+    SpaceMetadata,
     /// A segment.
     Segment,
     /// A file with its chunk list.
@@ -32,7 +32,7 @@ const LABELS: [&str; 9] = [
     "subscription_backup",
     "space",
     "pruned_space",
-    "space_index",
+    "space_metadata",
     "segment",
     "file",
     "writer_marker",

@@ -140,7 +140,7 @@ pub async fn back_up_metadata(
             Ok(existing) if existing.revision > row.revision => {}
             Ok(_) => {
                 bucket.delete_metadata(&row.space).await?;
-                bucket.deletions().record(DeletionKind::SpaceIndex, 1);
+                bucket.deletions().record(DeletionKind::SpaceMetadata, 1);
             }
             // The unreadable document may have a later revision.
             Err(BucketError::InvalidDocument(cause)) => {

@@ -178,7 +178,7 @@ impl InconsistencyKind {
             Self::NotInBucket { .. } => "not-in-bucket",
             Self::Sum { .. } => "sum",
             Self::Totals => "totals",
-            Self::MissingMetadata => "not-listed",
+            Self::MissingMetadata => "missing-metadata",
             Self::Segment { .. } => "segment",
             Self::SegmentNotInStore { .. } => "segment-not-in-store",
             Self::File { .. } => "file",
@@ -225,7 +225,7 @@ impl FileFault {
         match self {
             Self::Missing => "missing",
             Self::Corrupt => "damaged",
-            Self::ChunkList => "list",
+            Self::ChunkList => "chunk-list",
         }
     }
 }
@@ -237,7 +237,7 @@ impl RepairSource {
             Self::Store => "store",
             Self::Bucket => "bucket",
             Self::Devices => "devices",
-            Self::Unrepairable => "nothing",
+            Self::Unrepairable => "none",
         }
     }
 }

@@ -54,7 +54,7 @@ pub struct SpaceView {
     /// The space's id.
     pub space: String,
     /// The number of differences by kind, and then by repair source: `bucket`, `store`, `devices`
-    /// or `nothing`.
+    /// or `none`.
     pub counts: BTreeMap<&'static str, BTreeMap<&'static str, u64>>,
     /// The first few differences of each kind.
     pub differences: Vec<DifferenceView>,
