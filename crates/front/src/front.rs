@@ -167,7 +167,7 @@ async fn accept<L>(
             None => connections.spawn(serve(io, accepted, permits, shared, router)),
             Some(tls) => connections.spawn(async move {
                 let stream = tokio::select! {
-                    stream = tls.accept(io, &shared) => stream,
+                    stream = tls.accept(io, shared.timeouts.headers, &shared.metrics) => stream,
                     () = shared.shutdown_grace_elapsed() => None,
                 };
                 if let Some(stream) = stream {

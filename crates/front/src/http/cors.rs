@@ -1,7 +1,7 @@
 //! CORS for the public port (08 §6.3). Any origin is allowed, because requests are authorized by
 //! signatures and never by cookies.
 
-use crate::http::server::RouteLabel;
+use crate::metrics::RouteLabel;
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use http::header::{

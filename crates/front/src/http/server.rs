@@ -4,7 +4,7 @@ use crate::http::cors;
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::limits::address::AddressKey;
 use crate::limits::sockets::{Rejection, SocketPermit};
-use crate::metrics::HandshakeResult;
+use crate::metrics::{HandshakeResult, RouteLabel};
 use crate::shared::{Phase, Shared};
 use axum::Router;
 use axum::body::Body;
@@ -43,10 +43,6 @@ const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
 /// How long input is discarded after refusing a partly read request, so that a reset does not
 /// overtake the response.
 const LINGER: Duration = Duration::from_secs(1);
-
-/// A response extension that sets the `route` label of `minca_host_http_requests_total`.
-#[derive(Clone, Copy, Debug)]
-pub struct RouteLabel(pub &'static str);
 
 /// A connection that was upgraded at `/peer`.
 pub(crate) struct Upgrade<S> {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::shared::Shared;
+use crate::metrics::FrontMetrics;
 
 /// Files are polled, because Kubernetes and certbot replace them by swapping symbolic links.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,10 +57,11 @@ impl Tls {
     /// Estimated memory of a busy connection: one record each being sent, received and decrypted.
     pub const CONNECTION_BYTES: u64 = 50_000;
 
-    /// Loads a PEM certificate chain and its key. A running front-end checks both for changes every 5 s.
+    /// Loads a PEM certificate chain and its key. A running front-end checks both for changes
+    /// every 5 s.
     ///
     /// # Errors
-    /// [`TlsError`].
+    /// A file is unreadable or invalid, or the key does not match the certificate.
     pub fn load(chain_file: &Path, key_file: &Path) -> Result<Tls, TlsError> {
         let certificate = Arc::new(CertificateFiles {
             current: RwLock::new(Arc::new(read_pair(chain_file, key_file)?)),
@@ -78,21 +79,26 @@ impl Tls {
         })
     }
 
-    /// Performs the handshake within the header timeout. `None` if it fails.
-    pub(crate) async fn accept<S>(&self, io: S, shared: &Shared) -> Option<Box<TlsStream<S>>>
+    /// Performs the handshake within `time_limit`. `None` if it fails.
+    pub(crate) async fn accept<S>(
+        &self,
+        io: S,
+        time_limit: Duration,
+        metrics: &FrontMetrics,
+    ) -> Option<Box<TlsStream<S>>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let handshake = TlsAcceptor::from(Arc::clone(&self.config))
             .accept_with(io, |session| session.set_buffer_limit(Some(MAX_UNSENT)));
-        let error = match timeout(shared.timeouts.headers, Box::pin(handshake)).await {
+        let error = match timeout(time_limit, Box::pin(handshake)).await {
             Ok(Ok(stream)) => return Some(Box::new(stream)),
             Ok(Err(error)) => error,
             Err(elapsed) => elapsed.into(),
         };
         // TCP health checks connect and hang up.
         if let io::ErrorKind::InvalidData | io::ErrorKind::TimedOut = error.kind() {
-            shared.metrics.tls_handshake_failures.inc();
+            metrics.tls_handshake_failures.inc();
         }
         tracing::debug!(%error, "TLS handshake failed");
         None
