@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bucket::FlushPolicy;
 use engine::EngineConfig;
 
 /// A worker's settings.
@@ -20,7 +21,7 @@ pub struct WorkerConfig {
     pub space_memory: usize,
     /// Memory budget for file uploads to the bucket, in bytes.
     pub file_memory: usize,
-    /// Capacity of the small-file cache.
+    /// Capacity of the small-file cache, in bytes.
     pub file_cache_bytes: usize,
     /// How long a joining peer waits for memory before it is told to redial. Must be shorter than
     /// the front-end's admission timeout.
@@ -37,7 +38,7 @@ pub struct WorkerConfig {
     pub parse_memory: usize,
     /// The age at which a commit is flushed to the bucket.
     pub flush_after: Duration,
-    /// The target segment size. A space is flushed as soon as it can fill a segment.
+    /// The target segment size, in bytes. A space is flushed as soon as it can fill a segment.
     pub segment_bytes: usize,
     /// The delay before compacting segments that are small or contain dropped bodies. A dropped
     /// body must be gone within a day (08 §14.4).
@@ -51,10 +52,19 @@ pub struct WorkerConfig {
     pub peers_per_space: usize,
     /// How many times per minute one DID may replace its socket in a space (04 §7.2).
     pub replacements_per_minute: usize,
-    /// Estimated CPU time per minute, across all spaces, above which an address is throttled.
+    /// Estimated microseconds of CPU time per minute, across all spaces, above which an address is throttled.
     pub cpu_micros_per_address: u64,
     /// Limits that apply to each open space.
     pub engine: Arc<EngineConfig>,
+}
+
+impl WorkerConfig {
+    pub(crate) fn flush_policy(&self) -> FlushPolicy {
+        FlushPolicy {
+            max_age: self.flush_after,
+            max_bytes: self.segment_bytes as u64,
+        }
+    }
 }
 
 impl Default for WorkerConfig {

@@ -1,30 +1,32 @@
-//! Starting and stopping a worker.
+//! Wires the components together, and starts and stops a worker.
 
 use std::sync::Arc;
 
-use bucket::{Bucket, FlushPolicy};
+use bucket::Bucket;
 use clock::unix_seconds;
 use link::{LinkSender, ToFront, WorkerEnd};
 use minca_record::did::Did;
-use store::{Holder, InstrumentedStore, LeaderLease, RetentionClock, Shard, Store, StoreError};
-use tokio::sync::{Mutex, mpsc, watch};
+use store::{
+    Holder, InstrumentedStore, LeaderLease, RetentionClock, Shard, Store, StoreError, WorkerInfo,
+    WorkerLoad,
+};
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, timeout};
 
+use crate::committer::Committer;
 use crate::config::WorkerConfig;
-use crate::connection::Router;
-use crate::database::{Committer, MonitorMiddleware, StoreMonitor};
-use crate::files::{FileCache, UploadBudget};
-use crate::hosting::{Hosting, HostingContext, OpenSpaces};
-use crate::jobs::{FlushQueue, Jobs, Pause, Queues, SpaceLocks, read_outbox};
-use crate::memory::SpaceMemory;
+use crate::connection::{Parser, Router, RouterHandle};
+use crate::database::{MonitorMiddleware, StoreMonitor};
+use crate::files::{Downloader, FileCache, UploadBudget, Uploader};
+use crate::flush_queue::FlushQueue;
+use crate::hosting::{Hosting, HostingContext, PassApplier};
+use crate::jobs::{JobSetup, Jobs, Pause, Queues};
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{AddressLimiter, CpuPool, FairSemaphore};
-use crate::shards::{LeaseManager, Leases};
-use crate::shared::Shared;
-use crate::verify::NoteVerifier;
-
-const COMMAND_QUEUE_CAPACITY: usize = 16;
+use crate::scheduling::{AddressLimiter, CpuPool};
+use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
+use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
+use crate::verify::VersionVerifier;
 
 /// How long a stop waits for the router to process the last messages of a link that is down.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,9 +59,12 @@ impl From<Arc<dyn Store>> for Stores {
 
 /// A running worker. Dropping it skips the final flush; call [`Worker::stop`].
 pub struct Worker {
-    shared: Arc<Shared>,
     monitor: Arc<StoreMonitor>,
-    leases: LeaseManager,
+    manager: LeaseManager<Shutdown>,
+    leases: LeaseWatch,
+    router: RouterHandle,
+    committer: Committer,
+    pause: Arc<Pause>,
     /// `None` once stopped.
     tasks: Mutex<Option<Tasks>>,
 }
@@ -71,13 +76,37 @@ struct Tasks {
     jobs: Jobs,
 }
 
+/// Lets the lease manager finish the commits and stop the jobs at the right points of a handover.
+struct Shutdown {
+    committer: Committer,
+    jobs: Jobs,
+}
+
+impl ShutdownSteps for Shutdown {
+    async fn settle_commits(&self, shard: Shard) {
+        let _ = self.committer.settle(shard).await;
+    }
+
+    async fn stop_maintenance(&self) {
+        self.jobs.stop_maintenance().await;
+    }
+
+    async fn flush(&self) -> bool {
+        self.jobs.flush_all().await
+    }
+
+    async fn stop_backups(&self) {
+        self.jobs.stop_backups().await;
+    }
+}
+
 impl Worker {
     /// Registers the worker, acquires those of its shards that are free, and starts all tasks. It
     /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and `end`
     /// is the link to the front-ends.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// If the database fails or the CPU pool cannot start.
     pub async fn start(
         config: WorkerConfig,
         node: Did,
@@ -87,26 +116,24 @@ impl Worker {
         end: WorkerEnd,
         metrics: WorkerMetrics,
     ) -> Result<Worker, StartError> {
+        let bucket = bucket.with_deletion_log(metrics.deletions.clone());
         let monitor = Arc::new(StoreMonitor::new(config.lease));
-        let monitored = InstrumentedStore {
-            store: Arc::clone(&stores.spaces),
-            middleware: MonitorMiddleware(Arc::clone(&monitor)),
-        };
-        let store: Arc<dyn Store> = Arc::new(monitored);
+        let store: Arc<dyn Store> = Arc::new(InstrumentedStore {
+            store: stores.spaces.clone(),
+            middleware: MonitorMiddleware(monitor.clone()),
+        });
         metrics.total_shards.set(store.shards().into());
-        let retention = Arc::new(RetentionClock::new(Arc::clone(&store) as _, unix_seconds));
+        let retention = Arc::new(RetentionClock::new(store.clone() as _, unix_seconds));
         // Before any deadline is set.
         retention.read().await?;
-        let hosting = stores.hosting.map(|hosting| {
-            HostingContext::new(hosting, Arc::clone(&monitor), Arc::clone(&retention))
-        });
-        let hosting = hosting.map(Arc::new);
-        let (lease_sender, leases) = watch::channel(Leases::default());
-        let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
-        let flush_queue = Arc::new(FlushQueue::new(FlushPolicy {
-            max_age: config.flush_after,
-            max_bytes: config.segment_bytes as u64,
-        }));
+        let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
+
+        // Leases and the write path.
+        let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
+        let queues = Queues::new(flush_queue.clone());
+        let (scans, sharding) = (queues.clone(), store.clone());
+        let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
+        let leases = table.watch(move |space| sharding.shard_of(space));
         let committer = Committer::start(
             &store,
             &leases,
@@ -114,53 +141,115 @@ impl Worker {
             config.max_concurrent_commits,
             &metrics,
         );
-        let memory = Arc::new(SpaceMemory::new(config.space_memory, &metrics));
-        let (router, commands) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
-        let shared = Arc::new(Shared {
-            memory,
-            queues: Queues::new(flush_queue),
-            space_locks: SpaceLocks::default(),
-            bulk_reads: FairSemaphore::new(config.max_concurrent_bulk_reads),
-            address_limiter: AddressLimiter::new(config.cpu_micros_per_address),
-            upload_budget: UploadBudget::new(config.file_memory),
-            file_cache: FileCache::new(config.file_cache_bytes),
-            pause: Pause::load(Arc::clone(&store), metrics.paused.clone()).await?,
-            id: holder,
-            config,
-            node,
-            store,
-            bucket: bucket.with_deletion_log(metrics.deletions.clone()),
-            retention,
-            committer,
-            pool,
-            notes: NoteVerifier::default(),
-            leases,
-            metrics,
-            router,
-            open_spaces: OpenSpaces::default(),
-            hosting,
-            started: Instant::now(),
+        let hosting = stores.hosting.map(|hosting| {
+            Arc::new(HostingContext::new(
+                hosting,
+                monitor.clone(),
+                retention.clone(),
+            ))
         });
-        let leases = LeaseManager::start(
-            Arc::clone(&shared),
-            Arc::clone(&monitor),
-            holder,
-            lease_sender,
+        let passes = hosting.clone().map(|hosting| {
+            let retries = queues.carry_spaces();
+            Arc::new(PassApplier::new(hosting, store.clone(), retries, &metrics))
+        });
+
+        // Spaces and their connections.
+        let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
+        let cache = Arc::new(FileCache::new(config.file_cache_bytes));
+        let services = EffectServices {
+            storage: Arc::new(SpaceStorage::new(
+                store.clone(),
+                committer.clone(),
+                config.max_concurrent_bulk_reads,
+                passes.clone(),
+                hosting.clone(),
+            )),
+            versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
+            notes: Arc::default(),
+            address_limiter: Arc::new(AddressLimiter::new(config.cpu_micros_per_address)),
+            downloader: Arc::new(Downloader::new(
+                node,
+                store.clone(),
+                bucket.clone(),
+                cache.clone(),
+                pool.clone(),
+                &metrics,
+            )),
+            uploader: Arc::new(Uploader::new(
+                store.clone(),
+                bucket.clone(),
+                cache,
+                flush_queue.clone(),
+                &metrics,
+            )),
+            upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
+        };
+        let open_spaces = OpenSpaces::default();
+        let source = BucketSource::new(
+            store.clone(),
+            bucket.clone(),
+            pool.clone(),
+            flush_queue,
+            &metrics,
         );
-        let leases = leases.await?;
-        // Before any space opens, so that old changes disconnect no peer. The job retries a failure.
-        let _ = read_outbox(&shared).await;
+        let opener = SpaceOpener::new(
+            &config,
+            node,
+            leases.clone(),
+            open_spaces.clone(),
+            services,
+            source,
+            &metrics,
+        );
         let (to_front, from_front) = end.split();
-        let router = Router::new(Arc::clone(&shared), to_front.clone());
+        let parser = Parser::new(pool, &config, &metrics);
+        let (router_task, router) = Router::new(
+            opener,
+            parser,
+            store.clone(),
+            leases.clone(),
+            to_front.clone(),
+            &metrics,
+        );
+
+        // Join the cluster, then start the jobs, and only then admit peers.
+        let info = WorkerInfo {
+            id: holder,
+            name: config.name.clone(),
+            address: config.link_address.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let load = load_reporter(open_spaces.clone(), router.clone(), committer.clone());
+        let manager =
+            LeaseManager::start(store.clone(), monitor.clone(), table, info, load, &metrics)
+                .await?;
+        let setup = JobSetup {
+            worker: holder,
+            store,
+            bucket,
+            leases: leases.clone(),
+            queues,
+            pause: pause.clone(),
+            retention,
+            router: router.clone(),
+            open_spaces,
+            hosting,
+            passes,
+        };
+        let jobs = Jobs::start(setup, &config, &metrics).await;
+        jobs.spawn_probe(monitor.clone(), stores.spaces);
         let tasks = Tasks {
-            router: tokio::spawn(router.run(from_front, commands)),
+            router: tokio::spawn(router_task.run(from_front)),
             to_front,
-            jobs: Jobs::start(&shared, &monitor, stores.spaces),
+            jobs,
         };
         Ok(Worker {
-            shared,
             monitor,
+            manager,
             leases,
+            router,
+            committer,
+            pause,
             tasks: Mutex::new(Some(tasks)),
         })
     }
@@ -179,7 +268,7 @@ impl Worker {
         if let Some(cause) = self.monitor.persistent_failure() {
             return Err(cause);
         }
-        if !self.leases.is_registered() || self.shared.leases.borrow().is_paused() {
+        if !self.manager.is_registered() || self.leases.current().is_paused() {
             return Err(self
                 .monitor
                 .cause()
@@ -190,25 +279,23 @@ impl Worker {
 
     /// Whether this worker has a valid lease on `shard`.
     pub fn owns_shard(&self, shard: Shard) -> bool {
-        self.shared.leases.borrow().lease_of(shard).is_some()
+        self.leases.for_shard(shard).is_some()
     }
 
     /// The leader lease while this worker holds it. Singleton jobs run under it.
     pub fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
-        self.leases.leadership()
+        self.manager.leadership()
     }
 
     /// Whether the router, a committer or the lease manager has died. Their state cannot be rebuilt,
     /// so the process must restart.
     pub fn has_failed(&self) -> bool {
-        self.shared.router.is_closed()
-            || self.shared.committer.has_failed()
-            || self.leases.has_ended()
+        self.router.is_closed() || self.committer.has_failed() || self.manager.has_ended()
     }
 
     /// Whether bucket maintenance was paused when the database was last read.
     pub fn is_paused(&self) -> bool {
-        self.shared.metrics.paused.get() == 1
+        self.pause.is_requested()
     }
 
     /// Hands the shards over to the other workers and deregisters. The last worker flushes its
@@ -223,6 +310,23 @@ impl Worker {
         if tasks.to_front.is_down() {
             let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
         }
-        self.leases.stop(tasks.jobs).await
+        let steps = Shutdown {
+            committer: self.committer.clone(),
+            jobs: tasks.jobs,
+        };
+        self.manager.stop(steps).await
+    }
+}
+
+/// Samples the load for each heartbeat.
+fn load_reporter(
+    spaces: OpenSpaces,
+    router: RouterHandle,
+    committer: Committer,
+) -> impl Fn() -> WorkerLoad {
+    move || WorkerLoad {
+        open_spaces: spaces.count() as u64,
+        connections: router.connection_count() as u64,
+        versions_committed: committer.versions_committed(),
     }
 }

@@ -184,7 +184,7 @@ fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
 fn parse_sync(payload: Value) -> PeerMessage {
     match Message::from_json(payload) {
         Ok(Message::Versions(mut message)) => {
-            // Freeing junk can be slow, so do it here instead of on the space's task.
+            // Dropping large invalid entries can be slow, so do it here instead of on the space's task.
             message.versions.retain(|entry| entry.as_object().is_some());
             PeerMessage::Sync(Message::Versions(message))
         }

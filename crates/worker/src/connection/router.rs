@@ -3,86 +3,125 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use instrumentation::gauge_value;
-use link::ReadPolicy;
-use link::{ConnectionId, ToFront, ToWorker};
-use link::{LinkReceiver, LinkSender};
+use link::{ConnectionId, LinkReceiver, LinkSender, ReadPolicy, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
+use prometheus::IntGauge;
+use store::Store;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::parser::Parser;
-use crate::connection::{AuthenticatedPeer, Connection};
-use crate::shared::Shared;
-use crate::space::{self, DisconnectCause, Input};
+use super::task::Connection;
+use crate::metrics::WorkerMetrics;
+use crate::shards::LeaseWatch;
+use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, SpaceOpener};
 
-/// A command for the router.
-#[derive(Debug)]
-pub(crate) enum RouterCommand {
-    /// Disconnects peers because their space's hosting state or read key changed.
-    Disconnect {
-        space: ContentId,
-        cause: DisconnectCause,
-        done: oneshot::Sender<()>,
-    },
+const COMMAND_QUEUE_CAPACITY: usize = 16;
+
+/// Lets the rest of the worker reach the tasks of spaces.
+#[derive(Clone)]
+pub(crate) struct RouterHandle {
+    commands: mpsc::Sender<(ContentId, Input)>,
+    connection_count: Arc<AtomicUsize>,
+}
+
+impl RouterHandle {
+    /// Disconnects the peers of an open space that `cause` affects, and waits for that.
+    pub(crate) async fn disconnect(&self, space: ContentId, cause: DisconnectCause) {
+        let (done, closed) = oneshot::channel();
+        let input = Input::Disconnect { cause, done };
+        // Either fails only if the router or the space's task has ended, and its peers with it.
+        let _ = self.commands.send((space, input)).await;
+        let _ = closed.await;
+    }
+
     /// Opens a space without a peer, to restore it or to derive its read key from its history.
-    /// `done` is dropped on failure.
-    Restore {
-        space: ContentId,
-        done: oneshot::Sender<()>,
-    },
+    /// Returns whether that succeeded.
+    pub(crate) async fn restore(&self, space: ContentId) -> bool {
+        let (done, restored) = oneshot::channel();
+        let _ = self.commands.send((space, Input::Restore { done })).await;
+        restored.await.is_ok()
+    }
+
+    pub(crate) fn connection_count(&self) -> usize {
+        self.connection_count.load(Ordering::Relaxed)
+    }
+
+    /// Whether the router has stopped, because the link is down or it panicked.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.commands.is_closed()
+    }
 }
 
 /// A finished task's space and receiver, which may contain a late join.
 type EndedTask = (ContentId, mpsc::Receiver<Input>);
 
+/// Owns the connections and the tasks of spaces.
 pub(crate) struct Router {
-    shared: Arc<Shared>,
+    opener: Arc<SpaceOpener>,
+    parser: Arc<Parser>,
+    store: Arc<dyn Store>,
+    leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
+    commands: mpsc::Receiver<(ContentId, Input)>,
     /// An entry stays until its task has ended, so a space never has two tasks.
     spaces: HashMap<ContentId, mpsc::Sender<Input>>,
     tasks: JoinSet<EndedTask>,
     connections: HashMap<ConnectionId, Connection>,
-    parser: Arc<Parser>,
+    connection_count: Arc<AtomicUsize>,
+    connection_gauge: IntGauge,
 }
 
 impl Router {
-    pub(crate) fn new(shared: Arc<Shared>, to_front: LinkSender<ToFront>) -> Router {
-        Router {
-            parser: Arc::new(Parser::new(
-                Arc::clone(&shared.pool),
-                &shared.config,
-                &shared.metrics,
-            )),
-            shared,
+    pub(crate) fn new(
+        opener: SpaceOpener,
+        parser: Parser,
+        store: Arc<dyn Store>,
+        leases: LeaseWatch,
+        to_front: LinkSender<ToFront>,
+        metrics: &WorkerMetrics,
+    ) -> (Router, RouterHandle) {
+        let (sender, commands) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        let handle = RouterHandle {
+            commands: sender,
+            connection_count: Arc::default(),
+        };
+        let router = Router {
+            opener: Arc::new(opener),
+            parser: Arc::new(parser),
+            store,
+            leases,
             to_front,
+            commands,
             spaces: HashMap::new(),
             tasks: JoinSet::new(),
             connections: HashMap::new(),
-        }
+            connection_count: Arc::clone(&handle.connection_count),
+            connection_gauge: metrics.connections.clone(),
+        };
+        (router, handle)
     }
 
     /// Runs until the link is down; then waits for the spaces' tasks to end.
-    pub(crate) async fn run(
-        mut self,
-        mut from_front: LinkReceiver<ToWorker>,
-        mut commands: mpsc::Receiver<RouterCommand>,
-    ) {
+    pub(crate) async fn run(mut self, mut from_front: LinkReceiver<ToWorker>) {
         loop {
             tokio::select! {
                 message = from_front.recv() => match message {
                     Some(message) => self.handle_message(message),
                     None => break,
                 },
-                Some(command) = commands.recv() => self.handle_command(command),
+                Some((space, input)) = self.commands.recv() => self.handle_command(space, input),
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.reap(ended),
             }
-            let count = gauge_value(self.connections.len());
-            self.shared.metrics.connections.set(count);
+            let count = self.connections.len();
+            self.connection_count.store(count, Ordering::Relaxed);
+            self.connection_gauge.set(gauge_value(count));
         }
-        drop(commands);
+        drop(self.commands);
         self.connections.clear();
         self.spaces.clear();
         while self.tasks.join_next().await.is_some() {}
@@ -91,15 +130,15 @@ impl Router {
     fn handle_message(&mut self, message: ToWorker) {
         match message {
             ToWorker::Lookup { request, space } => {
-                let (shared, to_front) = (Arc::clone(&self.shared), self.to_front.clone());
+                let (store, to_front) = (Arc::clone(&self.store), self.to_front.clone());
                 tokio::spawn(async move {
-                    let policy = read_policy(&shared, &space).await;
+                    let policy = read_policy(&*store, &space).await;
                     let _ = to_front.send(ToFront::ReadPolicy { request, policy }).await;
                 });
             }
             ToWorker::Admit {
                 connection, space, ..
-            } if self.shared.guard_for(&space).is_none() => {
+            } if !self.leases.is_admitting(&space) => {
                 self.send(ToFront::NotOwner { connection });
             }
             ToWorker::Admit {
@@ -160,25 +199,15 @@ impl Router {
         tokio::spawn(async move { to_front.send(message).await });
     }
 
-    fn handle_command(&mut self, command: RouterCommand) {
-        let (space, cause, done) = match command {
-            RouterCommand::Disconnect { space, cause, done } => (space, cause, done),
-            RouterCommand::Restore { space, done } => {
-                let task = self.ensure_task(space);
-                tokio::spawn(async move {
-                    let _ = task.send(Input::Restore { done }).await;
-                });
-                return;
-            }
-        };
-        match self.spaces.get(&space).cloned() {
-            Some(task) => {
-                tokio::spawn(async move {
-                    let _ = task.send(Input::Disconnect { cause, done }).await;
-                });
-            }
-            None => {
+    /// A restore opens the space. A disconnect concerns only a space that is already open.
+    fn handle_command(&mut self, space: ContentId, input: Input) {
+        match input {
+            Input::Disconnect { done, .. } if !self.spaces.contains_key(&space) => {
                 let _ = done.send(());
+            }
+            input => {
+                let task = self.ensure_task(space);
+                tokio::spawn(async move { task.send(input).await.is_ok() });
             }
         }
     }
@@ -194,11 +223,10 @@ impl Router {
         task
     }
 
-    fn start(&mut self, space: ContentId, inputs: mpsc::Receiver<Input>) {
-        let shared = Arc::clone(&self.shared);
-        let to_front = self.to_front.clone();
+    fn start(&mut self, space: ContentId, mut inputs: mpsc::Receiver<Input>) {
+        let (opener, to_front) = (Arc::clone(&self.opener), self.to_front.clone());
         self.tasks.spawn(async move {
-            let inputs = space::open_and_run(shared, space, inputs, to_front).await;
+            opener.serve(space, &mut inputs, to_front).await;
             (space, inputs)
         });
     }
@@ -221,8 +249,8 @@ impl Router {
 }
 
 /// Needs no lease, and costs the same whether or not the space exists.
-async fn read_policy(shared: &Shared, space: &ContentId) -> ReadPolicy {
-    match shared.store.read_policy(space).await {
+async fn read_policy(store: &dyn Store, space: &ContentId) -> ReadPolicy {
+    match store.read_policy(space).await {
         Ok(Some(row)) => row
             .read_key
             .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use store::{Middleware, Operation, StoreResult};
 
-use crate::database::StoreMonitor;
+use super::monitor::StoreMonitor;
 
 pub(crate) struct MonitorMiddleware(pub(crate) Arc<StoreMonitor>);
 

@@ -1,9 +1,9 @@
-//! Group commit and outage tracking on top of the store.
+//! Outage tracking and conversions on top of the store.
 
-mod committer;
+mod convert;
 mod middleware;
 mod monitor;
 
-pub(crate) use committer::{Committer, to_store_failure};
+pub(crate) use convert::{parse_constitution, to_store_failure};
 pub(crate) use middleware::MonitorMiddleware;
 pub(crate) use monitor::StoreMonitor;

@@ -21,13 +21,13 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
-pub(crate) fn timed_out() -> StoreError {
+fn timed_out() -> StoreError {
     StoreError::Unavailable(
         "a request timed out; check its load, its locks and the network".to_owned(),
     )
 }
 
-/// Ordered so that a success vouches for the kinds before it, but not for the probe.
+/// A success clears the failures of its own kind and of all kinds ordered before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(OperationKind),

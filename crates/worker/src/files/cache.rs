@@ -2,15 +2,13 @@
 
 use std::sync::Mutex;
 
-use bucket::{BucketError, FileLocation};
+use bucket::{Bucket, BucketError, FileLocation};
 use bytes::{Bytes, BytesMut};
 use engine::Cache;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileId};
 use store::StoredFile;
-
-use crate::shared::Shared;
 
 /// Four chunks.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -50,12 +48,13 @@ impl FileCache {
 /// # Errors
 /// If the bucket request fails.
 pub(super) async fn read_cached(
-    shared: &Shared,
+    cache: &FileCache,
+    bucket: &Bucket,
     space: ContentId,
     file: &StoredFile,
 ) -> Result<Option<Bytes>, BucketError> {
     let id = file.named.id;
-    if let Some(bytes) = shared.file_cache.get(space, id) {
+    if let Some(bytes) = cache.get(space, id) {
         return Ok(Some(bytes));
     }
     let location = FileLocation {
@@ -63,11 +62,7 @@ pub(super) async fn read_cached(
         writer: file.writer,
         file: id,
     };
-    let Some(mut stream) = shared
-        .bucket
-        .read_file(&location, 0..file.named.size)
-        .await?
-    else {
+    let Some(mut stream) = bucket.read_file(&location, 0..file.named.size).await? else {
         return Ok(None);
     };
     let mut buffer = BytesMut::new();
@@ -77,7 +72,7 @@ pub(super) async fn read_cached(
     let bytes = buffer.freeze();
     let is_intact = ChunkList::from_file(&bytes).is_some_and(|list| list.id() == id);
     if is_intact {
-        shared.file_cache.put(space, id, bytes.clone());
+        cache.put(space, id, bytes.clone());
     }
     Ok(is_intact.then_some(bytes))
 }

@@ -2,10 +2,10 @@
 
 mod budget;
 mod cache;
-mod reader;
+mod download;
 mod upload;
 
 pub(crate) use budget::{FirstPartSlot, Reservation, UploadBudget};
 pub(crate) use cache::FileCache;
-pub(crate) use reader::FileReader;
-pub(crate) use upload::{Uploader, Uploads};
+pub(crate) use download::{Download, Downloader};
+pub(crate) use upload::{SpaceUploads, Uploader};

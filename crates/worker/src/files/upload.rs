@@ -14,33 +14,115 @@ use clock::unix_seconds;
 use engine::{StoreFailure, UploadOutcome};
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileRef};
+use prometheus::IntCounter;
 use store::{FileUpload, Lease, Store, StoreError};
 use tokio::sync::Mutex;
 use tokio::time::Duration;
 
+use super::cache::FileCache;
 use crate::database::to_store_failure;
-use crate::files::FileCache;
-use crate::shared::Shared;
-use crate::system::random_id;
+use crate::flush_queue::FlushQueue;
+use crate::metrics::WorkerMetrics;
+use crate::random::random_writer_id;
 
-/// A space's multipart uploads in progress, shared by the concurrent parts of each file.
-#[derive(Debug, Default)]
-pub(crate) struct Uploads(HashMap<FileRef, Arc<Mutex<Option<Upload>>>>);
+/// Stores the files of all spaces in the bucket.
+pub(crate) struct Uploader {
+    store: Arc<dyn Store>,
+    bucket: Bucket,
+    cache: Arc<FileCache>,
+    flush_queue: Arc<FlushQueue>,
+    bytes_stored: IntCounter,
+}
+
+impl Uploader {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        bucket: Bucket,
+        cache: Arc<FileCache>,
+        flush_queue: Arc<FlushQueue>,
+        metrics: &WorkerMetrics,
+    ) -> Uploader {
+        Uploader {
+            store,
+            bucket,
+            cache,
+            flush_queue,
+            bytes_stored: metrics.file_bytes.with_label_values(&["in"]),
+        }
+    }
+
+    /// A handle for a space that was opened under `lease`.
+    pub(crate) fn for_space(self: &Arc<Self>, space: ContentId, lease: Lease) -> SpaceUploads {
+        SpaceUploads {
+            uploader: Arc::clone(self),
+            space,
+            lease,
+            multiparts: Multiparts::default(),
+        }
+    }
+}
+
+/// The uploads of one open space.
+pub(crate) struct SpaceUploads {
+    uploader: Arc<Uploader>,
+    space: ContentId,
+    lease: Lease,
+    multiparts: Multiparts,
+}
+
+impl SpaceUploads {
+    /// A handle for uploading `file`. Concurrent handles of a file share its multipart upload.
+    pub(crate) fn file(&mut self, file: FileRef, list: Arc<ChunkList>) -> Upload {
+        Upload {
+            uploader: Arc::clone(&self.uploader),
+            space: self.space,
+            lease: self.lease,
+            file,
+            list,
+            multipart: self.multiparts.slot(file),
+        }
+    }
+
+    /// The chunk list of an interrupted upload. `None` if there is none or it cannot be read.
+    pub(crate) fn chunk_list(
+        &self,
+        file: FileRef,
+    ) -> impl Future<Output = Option<ChunkList>> + use<> {
+        let (uploader, space) = (Arc::clone(&self.uploader), self.space);
+        async move {
+            let upload = uploader.store.file_upload(&space, &file).await.ok()??;
+            let location = FileLocation {
+                space,
+                writer: upload.writer,
+                file: file.id,
+            };
+            uploader
+                .bucket
+                .chunk_list(&location, file.size)
+                .await
+                .ok()?
+        }
+    }
+}
 
 /// Identifies a multipart upload.
 #[derive(Clone, Debug)]
-pub(crate) struct Upload {
+struct Multipart {
     writer: [u8; 16],
     name: String,
 }
 
-impl Uploads {
+/// A space's multipart uploads in progress.
+#[derive(Debug, Default)]
+struct Multiparts(HashMap<FileRef, Arc<Mutex<Option<Multipart>>>>);
+
+impl Multiparts {
     /// The slot for a file's upload. The first part to lock it starts the upload.
-    pub(crate) fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Upload>>> {
+    fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Multipart>>> {
         // Evict other unused entries, which the store can reload. This file's entry stays, because
         // reloading it for each part would read every part's row.
         self.0
-            .retain(|named, upload| *named == file || Arc::strong_count(upload) > 1);
+            .retain(|other, slot| *other == file || Arc::strong_count(slot) > 1);
         Arc::clone(self.0.entry(file).or_default())
     }
 }
@@ -75,16 +157,16 @@ enum UploadStep {
 }
 
 /// Uploads one file.
-pub(crate) struct Uploader {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) lease: Lease,
-    pub(crate) space: ContentId,
-    pub(crate) file: FileRef,
-    pub(crate) list: Arc<ChunkList>,
-    pub(crate) upload: Arc<Mutex<Option<Upload>>>,
+pub(crate) struct Upload {
+    uploader: Arc<Uploader>,
+    space: ContentId,
+    lease: Lease,
+    file: FileRef,
+    list: Arc<ChunkList>,
+    multipart: Arc<Mutex<Option<Multipart>>>,
 }
 
-impl Uploader {
+impl Upload {
     /// Uploads one part, or the whole file if it has only one.
     pub(crate) async fn upload_part(
         &self,
@@ -99,8 +181,7 @@ impl Uploader {
         };
         let outcome = self.put_with_retry(&put).await;
         if outcome == Ok(UploadOutcome::Stored) {
-            let counter = self.shared.metrics.file_bytes.with_label_values(&["in"]);
-            counter.inc_by(bytes);
+            self.uploader.bytes_stored.inc_by(bytes);
         }
         outcome
     }
@@ -125,7 +206,7 @@ impl Uploader {
             .await
         {
             Ok(outcome) => Ok(outcome),
-            Err(UploadError::Store(error)) => Err(to_store_failure(&error)),
+            Err(UploadError::Store(error)) => Err(to_store_failure(error)),
             Err(error) => {
                 tracing::warn!(%error, "file upload to the bucket failed; it will be fetched again");
                 Err(StoreFailure::Unavailable)
@@ -144,7 +225,7 @@ impl Uploader {
         // Peers that receive the referencing version will request the file next.
         if outcome == UploadOutcome::Stored && FileCache::is_cacheable(self.file.size) {
             let bytes = pieces.concat().into();
-            self.shared.file_cache.put(self.space, self.file.id, bytes);
+            self.uploader.cache.put(self.space, self.file.id, bytes);
         }
         Ok(outcome)
     }
@@ -153,7 +234,7 @@ impl Uploader {
         let Some(upload) = self.ensure_multipart().await? else {
             return Ok(UploadOutcome::NotWanted);
         };
-        let Upload { writer, name } = &upload;
+        let Multipart { writer, name } = &upload;
         let (bucket, location) = (self.bucket(), self.location(*writer));
         let put = bucket.upload_part(&location, name, index, pieces.to_vec());
         let tag = match put.await {
@@ -167,7 +248,7 @@ impl Uploader {
             return Ok(UploadOutcome::Stored);
         }
         // The file is unreferenced or its upload was restarted. Reload the state from the store.
-        *self.upload.lock().await = None;
+        *self.multipart.lock().await = None;
         Ok(UploadOutcome::Expired)
     }
 
@@ -190,19 +271,19 @@ impl Uploader {
         let tags = parts.into_values().collect();
         match bucket.complete_upload(&location, &name, tags).await {
             Err(BucketError::UploadNotFound) => {
-                self.reset_multipart(&Upload { writer, name }).await
+                self.reset_multipart(&Multipart { writer, name }).await
             }
             completed => {
                 completed?;
-                *self.upload.lock().await = None;
+                *self.multipart.lock().await = None;
                 self.mark_stored(writer).await
             }
         }
     }
 
     /// Discards the recorded parts of an upload that no longer exists in the bucket.
-    async fn reset_multipart(&self, expired: &Upload) -> Result<UploadOutcome, UploadError> {
-        let mut upload = self.upload.lock().await;
+    async fn reset_multipart(&self, expired: &Multipart) -> Result<UploadOutcome, UploadError> {
+        let mut upload = self.multipart.lock().await;
         *upload = None;
         let store = self.store();
         let recorded = store.file_upload(&self.space, &self.file).await?;
@@ -219,12 +300,15 @@ impl Uploader {
         let is_wanted =
             self.store()
                 .finish_file_upload(&self.lease, &self.space, &self.file, writer);
-        Ok(upload_outcome(is_wanted.await?))
+        Ok(match is_wanted.await? {
+            true => UploadOutcome::Stored,
+            false => UploadOutcome::NotWanted,
+        })
     }
 
     /// Resumes or starts the multipart upload. `None` if the file is no longer referenced.
-    async fn ensure_multipart(&self) -> Result<Option<Upload>, UploadError> {
-        let mut upload = self.upload.lock().await;
+    async fn ensure_multipart(&self) -> Result<Option<Multipart>, UploadError> {
+        let mut upload = self.multipart.lock().await;
         if let Some(upload) = &*upload {
             return Ok(Some(upload.clone()));
         }
@@ -233,7 +317,7 @@ impl Uploader {
         };
         let writer = recorded.writer;
         if let Some(name) = recorded.upload {
-            *upload = Some(Upload { writer, name });
+            *upload = Some(Multipart { writer, name });
             return Ok(upload.clone());
         }
         let location = self.location(writer);
@@ -247,7 +331,7 @@ impl Uploader {
             self.bucket().abort_upload(&location, &name).await?;
             return Ok(None);
         }
-        *upload = Some(Upload { writer, name });
+        *upload = Some(Multipart { writer, name });
         Ok(upload.clone())
     }
 
@@ -260,7 +344,7 @@ impl Uploader {
         }
         let writer = self.writer().await?;
         // Without the version that names it, the file would look orphaned after a database rollback.
-        self.shared.queues.flush.expedite(self.space);
+        self.uploader.flush_queue.expedite(self.space);
         let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {
             writer,
@@ -270,7 +354,7 @@ impl Uploader {
     }
 
     async fn writer(&self) -> Result<[u8; 16], UploadError> {
-        let new_id = random_id().map_err(|_| UploadError::NoRandomness)?;
+        let new_id = random_writer_id().map_err(|_| UploadError::NoRandomness)?;
         let (store, bucket) = (self.store(), self.bucket());
         let now = unix_seconds();
         Ok(store_writer(store, bucket, &self.lease, &self.space, new_id, now).await?)
@@ -285,18 +369,11 @@ impl Uploader {
     }
 
     fn store(&self) -> &dyn Store {
-        &*self.shared.store
+        &*self.uploader.store
     }
 
     fn bucket(&self) -> &Bucket {
-        &self.shared.bucket
-    }
-}
-
-fn upload_outcome(is_wanted: bool) -> UploadOutcome {
-    match is_wanted {
-        true => UploadOutcome::Stored,
-        false => UploadOutcome::NotWanted,
+        &self.uploader.bucket
     }
 }
 
@@ -311,10 +388,10 @@ mod tests {
             id: FileId::from_bytes([number; 32]),
             size: 20 << 20,
         });
-        let mut uploads = Uploads::default();
-        *uploads.slot(file).lock().await = Some(Upload {
+        let mut uploads = Multiparts::default();
+        *uploads.slot(file).lock().await = Some(Multipart {
             writer: [1; 16],
-            name: "begun".to_owned(),
+            name: "upload".to_owned(),
         });
         assert!(uploads.slot(file).lock().await.is_some());
         let in_flight = uploads.slot(file);

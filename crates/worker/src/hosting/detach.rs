@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, WriteOutcome};
 
-use super::HostingContext;
+use super::context::HostingContext;
 
 /// Detaches the carry space from `subscriptions`, which stay paid.
 ///
@@ -18,10 +18,8 @@ pub(super) async fn detach_closed(
     account: &Did,
     subscriptions: Vec<Subscription>,
 ) -> Result<(), StoreError> {
-    let store = &hosting.store;
-    let delete_at = hosting
-        .retention
-        .deadline(EndReason::Closed.retention_seconds());
+    let store = hosting.store();
+    let delete_at = hosting.retention_deadline(EndReason::Closed);
     for subscription in subscriptions {
         let mut current = Some(subscription);
         while let Some(mut subscription) = current {

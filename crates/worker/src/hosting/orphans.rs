@@ -1,17 +1,9 @@
 //! Expires and prunes orphaned spaces after their retention period (08 §16).
 
 use minca_record::content_id::ContentId;
-use store::{Lease, StoreError, are_references_known};
+use store::{Lease, StoreError};
 
-use super::HostingContext;
-
-/// The time to compare retention deadlines with; `None` while references may be incomplete.
-async fn expiry_cutoff(hosting: &HostingContext) -> Result<Option<u64>, StoreError> {
-    let store = &hosting.store;
-    let now = hosting.retention.read().await?.trusted();
-    let are_known = hosting.read(are_references_known(&**store, now)).await?;
-    Ok(are_known.then_some(now))
-}
+use super::context::HostingContext;
 
 /// Marks at most `limit` expired orphans of a shard for deletion and returns their number, or
 /// `None` while references may be incomplete.
@@ -23,8 +15,8 @@ pub(crate) async fn expire_orphans(
     lease: &Lease,
     limit: usize,
 ) -> Result<Option<usize>, StoreError> {
-    let store = &hosting.store;
-    let Some(now) = expiry_cutoff(hosting).await? else {
+    let store = hosting.store();
+    let Some(now) = hosting.expiry_cutoff().await? else {
         return Ok(None);
     };
     let orphans = store.orphaned_spaces(lease.shard, now, limit);
@@ -49,10 +41,10 @@ pub(crate) async fn spaces_to_prune(
     lease: &Lease,
     limit: usize,
 ) -> Result<Vec<ContentId>, StoreError> {
-    let Some(now) = expiry_cutoff(hosting).await? else {
+    let Some(now) = hosting.expiry_cutoff().await? else {
         return Ok(Vec::new());
     };
-    let store = &hosting.store;
+    let store = hosting.store();
     let spaces = store.spaces_to_prune(lease.shard, now, limit);
     hosting.read(spaces).await
 }
@@ -66,9 +58,9 @@ pub(crate) async fn prune(
     lease: &Lease,
     space: &ContentId,
 ) -> Result<bool, StoreError> {
-    let Some(now) = expiry_cutoff(hosting).await? else {
+    let Some(now) = hosting.expiry_cutoff().await? else {
         return Ok(true);
     };
-    let store = &hosting.store;
+    let store = hosting.store();
     hosting.write(store.prune(lease, space, now)).await
 }

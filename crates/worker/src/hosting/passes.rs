@@ -4,26 +4,32 @@
 //! space, because it may withdraw or reinstate any of them.
 //!
 //! A carry space applies its pending passes when it opens and after each commit, before any peer
-//! learns of the commit ([`PassReader::apply_pending`]). A background job applies those left by a
+//! learns of the commit ([`PassApplier::apply`]). A background job applies those left by a
 //! crash or added by an attach.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use engine::rows::OpenedSpace;
+use backon::Retryable;
+use engine::rows::{Batch, OpenedSpace, VersionRow};
+use hosting::constants::PASSES;
 use hosting::references::EndReason;
 use hosting::subscription::{Carry, Subscription};
+use jobs::Queue;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, StoreError, Topic};
+use minca_record::requirement::is_access_collection;
+use prometheus::IntCounterVec;
+use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, Shard, Store, StoreError, Topic};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio::time::Duration;
 
-use super::HostingContext;
+use super::context::HostingContext;
 use super::detach::detach_closed;
 use super::quota::QuotaTracker;
 use super::reader::{OpenedCarrySpace, PassRecord, Readers, build_readers};
-use crate::shared::Shared;
+use crate::metrics::WorkerMetrics;
 
 /// Limits on the passes, and on the bytes of their versions, read per query.
 const PAGE_SIZE: usize = 256;
@@ -36,26 +42,24 @@ const READERS_PER_STRIPE: usize = 8;
 /// Readers by carry space, with the invites they were made from: making one verifies signatures.
 type ReaderCache = HashMap<ContentId, (Vec<Carry>, Readers)>;
 
-/// Striped locks that serialize pass processing per carry space. Each guards its reader cache.
-pub(super) struct CarryLocks(Vec<Mutex<ReaderCache>>);
-
-impl CarryLocks {
-    pub(super) fn new() -> CarryLocks {
-        CarryLocks((0..STRIPES).map(|_| Mutex::default()).collect())
-    }
-
-    fn stripe(&self, carry_space: &ContentId) -> &Mutex<ReaderCache> {
-        let [.., last] = *carry_space.digest();
-        &self.0[usize::from(last) % STRIPES]
-    }
+/// Whether a commit in a carry space may change the effect of its passes.
+pub(crate) fn may_change_passes(batch: &Batch) -> bool {
+    let is_relevant = |row: &VersionRow| {
+        row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
+    };
+    // A filled-in body does not name its collection, so it may belong to a pass.
+    !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
 }
 
 /// Reads changed passes and applies them to the store.
-#[derive(Clone)]
-pub(crate) struct PassReader {
-    shared: Arc<Shared>,
+pub(crate) struct PassApplier {
     hosting: Arc<HostingContext>,
+    store: Arc<dyn Store>,
     control: Control,
+    /// Striped locks that serialize pass processing per carry space. Each guards its reader cache.
+    stripes: Vec<Mutex<ReaderCache>>,
+    retries: Queue<ContentId>,
+    results: IntCounterVec,
 }
 
 /// The state for applying one page of a carry space's passes.
@@ -67,15 +71,45 @@ struct PageContext<'a> {
     tracker: QuotaTracker,
 }
 
-/// Whether every pass was applied. The others stay pending.
-type IsDone = bool;
+impl PassApplier {
+    /// A carry space for which [`PassApplier::apply`] fails is added to `retries`.
+    pub(crate) fn new(
+        hosting: Arc<HostingContext>,
+        store: Arc<dyn Store>,
+        retries: Queue<ContentId>,
+        metrics: &WorkerMetrics,
+    ) -> PassApplier {
+        PassApplier {
+            hosting,
+            control: Control::new(Arc::clone(&store)),
+            store,
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            retries,
+            results: metrics.passes.clone(),
+        }
+    }
 
-impl PassReader {
-    pub(crate) fn new(shared: &Arc<Shared>, hosting: &Arc<HostingContext>) -> PassReader {
-        PassReader {
-            shared: Arc::clone(shared),
-            hosting: Arc::clone(hosting),
-            control: Control::new(Arc::clone(&shared.store)),
+    /// At most `limit` carry spaces of a shard that have pending passes, oldest first.
+    pub(crate) async fn spaces_with_pending_passes(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> Result<Vec<ContentId>, StoreError> {
+        let mut rows = limit;
+        loop {
+            let passes = self.hosting.store().changed_passes(shard, rows);
+            let passes = self.hosting.read(passes).await?;
+            let mut seen = BTreeSet::new();
+            let spaces = passes.iter().map(|pass| pass.carry_space);
+            let spaces: Vec<_> = spaces
+                .filter(|space| seen.insert(*space))
+                .take(limit)
+                .collect();
+            if passes.len() < rows || spaces.len() == limit {
+                return Ok(spaces);
+            }
+            // One space's passes can fill a page, and must not hide the other spaces.
+            rows *= 8;
         }
     }
 
@@ -83,13 +117,35 @@ impl PassReader {
     ///
     /// # Errors
     /// If the store fails. The remaining passes stay pending.
-    pub(super) async fn apply_pending(
-        &self,
-        lease: &Lease,
+    pub(crate) async fn apply(
+        self: &Arc<Self>,
+        lease: Lease,
         carry_space: ContentId,
     ) -> Result<(), StoreError> {
-        while self.apply_page(lease, carry_space).await? {}
-        Ok(())
+        let applier = Arc::clone(self);
+        // Spawned, so that no lock or transaction waits for the caller to be polled.
+        let task = tokio::spawn(async move {
+            // The caller may be gone before it retries.
+            let retry = |_: &StoreError| applier.retries.trigger(carry_space);
+            while applier
+                .apply_page(&lease, carry_space)
+                .await
+                .inspect_err(retry)?
+            {}
+            Ok(())
+        });
+        let aborted =
+            |_| StoreError::Unavailable("the task applying passes was aborted".to_owned());
+        task.await.map_err(aborted)?
+    }
+
+    /// Retries [`PassApplier::apply`] with backoff until it succeeds. Drop the future when the lease
+    /// is lost.
+    pub(crate) async fn apply_with_retry(self: &Arc<Self>, lease: Lease, carry_space: ContentId) {
+        let apply = || self.apply(lease, carry_space);
+        let backoff = jobs::backoff(Duration::from_secs(1), Duration::from_secs(30));
+        // Retries are unlimited, so this never returns an error.
+        let _ = apply.retry(backoff).await;
     }
 
     /// Applies the oldest changed passes of a carry space. False if there were none, or some could not
@@ -99,21 +155,22 @@ impl PassReader {
         lease: &Lease,
         carry_space: ContentId,
     ) -> Result<bool, StoreError> {
+        let [.., last_byte] = *carry_space.digest();
         // Read under the lock, or a stale page could overwrite a newer pass.
-        let mut cache = self.hosting.locks.stripe(&carry_space).lock().await;
-        let store = &self.hosting.store;
+        let mut cache = self.stripes[usize::from(last_byte) % STRIPES].lock().await;
+        let store = self.hosting.store();
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
         let changed = self.hosting.read(changed).await?;
         if changed.is_empty() {
             return Ok(false);
         }
         // Read after the pending passes, so that it includes the changes that marked them.
-        let Some(opened) = self.shared.store.open_space(&carry_space).await? else {
+        let Some(opened) = self.store.open_space(&carry_space).await? else {
             return Ok(false);
         };
         let subscriptions = store.subscriptions_for(&carry_space);
         let subscriptions = self.hosting.read(subscriptions).await?;
-        let Some(readers) = self.readers(&mut cache, carry_space, &subscriptions).await else {
+        let Some(readers) = cached_readers(&mut cache, carry_space, &subscriptions).await else {
             return Ok(false);
         };
         let usage = self.hosting.read(store.usage(&carry_space)).await?;
@@ -131,13 +188,14 @@ impl PassReader {
         result
     }
 
+    /// Returns whether every pass was applied. The others stay pending.
     async fn apply_all(
         &self,
         context: &mut PageContext<'_>,
         opened: OpenedSpace,
         readers: Readers,
         changed: &[ChangedPass],
-    ) -> Result<IsDone, StoreError> {
+    ) -> Result<bool, StoreError> {
         let carry_space = context.carry_space;
         let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
         let Ok(Some(mut opened)) = spawn_blocking(open).await else {
@@ -148,7 +206,7 @@ impl PassReader {
         let mut remaining = changed;
         while !remaining.is_empty() {
             let ids: Vec<ContentId> = remaining.iter().map(|pass| pass.version).collect();
-            let versions = self.shared.store.versions(&carry_space, &ids, PAGE_BYTES);
+            let versions = self.store.versions(&carry_space, &ids, PAGE_BYTES);
             let versions = versions.await?;
             let decode = move || {
                 let records = versions
@@ -193,7 +251,7 @@ impl PassReader {
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
             // The record key still identifies the space.
             PassRecord::Unreadable => {
-                let store = &self.hosting.store;
+                let store = self.hosting.store();
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
                 ("unreadable", self.hosting.read(stored).await?)
             }
@@ -208,8 +266,7 @@ impl PassReader {
             Some(PassTarget { space, is_waiting })
         });
         self.write(context, pass, requested.as_ref()).await?;
-        let passes = &self.shared.metrics.passes;
-        passes.with_label_values(&[result]).inc();
+        self.results.with_label_values(&[result]).inc();
         Ok(())
     }
 
@@ -219,11 +276,8 @@ impl PassReader {
         pass: &ChangedPass,
         requested: Option<&PassTarget>,
     ) -> Result<(), StoreError> {
-        let store = &self.hosting.store;
-        let delete_at = self
-            .hosting
-            .retention
-            .deadline(EndReason::PassRemoved.retention_seconds());
+        let store = self.hosting.store();
+        let delete_at = self.hosting.retention_deadline(EndReason::PassRemoved);
         let written = store.apply_pass(context.lease, pass, requested, delete_at);
         self.hosting.write(written).await
     }
@@ -240,30 +294,29 @@ impl PassReader {
         self.control.publish(Topic::Subscriptions).await;
         self.write(context, closing, None).await
     }
+}
 
-    /// The readers that decrypt a carry space's records. `None` if building them panics.
-    async fn readers(
-        &self,
-        cache: &mut ReaderCache,
-        carry_space: ContentId,
-        subscriptions: &[Subscription],
-    ) -> Option<Readers> {
-        let attached: Vec<Carry> = subscriptions
-            .iter()
-            .filter_map(|subscription| subscription.carry.clone())
-            .collect();
-        if let Some((cached, readers)) = cache.get(&carry_space)
-            && *cached == attached
-        {
-            return Some(Arc::clone(readers));
-        }
-        let build = move || (build_readers(&attached), attached);
-        let (readers, attached) = spawn_blocking(build).await.ok()?;
-        if cache.len() >= READERS_PER_STRIPE {
-            cache.clear();
-        }
-        let entry = (attached, Arc::clone(&readers));
-        cache.insert(carry_space, entry);
-        Some(readers)
+/// The readers that decrypt a carry space's records. `None` if building them panics.
+async fn cached_readers(
+    cache: &mut ReaderCache,
+    carry_space: ContentId,
+    subscriptions: &[Subscription],
+) -> Option<Readers> {
+    let attached: Vec<Carry> = subscriptions
+        .iter()
+        .filter_map(|subscription| subscription.carry.clone())
+        .collect();
+    if let Some((cached, readers)) = cache.get(&carry_space)
+        && *cached == attached
+    {
+        return Some(Arc::clone(readers));
     }
+    let build = move || (build_readers(&attached), attached);
+    let (readers, attached) = spawn_blocking(build).await.ok()?;
+    if cache.len() >= READERS_PER_STRIPE {
+        cache.clear();
+    }
+    let entry = (attached, Arc::clone(&readers));
+    cache.insert(carry_space, entry);
+    Some(readers)
 }

@@ -12,7 +12,7 @@ use hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use crate::space::parse_constitution;
+use crate::database::parse_constitution;
 
 /// Keys to a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpaceReader]>;

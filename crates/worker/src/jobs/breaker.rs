@@ -9,6 +9,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Opens when a write fails and a probe of the bucket fails too. One space's failure does not open it.
 pub(super) struct CircuitBreaker {
+    bucket: Bucket,
     cooldown: Duration,
     /// When it last opened, and the cause.
     opened: Mutex<Option<(Instant, String)>>,
@@ -16,8 +17,9 @@ pub(super) struct CircuitBreaker {
 }
 
 impl CircuitBreaker {
-    pub(super) fn new(cooldown: Duration) -> CircuitBreaker {
+    pub(super) fn new(bucket: Bucket, cooldown: Duration) -> CircuitBreaker {
         CircuitBreaker {
+            bucket,
             cooldown,
             opened: Mutex::default(),
             probing: tokio::sync::Mutex::default(),
@@ -27,7 +29,6 @@ impl CircuitBreaker {
     /// Runs `write`, or fails at once with the outage's cause while open.
     pub(super) async fn call<T>(
         &self,
-        bucket: &Bucket,
         write: impl Future<Output = Result<T, FlushError>>,
     ) -> Result<T, Error> {
         if let Some(cause) = self.outage() {
@@ -39,7 +40,10 @@ impl CircuitBreaker {
         };
         let _probing = self.probing.lock().await;
         if self.outage().is_none()
-            && !matches!(timeout(PROBE_TIMEOUT, bucket.probe()).await, Ok(Ok(())))
+            && !matches!(
+                timeout(PROBE_TIMEOUT, self.bucket.probe()).await,
+                Ok(Ok(()))
+            )
         {
             *self.opened.lock() = Some((Instant::now(), error.to_string()));
         }

@@ -3,77 +3,86 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::Compaction;
+use bucket::{Bucket, Compaction};
 use clock::unix_seconds;
-use jobs::{Error, Job, Next, Runner};
+use jobs::{Error, Job, Next};
 use minca_record::content_id::ContentId;
-use store::Lease;
+use prometheus::IntCounterVec;
+use store::{Lease, RetentionClock, Store};
 
-use super::scan::{ScanResult, SpaceJob};
-use super::scan_interval;
-use crate::shared::Shared;
-use crate::system::random_id;
+use super::flush::SegmentCounter;
+use super::locks::SpaceLocks;
+use super::pause::Pause;
+use super::scan::{ScanResult, SpaceJob, scan_interval};
+use crate::random::random_writer_id;
 
-pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let (queue, interval) = (
-        &shared.queues.compact,
-        scan_interval(shared.config.compact_after),
-    );
-    let job = Job::new("compact")
-        .concurrency(2)
-        .backoff(Duration::from_secs(60), interval);
-    queue.spawn::<Compactor>(runner, shared, job, "compact_scan", interval);
+/// The compaction job.
+pub(super) struct Compactor {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) bucket: Bucket,
+    pub(super) locks: SpaceLocks,
+    pub(super) pause: Arc<Pause>,
+    pub(super) retention: Arc<RetentionClock>,
+    pub(super) compact_after: Duration,
+    pub(super) segment_bytes: usize,
+    pub(super) segments: SegmentCounter,
+    pub(super) results: IntCounterVec,
 }
-
-struct Compactor;
 
 impl SpaceJob for Compactor {
-    const IS_PAUSABLE: bool = true;
+    const SCAN_NAME: &'static str = "compact_scan";
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
-        let age = shared.config.compact_after;
-        shared
-            .store
-            .spaces_to_compact(lease.shard, age, limit)
-            .await
+    fn settings(&self) -> Job {
+        let job = Job::new("compact").concurrency(2);
+        job.backoff(Duration::from_secs(60), self.scan_interval())
     }
 
-    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        let failed = shared.metrics.compactions.with_label_values(&["error"]);
-        compact(shared, lease, space)
-            .await
-            .inspect_err(|_| failed.inc())?;
-        Ok(Next::Done)
+    fn scan_interval(&self) -> Duration {
+        scan_interval(self.compact_after)
+    }
+
+    fn pause(&self) -> Option<&Pause> {
+        Some(&self.pause)
+    }
+
+    async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
+        let age = self.compact_after;
+        self.store.spaces_to_compact(lease.shard, age, limit).await
+    }
+
+    async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let result = self.compact(lease, space).await;
+        let label = if result.is_ok() { "ok" } else { "error" };
+        self.results.with_label_values(&[label]).inc();
+        result.map(|()| Next::Done)
     }
 }
 
-/// Releases its locks between steps, so that the space's own flush and a pause wait for one step only.
-async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(), Error> {
-    let (store, bucket, metrics) = (&*shared.store, &shared.bucket, &shared.metrics);
-    let mut compaction = {
-        let _permit = shared.pause.permit().await?;
-        let _lock = shared.space_locks.lock(space).await;
-        let (now, size) = (
-            shared.retention.read().await?.trusted(),
-            shared.config.segment_bytes,
-        );
-        Compaction::plan(store, bucket, lease, &space, now, size).await?
-    };
-    if compaction.skipped_segments > 0 {
-        tracing::warn!(
-            segments = compaction.skipped_segments,
-            "the bucket has versions that the database lacks; run `holdfast restore --all`"
-        );
-    }
-    loop {
-        let _permit = shared.pause.permit().await?;
-        let _lock = shared.space_locks.lock(space).await;
-        let step = compaction.step(store, bucket, random_id()?, unix_seconds());
-        let step = step.await?;
-        metrics.segments_written.inc_by(step.written);
-        if !step.has_more {
-            metrics.compactions.with_label_values(&["ok"]).inc();
-            return Ok(());
+impl Compactor {
+    /// Releases its locks between steps, so that the space's own flush and a pause wait for one step only.
+    async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
+        let (store, bucket) = (&*self.store, &self.bucket);
+        let mut compaction = {
+            let _permit = self.pause.permit().await?;
+            let _lock = self.locks.lock(space).await;
+            let now = self.retention.read().await?.trusted();
+            Compaction::plan(store, bucket, lease, &space, now, self.segment_bytes).await?
+        };
+        if compaction.skipped_segments > 0 {
+            tracing::warn!(
+                segments = compaction.skipped_segments,
+                "the bucket has versions that the database lacks; run `holdfast restore --all`"
+            );
+        }
+        loop {
+            let _permit = self.pause.permit().await?;
+            let _lock = self.locks.lock(space).await;
+            let step = compaction.step(store, bucket, random_writer_id()?, unix_seconds());
+            let step = step.await?;
+            self.segments.add(step.written);
+            if !step.has_more {
+                return Ok(());
+            }
         }
     }
 }

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{ChangeKind, SpaceChange, StoreError, Topic};
-use tokio::sync::{Mutex, oneshot};
+use store::{ChangeKind, Holder, SpaceChange, Store, StoreError, Topic};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::flush_all;
-use crate::connection::RouterCommand;
-use crate::shared::Shared;
-use crate::space::DisconnectCause;
+use super::flush::Flusher;
+use super::pause::Pause;
+use super::scan::ScanQueue;
+use crate::connection::RouterHandle;
+use crate::shards::LeaseWatch;
+use crate::space::{DisconnectCause, OpenSpaces};
 
 /// Bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -23,175 +25,177 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Outbox rows read per run, in addition to those waiting for a disconnect.
 const PAGE: usize = 512;
 
-/// The queues of the control jobs.
-#[derive(Default)]
-pub(super) struct ControlQueues {
-    outbox: Queue,
-    disconnect: Queue<ContentId>,
-    flush: Queue,
-    pause: Queue,
+/// The settings of a control job.
+fn control_job(name: &'static str) -> Job {
+    Job::new(name).backoff(POLL_INTERVAL / 8, POLL_INTERVAL / 2)
 }
 
-impl ControlQueues {
-    /// Finds the requests that a shard's previous owner left.
-    pub(super) fn scan(&self) {
-        self.outbox.trigger(());
-        self.flush.trigger(());
-    }
-}
-
-pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let (queues, context) = (&shared.queues.control, || Arc::clone(shared));
-    let job = |name| Job::new(name).backoff(POLL_INTERVAL / 8, POLL_INTERVAL / 2);
-    runner.spawn(
-        job("outbox"),
-        &queues.outbox,
-        context(),
-        |shared, ()| async move { Ok(read_outbox(&shared).await?) },
+/// Triggers `queue` now and at each notification on `topic`.
+fn spawn_listener(runner: &Runner, store: &dyn Store, topic: Topic, queue: &Queue) {
+    let listener = Arc::new(Mutex::new(store.listen(topic, POLL_INTERVAL)));
+    runner.spawn_periodic(
+        control_job("control_listener"),
+        Duration::ZERO,
+        (listener, queue.clone()),
+        |(listener, queue)| async move {
+            queue.trigger(());
+            listener.lock().await.changed().await;
+            Ok(())
+        },
     );
-    let disconnects = job("disconnect")
-        .concurrency(16)
-        .timeout(Duration::from_secs(15));
-    runner.spawn(disconnects, &queues.disconnect, context(), disconnect);
-    runner.spawn(job("flush_request"), &queues.flush, context(), flush);
-    runner.spawn(job("pause"), &queues.pause, context(), pause);
-    for (topic, queue) in [
-        (Topic::Control, &queues.outbox),
-        (Topic::Maintenance, &queues.flush),
-        (Topic::Maintenance, &queues.pause),
-    ] {
-        let listener = Arc::new(Mutex::new(shared.store.listen(topic, POLL_INTERVAL)));
-        let context = (listener, queue.clone());
-        runner.spawn_periodic(
-            job("control_listener"),
-            Duration::ZERO,
-            context,
-            |(listener, queue)| async move {
-                queue.trigger(());
-                listener.lock().await.changed().await;
-                Ok(())
-            },
-        );
-    }
 }
 
-/// Completes, in one batch, the changes that affect no open space, and queues the others.
-pub(crate) async fn read_outbox(shared: &Shared) -> Result<Next, StoreError> {
-    let disconnects = &shared.queues.control.disconnect;
-    let limit = PAGE + disconnects.scan_limit();
-    let changes = shared
-        .store
-        .control()
-        .pending_changes(shared.id, None, limit)
-        .await?;
-    let has_more = changes.len() == limit;
-    let (stale, current): (Vec<_>, Vec<_>) = changes
-        .into_iter()
-        .partition(|change| shared.open_spaces.is_affected(change));
-    for change in stale {
-        disconnects.trigger(change.space);
-    }
-    complete(shared, &current).await?;
-    Ok(match has_more {
-        true if current.is_empty() => Next::After(Duration::from_millis(50)),
-        true => Next::Continue,
-        false => Next::Done,
-    })
+/// Applies the changes to spaces that the database's outbox holds for this worker's shards.
+pub(super) struct Outbox {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) worker: Holder,
+    pub(super) open_spaces: OpenSpaces,
+    pub(super) router: RouterHandle,
+    pub(super) disconnects: Queue<ContentId>,
+    pub(super) metadata: ScanQueue,
+    pub(super) restore: ScanQueue,
+    pub(super) delete_space: ScanQueue,
+    pub(super) passes: ScanQueue,
 }
 
-/// Applies the changes of one open space.
-async fn disconnect(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
-    let changes = shared
-        .store
-        .control()
-        .pending_changes(shared.id, Some(space), PAGE)
-        .await?;
-    // All rows carry the same state. The operator's changes determine the close code.
-    let mut ordered: Vec<_> = changes.iter().collect();
-    ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
-    ordered.dedup_by_key(|change| change.kind);
-    for change in ordered {
-        let cause = match (change.kind, change.state) {
-            (ChangeKind::Reset, Some(_)) => DisconnectCause::RestoreNeeded,
-            (ChangeKind::ReadKey, Some(state)) => DisconnectCause::ReadKey(state.read_key),
-            (_, state) => DisconnectCause::HostingState(state),
-        };
-        if shared.open_spaces.is_affected(change) {
-            let (done, closed) = oneshot::channel();
-            // Either fails only if the router or the space's task has ended, and its peers with it.
-            let _ = shared
-                .router
-                .send(RouterCommand::Disconnect { space, cause, done })
-                .await;
-            let _ = closed.await;
+impl Outbox {
+    pub(super) fn spawn(self, runner: &Runner, queue: &Queue) {
+        let outbox = Arc::new(self);
+        spawn_listener(runner, &*outbox.store, Topic::Control, queue);
+        let job = control_job("disconnect").concurrency(16);
+        let job = job.timeout(Duration::from_secs(15));
+        runner.spawn(job, &outbox.disconnects, outbox.clone(), Self::disconnect);
+        let read = |outbox: Arc<Outbox>, ()| async move { Ok(outbox.read().await?) };
+        runner.spawn(control_job("outbox"), queue, outbox, read);
+    }
+
+    /// Completes, in one batch, the changes that affect no open space, and queues the others.
+    pub(super) async fn read(&self) -> Result<Next, StoreError> {
+        let limit = PAGE + self.disconnects.scan_limit();
+        let changes = self
+            .store
+            .control()
+            .pending_changes(self.worker, None, limit);
+        let changes = changes.await?;
+        let has_more = changes.len() == limit;
+        let (stale, current): (Vec<_>, Vec<_>) = changes
+            .into_iter()
+            .partition(|change| self.open_spaces.is_affected(change));
+        for change in stale {
+            self.disconnects.trigger(change.space);
         }
+        self.complete(&current).await?;
+        Ok(match has_more {
+            true if current.is_empty() => Next::After(Duration::from_millis(50)),
+            true => Next::Continue,
+            false => Next::Done,
+        })
     }
-    complete(&shared, &changes).await?;
-    Ok(Next::Done)
-}
 
-/// Triggers the jobs that the changes need, then deletes their rows. After a crash or a handover, the
-/// next owner's first scan finds the same work.
-async fn complete(shared: &Shared, changes: &[SpaceChange]) -> Result<(), StoreError> {
-    if changes.is_empty() {
-        return Ok(());
-    }
-    let queues = &shared.queues;
-    for change in changes {
-        let shard = shared.store.shard_of(&change.space);
-        queues.metadata.scan(shard);
-        match change.state {
-            Some(_) => queues.restore.scan(shard),
-            None => queues.delete_space.scan(shard),
+    /// Applies the changes of one open space.
+    async fn disconnect(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
+        let store = self.store.control();
+        let changes = store
+            .pending_changes(self.worker, Some(space), PAGE)
+            .await?;
+        // All rows carry the same state. The operator's changes determine the close code.
+        let mut ordered: Vec<_> = changes.iter().collect();
+        ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
+        ordered.dedup_by_key(|change| change.kind);
+        for change in ordered {
+            let cause = match (change.kind, change.state) {
+                (ChangeKind::Reset, Some(_)) => DisconnectCause::RestoreNeeded,
+                (ChangeKind::ReadKey, Some(state)) => DisconnectCause::ReadKey(state.read_key),
+                (_, state) => DisconnectCause::HostingState(state),
+            };
+            if self.open_spaces.is_affected(change) {
+                self.router.disconnect(space, cause).await;
+            }
         }
-        if change
-            .state
-            .is_some_and(|state| state.policy.is_carry_space)
-        {
-            queues.passes.scan(shard);
+        self.complete(&changes).await?;
+        Ok(Next::Done)
+    }
+
+    /// Triggers the jobs that the changes need, then deletes their rows. After a crash or a handover,
+    /// the next owner's first scan finds the same work.
+    async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
+        if changes.is_empty() {
+            return Ok(());
         }
+        for change in changes {
+            let shard = self.store.shard_of(&change.space);
+            self.metadata.scan(shard);
+            match change.state {
+                Some(_) => self.restore.scan(shard),
+                None => self.delete_space.scan(shard),
+            }
+            if change
+                .state
+                .is_some_and(|state| state.policy.is_carry_space)
+            {
+                self.passes.scan(shard);
+            }
+        }
+        let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
+        self.store.control().complete_changes(&ids).await
     }
-    let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
-    shared.store.control().complete_changes(&ids).await
 }
 
-/// Answers the flush requests of the owned shards.
-async fn flush(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
-    let store = shared.store.control();
-    let mut requests = store.flush_status().await?;
-    let leases = shared.leases.borrow().clone();
-    requests.retain(|request| {
-        request.attempted < request.requested && leases.lease_of(request.shard).is_some()
-    });
-    if requests.is_empty() {
-        return Ok(Next::Done);
-    }
-    let is_flushed = flush_all(&shared).await;
-    if !shared.leases.borrow().is_uninterrupted_since(&leases) {
-        // A handover is not a failure: each shard's current owner tries again.
-        return Ok(Next::Done);
-    }
-    for request in &requests {
-        store.finish_flush(request, is_flushed).await?;
-    }
-    Ok(Next::Done)
+/// Applies the operator's `bucket flush`, `bucket pause` and `bucket resume` commands.
+pub(super) struct MaintenanceRequests {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) worker: Holder,
+    pub(super) leases: LeaseWatch,
+    pub(super) flusher: Arc<Flusher>,
+    pub(super) pause: Arc<Pause>,
 }
 
-/// Follows the pause state, and acknowledges a pause once no step is in progress.
-async fn pause(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
-    let store = shared.store.control();
-    let state = shared.pause.reload().await?;
-    if !store
-        .workers_behind(state.version)
-        .await?
-        .contains(&shared.id)
-    {
-        return Ok(Next::Done);
+impl MaintenanceRequests {
+    pub(super) fn spawn(self, runner: &Runner, flushes: &Queue) {
+        let (requests, pauses) = (Arc::new(self), Queue::default());
+        for queue in [flushes, &pauses] {
+            spawn_listener(runner, &*requests.store, Topic::Maintenance, queue);
+        }
+        let job = control_job("flush_request");
+        runner.spawn(job, flushes, Arc::clone(&requests), Self::flush);
+        runner.spawn(control_job("pause"), &pauses, requests, Self::follow_pause);
     }
-    // A hung step must not keep this job from seeing a resume.
-    if state.is_paused && timeout(POLL_INTERVAL, shared.pause.drain()).await.is_err() {
-        return Ok(Next::Continue);
+
+    /// Answers the flush requests of the owned shards.
+    async fn flush(self: Arc<Self>, (): ()) -> Result<Next, Error> {
+        let store = self.store.control();
+        let mut requests = store.flush_status().await?;
+        let leases = self.leases.current().clone();
+        requests.retain(|request| {
+            request.attempted < request.requested && leases.valid_lease(request.shard).is_some()
+        });
+        if requests.is_empty() {
+            return Ok(Next::Done);
+        }
+        let is_flushed = self.flusher.flush_all().await;
+        if !self.leases.current().is_uninterrupted_since(&leases) {
+            // A handover is not a failure: each shard's current owner tries again.
+            return Ok(Next::Done);
+        }
+        for request in &requests {
+            store.finish_flush(request, is_flushed).await?;
+        }
+        Ok(Next::Done)
     }
-    store.acknowledge_pause(shared.id, state.version).await?;
-    Ok(Next::Done)
+
+    /// Follows the pause state, and acknowledges a pause once no step is in progress.
+    async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
+        let store = self.store.control();
+        let state = self.pause.reload().await?;
+        let unacknowledged = store.workers_behind(state.version).await?;
+        if !unacknowledged.contains(&self.worker) {
+            return Ok(Next::Done);
+        }
+        // A hung step must not keep this job from seeing a resume.
+        if state.is_paused && timeout(POLL_INTERVAL, self.pause.drain()).await.is_err() {
+            return Ok(Next::Continue);
+        }
+        store.acknowledge_pause(self.worker, state.version).await?;
+        Ok(Next::Done)
+    }
 }

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use instrumentation::gauge_value;
 use jobs::{Error, Job, Runner};
 use parking_lot::Mutex;
 use prometheus::IntGauge;
-use store::BackupLag;
+use store::{BackupLag, Store};
 use tokio::time::{Duration, Instant};
 
-use super::scan_interval;
+use super::scan::scan_interval;
 use crate::config::WorkerConfig;
-use crate::shared::Shared;
+use crate::metrics::WorkerMetrics;
+use crate::shards::LeaseWatch;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -33,35 +35,55 @@ fn bounds(config: &WorkerConfig) -> BackupLag {
     }
 }
 
-pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let bounds = bounds(&shared.config);
+struct LagReporter {
+    store: Arc<dyn Store>,
+    leases: LeaseWatch,
+    /// The flush lag and the compaction lag.
+    lags: Mutex<[Lag; 2]>,
+    pending_files: IntGauge,
+    oldest_pending_file: IntGauge,
+}
+
+pub(super) fn spawn(
+    runner: &Runner,
+    store: Arc<dyn Store>,
+    leases: LeaseWatch,
+    config: &WorkerConfig,
+    metrics: &WorkerMetrics,
+) {
+    let bounds = bounds(config);
     // After long downtime the lag starts above its bounds, so allow time to catch up.
     let grace = bounds.flush;
-    let metrics = &shared.metrics;
     let lag = |label, bound| {
         let seconds = metrics.backup_lag_threshold.with_label_values(&[label]);
         seconds.set(whole_seconds(bound));
         Lag::new(bound, grace, metrics.backup_lag.with_label_values(&[label]))
     };
-    let lags = [
-        lag("flush", bounds.flush),
-        lag("compaction", bounds.compaction),
-    ];
-    let context = (Arc::clone(shared), Arc::new(Mutex::new(lags)));
-    let interval = scan_interval(shared.config.flush_after).min(MAX_INTERVAL);
+    let reporter = LagReporter {
+        store,
+        leases,
+        lags: Mutex::new([
+            lag("flush", bounds.flush),
+            lag("compaction", bounds.compaction),
+        ]),
+        pending_files: metrics.pending_files.clone(),
+        oldest_pending_file: metrics.oldest_pending_file.clone(),
+    };
+    let interval = scan_interval(config.flush_after).min(MAX_INTERVAL);
     let job = Job::new("lag").backoff(interval, interval);
-    runner.spawn_periodic(job, interval, context, report);
+    runner.spawn_periodic(job, interval, Arc::new(reporter), report);
 }
 
-async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(), Error> {
-    let result = shared.store.backup_lag(&shared.shards(), MAX_FILES).await;
-    let (reading, metrics) = (result.as_ref().ok(), &shared.metrics);
-    let [flush, compaction] = &mut *lags.lock();
+async fn report(reporter: Arc<LagReporter>) -> Result<(), Error> {
+    let shards = reporter.leases.shards();
+    let result = reporter.store.backup_lag(&shards, MAX_FILES).await;
+    let reading = result.as_ref().ok();
+    let [flush, compaction] = &mut *reporter.lags.lock();
     if let Some(lag) = reading {
-        let files = i64::try_from(lag.files_to_fetch).unwrap_or(i64::MAX);
-        metrics.pending_files.set(files);
-        let oldest = &metrics.oldest_pending_file;
-        oldest.set(whole_seconds(lag.file_fetch));
+        reporter.pending_files.set(gauge_value(lag.files_to_fetch));
+        reporter
+            .oldest_pending_file
+            .set(whole_seconds(lag.file_fetch));
     }
     let now = Instant::now();
     match flush.observe(now, reading.map(|lag| lag.flush)) {
@@ -85,7 +107,7 @@ async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(
 }
 
 fn whole_seconds(duration: Duration) -> i64 {
-    i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
+    gauge_value(duration.as_secs())
 }
 
 /// A change to log.
@@ -151,7 +173,7 @@ mod tests {
 
     /// A bound of 100 seconds and a grace period of 20.
     fn lag() -> Lag {
-        let gauge = IntGauge::new("behind", "behind").unwrap();
+        let gauge = IntGauge::new("lag", "lag").unwrap();
         Lag::new(seconds(100), seconds(20), gauge)
     }
 

@@ -7,9 +7,11 @@ use minca_record::content_id::ContentId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// One fair lock per space. Flush and compaction share a segment counter, and a deletion must not
-/// overlap a write. The lease excludes other processes.
-#[derive(Default)]
-pub(crate) struct SpaceLocks(parking_lot::Mutex<HashMap<ContentId, Arc<Mutex<()>>>>);
+/// overlap a write. The lease excludes other processes. Clones share the locks.
+#[derive(Clone, Default)]
+pub(super) struct SpaceLocks(Arc<parking_lot::Mutex<HashMap<ContentId, Lock>>>);
+
+type Lock = Arc<Mutex<()>>;
 
 impl SpaceLocks {
     pub(super) async fn lock(&self, space: ContentId) -> OwnedMutexGuard<()> {

@@ -1,107 +1,137 @@
 //! Keeps each space's metadata backup in the bucket consistent with its database row (08 §14.1).
+//!
+//! Changes trigger the job. Its scan covers a write that succeeded but reported an error.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::back_up_metadata;
-use jobs::{Error, Job, Next, Runner};
+use bucket::{Bucket, back_up_metadata};
+use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{Lease, StoreError};
+use store::{Lease, Store, StoreError};
 use tokio::time::Instant;
 
+use super::breaker::CircuitBreaker;
 use super::flush::backup_job;
+use super::locks::SpaceLocks;
 use super::scan::{ScanResult, SpaceJob};
-use crate::shared::Shared;
+use crate::shards::LeaseWatch;
 
-/// Changes trigger the job. The scan covers a write that succeeded but reported an error.
-const SCAN_INTERVAL: Duration = Duration::from_secs(300);
-
-pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let (queue, job) = (
-        &shared.queues.metadata,
-        backup_job("metadata", &shared.config),
-    );
-    queue.spawn::<MetadataBackup>(runner, shared, job, "metadata_scan", SCAN_INTERVAL);
-    let (job, queue) = (Job::new("metadata_repair"), &shared.queues.metadata_repair);
-    runner.spawn(job, queue, Arc::clone(shared), repair);
+/// The metadata backup job.
+pub(super) struct MetadataBackup {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) bucket: Bucket,
+    pub(super) locks: SpaceLocks,
+    pub(super) breaker: Arc<CircuitBreaker>,
+    pub(super) repairs: Arc<MetadataRepair>,
+    pub(super) flush_after: Duration,
 }
 
-struct MetadataBackup;
-
 impl SpaceJob for MetadataBackup {
-    const IS_PAUSABLE: bool = false;
+    const SCAN_NAME: &'static str = "metadata_scan";
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
-        let pending = shared
-            .store
-            .pending_metadata_backups(lease.shard, limit)
-            .await?;
-        Ok(pending.iter().map(|backup| backup.row.space).collect())
+    fn settings(&self) -> Job {
+        backup_job("metadata", self.flush_after)
     }
 
-    async fn is_needed(
-        shared: &Shared,
-        _: &Lease,
-        space: ContentId,
-        _: usize,
-    ) -> Result<bool, StoreError> {
-        Ok(shared
-            .store
-            .pending_metadata_backup(&space)
+    async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
+        let pending = self.store.pending_metadata_backups(lease.shard, limit);
+        Ok(pending
             .await?
-            .is_some())
+            .iter()
+            .map(|backup| backup.row.space)
+            .collect())
     }
 
-    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+    async fn is_needed(&self, _: &Lease, space: ContentId, _: usize) -> Result<bool, StoreError> {
+        Ok(self.store.pending_metadata_backup(&space).await?.is_some())
+    }
+
+    async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         // Read under the lock, or a stale row could recreate a deleted space's metadata backup.
-        let _lock = shared.space_locks.lock(space).await;
-        let Some(pending) = shared.store.pending_metadata_backup(&space).await? else {
+        let _lock = self.locks.lock(space).await;
+        let Some(pending) = self.store.pending_metadata_backup(&space).await? else {
             return Ok(Next::Done);
         };
-        let _repair = RepairGuard::new(shared, lease, space);
-        let write = Box::pin(back_up_metadata(
-            &*shared.store,
-            &shared.bucket,
-            lease,
-            &pending,
-        ));
-        let breaker = shared.queues.flush.breaker();
-        breaker.call(&shared.bucket, write).await?;
+        let _repair = self.repairs.guard(lease, space);
+        let write = back_up_metadata(&*self.store, &self.bucket, lease, &pending);
+        self.breaker.call(Box::pin(write)).await?;
         Ok(Next::Done)
     }
 }
 
-/// Held while writing or deleting a space's metadata backup. That is the only object that
-/// successive owners overwrite, so a request that outlives its lease can undo the next owner's
-/// write.
+/// The delay is part of the key, so that the queue does not merge the two repairs of one write.
+type RepairKey = (ContentId, Lease, Duration);
+
+/// Rewrites metadata backups that were written around a change of owner. The backup is the only
+/// object that successive owners overwrite, so a request that outlives its lease can undo the next
+/// owner's write.
 ///
 /// Both owners schedule a rewrite: the old one may exit, and the new one cannot know how long the
 /// old one stays frozen.
-pub(super) struct RepairGuard<'a> {
-    shared: &'a Shared,
-    lease: Lease,
-    space: ContentId,
-    started: Instant,
+pub(super) struct MetadataRepair {
+    store: Arc<dyn Store>,
+    leases: LeaseWatch,
+    max_request_delay: Duration,
+    queue: Queue<RepairKey>,
+    backups: Queue<ContentId>,
 }
 
-impl<'a> RepairGuard<'a> {
-    pub(super) fn new(shared: &'a Shared, lease: &Lease, space: ContentId) -> RepairGuard<'a> {
+impl MetadataRepair {
+    /// Starts the job. `backups` is the queue of [`MetadataBackup`].
+    pub(super) fn spawn(
+        runner: &Runner,
+        store: Arc<dyn Store>,
+        leases: LeaseWatch,
+        max_request_delay: Duration,
+        backups: Queue<ContentId>,
+    ) -> Arc<MetadataRepair> {
+        let repairs = Arc::new(MetadataRepair {
+            store,
+            leases,
+            max_request_delay,
+            queue: Queue::default(),
+            backups,
+        });
+        let job = Job::new("metadata_repair");
+        runner.spawn(job, &repairs.queue, Arc::clone(&repairs), Self::repair);
+        repairs
+    }
+
+    /// Hold the guard while writing or deleting the space's metadata backup.
+    pub(super) fn guard(&self, lease: &Lease, space: ContentId) -> RepairGuard<'_> {
         RepairGuard {
-            shared,
+            repairs: self,
             lease: *lease,
             space,
             started: Instant::now(),
         }
     }
+
+    /// Makes the current owner rewrite the space's metadata backup.
+    async fn repair(self: Arc<Self>, (space, lease, _): RepairKey) -> Result<Next, Error> {
+        // The store marks the backup as outdated even if the lease is fenced.
+        match self.store.mark_metadata_backed_up(&lease, &space, 0).await {
+            Ok(()) => self.backups.trigger(space),
+            Err(StoreError::Fenced | StoreError::NotHosted) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(Next::Done)
+    }
+}
+
+/// On drop, schedules a repair if the write may have raced with another owner's.
+pub(super) struct RepairGuard<'a> {
+    repairs: &'a MetadataRepair,
+    lease: Lease,
+    space: ContentId,
+    started: Instant,
 }
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        let (leases, queue) = (
-            self.shared.leases.borrow(),
-            &self.shared.queues.metadata_repair,
-        );
-        let max_delay = self.shared.config.max_request_delay;
+        let (leases, queue) = (self.repairs.leases.current(), &self.repairs.queue);
+        let max_delay = self.repairs.max_request_delay;
         if !leases.is_valid(&self.lease) {
             for delay in [Duration::ZERO, max_delay] {
                 queue.schedule((self.space, self.lease, delay), delay);
@@ -116,20 +146,52 @@ impl Drop for RepairGuard<'_> {
     }
 }
 
-/// The delay is part of the key, so that the queue does not merge the two repairs of one write.
-pub(super) type Repair = (ContentId, Lease, Duration);
+#[cfg(test)]
+mod tests {
+    use bucket::FolderStore;
+    use store::{AcquireOutcome, Holder, NewSpace, Shard, SqliteStore};
+    use testkit::signer::{key, space};
 
-/// Makes the current owner rewrite the space's metadata backup.
-async fn repair(shared: Arc<Shared>, (space, lease, _): Repair) -> Result<Next, Error> {
-    // The store marks the backup as outdated even if the lease is fenced.
-    match shared
-        .store
-        .mark_metadata_backed_up(&lease, &space, 0)
-        .await
-    {
-        Ok(()) => shared.queues.metadata.spaces().trigger(space),
-        Err(StoreError::Fenced | StoreError::NotHosted) => {}
-        Err(error) => return Err(error.into()),
+    use super::*;
+    use crate::metrics::WorkerMetrics;
+    use crate::shards::LeaseTable;
+
+    #[tokio::test]
+    async fn a_newly_hosted_space_is_found_and_backed_up_once() {
+        let (folder, metrics) = (tempfile::tempdir().unwrap(), WorkerMetrics::for_test());
+        let store = SqliteStore::open(&folder.path().join("db")).await.unwrap();
+        let store: Arc<dyn Store> = Arc::new(store);
+        let objects = FolderStore::open(folder.path().join("bucket"), "test").await;
+        let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
+        let hour = Duration::from_secs(3_600);
+        let job = MetadataBackup {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            locks: SpaceLocks::default(),
+            breaker: Arc::new(CircuitBreaker::new(bucket, hour)),
+            repairs: Arc::new(MetadataRepair {
+                store: store.clone(),
+                leases: LeaseTable::new(hour, |_| {}, &metrics).watch(|_| Shard(0)),
+                max_request_delay: hour,
+                queue: Queue::default(),
+                backups: Queue::default(),
+            }),
+            flush_after: hour,
+        };
+        let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), hour).await;
+        let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
+            panic!("the lease is already held");
+        };
+        let constitution = space(&[&key(1)], &[]);
+        let hosted = NewSpace {
+            space: constitution.id(),
+            constitution: constitution.canonical(),
+            read_key: None,
+        };
+        store.host_space(&lease, &hosted).await.unwrap();
+
+        assert_eq!(job.find(&lease, 10).await.unwrap(), [hosted.space]);
+        assert_eq!(job.run(&lease, hosted.space).await.unwrap(), Next::Done);
+        assert!(!job.is_needed(&lease, hosted.space, 10).await.unwrap());
     }
-    Ok(Next::Done)
 }

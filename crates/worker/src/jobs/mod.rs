@@ -2,6 +2,9 @@
 //!
 //! The database records all pending work. Scans and local commits put it into in-memory queues keyed
 //! by space, so a slow or failing space occupies one slot of one job and nothing else.
+//!
+//! Each job is a struct of the handles it uses. To add one that runs per space, implement
+//! `scan::SpaceJob`, add its queue to [`Queues`], and start it in [`Jobs::start`].
 
 mod breaker;
 mod compact;
@@ -11,84 +14,61 @@ mod gc;
 mod lag;
 mod locks;
 mod metadata;
+mod orphans;
 mod passes;
 mod pause;
+mod queues;
 mod restore;
 mod scan;
 mod scrub;
-mod stale_space;
 
 use std::sync::Arc;
 
+use bucket::Bucket;
 use jobs::{Job, Queue, Runner};
-use store::{Shard, Store};
+use store::{Holder, RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
+use crate::config::WorkerConfig;
+use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
-use crate::shared::Shared;
+use crate::hosting::{HostingContext, PassApplier};
+use crate::metrics::WorkerMetrics;
+use crate::shards::LeaseWatch;
+use crate::space::OpenSpaces;
 
-pub(crate) use control::read_outbox;
-pub(crate) use flush::{FlushQueue, flush_all};
-pub(crate) use locks::SpaceLocks;
+use breaker::CircuitBreaker;
+use compact::Compactor;
+use control::{MaintenanceRequests, Outbox};
+use flush::{Flusher, SegmentCounter};
+use gc::GarbageCollector;
+use locks::SpaceLocks;
+use metadata::{MetadataBackup, MetadataRepair};
+use orphans::OrphanCollector;
 pub(crate) use pause::Pause;
-use scan::ScanQueue;
-
-/// Keeps a delay derived from a setting of zero from causing a busy loop.
-const MIN_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) use queues::Queues;
+use restore::Restorer;
+use scrub::Scrubber;
 
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// The queues through which the rest of the worker triggers jobs.
-pub(crate) struct Queues {
-    pub(crate) flush: Arc<FlushQueue>,
-    pub(crate) metadata: ScanQueue,
-    pub(crate) restore: ScanQueue,
-    pub(crate) passes: ScanQueue,
-    pub(crate) delete_space: ScanQueue,
-    control: control::ControlQueues,
-    delete_files: ScanQueue,
-    prune: ScanQueue,
-    expire: Queue<Shard>,
-    compact: ScanQueue,
-    scrub: ScanQueue,
-    metadata_repair: Queue<metadata::Repair>,
-    pub(crate) expire_uploads: Queue,
-}
+/// The longest time for which backups are skipped after the bucket was found to be down.
+const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 
-impl Queues {
-    pub(crate) fn new(flush: Arc<FlushQueue>) -> Queues {
-        Queues {
-            flush,
-            metadata: ScanQueue::default(),
-            restore: ScanQueue::default(),
-            passes: ScanQueue::default(),
-            delete_space: ScanQueue::default(),
-            control: Default::default(),
-            delete_files: ScanQueue::default(),
-            prune: ScanQueue::default(),
-            expire: Queue::default(),
-            compact: ScanQueue::default(),
-            scrub: ScanQueue::default(),
-            metadata_repair: Queue::default(),
-            expire_uploads: Queue::default(),
-        }
-    }
-
-    /// Finds the pending work of a shard whose lease was just acquired or resumed.
-    pub(crate) fn scan(&self, shard: Shard) {
-        self.control.scan();
-        self.flush.scan(shard);
-        self.metadata.scan(shard);
-        self.restore.scan(shard);
-        self.passes.scan(shard);
-        self.delete_space.scan(shard);
-        self.delete_files.scan(shard);
-        self.prune.scan(shard);
-        self.expire.trigger(shard);
-        self.compact.scan(shard);
-        self.scrub.scan(shard);
-    }
+/// The arguments of [`Jobs::start`], which distributes them among the jobs.
+pub(crate) struct JobSetup {
+    pub(crate) worker: Holder,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) bucket: Bucket,
+    pub(crate) leases: LeaseWatch,
+    pub(crate) queues: Queues,
+    pub(crate) pause: Arc<Pause>,
+    pub(crate) retention: Arc<RetentionClock>,
+    pub(crate) router: RouterHandle,
+    pub(crate) open_spaces: OpenSpaces,
+    pub(crate) hosting: Option<Arc<HostingContext>>,
+    pub(crate) passes: Option<Arc<PassApplier>>,
 }
 
 /// The running jobs. Dropping this cancels them.
@@ -96,46 +76,182 @@ pub(crate) struct Jobs {
     /// The jobs that the final flush needs.
     backup: Runner,
     maintenance: Runner,
+    flusher: Arc<Flusher>,
+    pause: Arc<Pause>,
 }
 
 impl Jobs {
-    /// `raw_store` is the store without the middleware that reports to `monitor`.
-    pub(crate) fn start(
-        shared: &Arc<Shared>,
-        monitor: &Arc<StoreMonitor>,
-        raw_store: Arc<dyn Store>,
+    /// Reads the outbox once and starts the jobs. Call this before any space opens, so that old
+    /// changes disconnect no peer.
+    pub(crate) async fn start(
+        setup: JobSetup,
+        config: &WorkerConfig,
+        metrics: &WorkerMetrics,
     ) -> Jobs {
-        let backup = Runner::new(shared.metrics.jobs.clone());
-        flush::spawn(&backup, shared);
-        metadata::spawn(&backup, shared);
-        let maintenance = Runner::new(shared.metrics.jobs.clone());
-        compact::spawn(&maintenance, shared);
-        gc::spawn(&maintenance, shared);
-        control::spawn(&maintenance, shared);
-        passes::spawn(&maintenance, shared);
-        lag::spawn(&maintenance, shared);
-        restore::spawn(&maintenance, shared);
-        scrub::spawn(&maintenance, shared);
-        let (job, context) = (Job::new("database_probe"), (Arc::clone(monitor), raw_store));
-        maintenance.spawn_periodic(
-            job,
+        let JobSetup {
+            worker,
+            store,
+            bucket,
+            leases,
+            queues,
+            pause,
+            retention,
+            router,
+            open_spaces,
+            hosting,
+            passes,
+        } = setup;
+        let outbox = Outbox {
+            store: store.clone(),
+            worker,
+            open_spaces,
+            router: router.clone(),
+            disconnects: Queue::default(),
+            metadata: queues.metadata.clone(),
+            restore: queues.restore.clone(),
+            delete_space: queues.delete_space.clone(),
+            passes: queues.passes.clone(),
+        };
+        // The job retries a failure.
+        let _ = outbox.read().await;
+
+        let backup = Runner::new(metrics.jobs.clone());
+        let locks = SpaceLocks::default();
+        let segments = SegmentCounter::new(metrics.segments_written.clone());
+        let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
+        let breaker = Arc::new(CircuitBreaker::new(bucket.clone(), cooldown));
+        let flusher = Arc::new(Flusher {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            leases: leases.clone(),
+            locks: locks.clone(),
+            breaker: breaker.clone(),
+            policy: config.flush_policy(),
+            queue: queues.flush.clone(),
+            metadata_backups: queues.metadata.spaces(),
+            segments: segments.clone(),
+        });
+        flusher.spawn(&backup);
+        let repairs = MetadataRepair::spawn(
+            &backup,
+            store.clone(),
+            leases.clone(),
+            config.max_request_delay,
+            queues.metadata.spaces(),
+        );
+        let metadata = MetadataBackup {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            locks: locks.clone(),
+            breaker,
+            repairs: repairs.clone(),
+            flush_after: config.flush_after,
+        };
+        queues.metadata.spawn(&backup, &leases, Arc::new(metadata));
+
+        let maintenance = Runner::new(metrics.jobs.clone());
+        outbox.spawn(&maintenance, &queues.outbox);
+        let requests = MaintenanceRequests {
+            store: store.clone(),
+            worker,
+            leases: leases.clone(),
+            flusher: flusher.clone(),
+            pause: pause.clone(),
+        };
+        requests.spawn(&maintenance, &queues.flush_requests);
+        let compactor = Compactor {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            locks: locks.clone(),
+            pause: pause.clone(),
+            retention: retention.clone(),
+            compact_after: config.compact_after,
+            segment_bytes: config.segment_bytes,
+            segments,
+            results: metrics.compactions.clone(),
+        };
+        queues
+            .compact
+            .spawn(&maintenance, &leases, Arc::new(compactor));
+        let gc = GarbageCollector {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            leases: leases.clone(),
+            locks: locks.clone(),
+            pause: pause.clone(),
+            retention: retention.clone(),
+            repairs,
+            compact_after: config.compact_after,
+            spaces: queues.delete_space.clone(),
+            files: queues.delete_files,
+        };
+        gc.spawn(&maintenance, &queues.expire_uploads);
+        let orphans = OrphanCollector {
+            hosting,
+            leases: leases.clone(),
+            locks,
+            pause: pause.clone(),
+            interval: scan::scan_interval(config.compact_after),
+            space_deletions: queues.delete_space,
+            log: metrics.deletions.clone(),
+        };
+        orphans.spawn(&maintenance, &queues.expire, &queues.prune);
+        if let Some(passes) = passes {
+            queues.passes.spawn(&maintenance, &leases, passes);
+        }
+        let restorer = Arc::new(Restorer {
+            store: store.clone(),
+            leases: leases.clone(),
+            router,
+            queue: queues.restore.clone(),
+        });
+        queues
+            .restore
+            .spawn(&maintenance, &leases, restorer.clone());
+        let scrubber = Scrubber {
+            store: store.clone(),
+            bucket,
+            leases: leases.clone(),
+            pause: pause.clone(),
+            restorer,
+            interval: config.scrub_interval,
+            space_memory: config.space_memory,
+            results: metrics.scrubs.clone(),
+            oldest_scrub: metrics.oldest_scrub.clone(),
+        };
+        scrubber.spawn(&maintenance, &queues.scrub);
+        lag::spawn(&maintenance, store, leases, config, metrics);
+        spawn_retention_clock(&maintenance, retention, metrics);
+        Jobs {
+            backup,
+            maintenance,
+            flusher,
+            pause,
+        }
+    }
+
+    /// Starts the monitor's write probe. `store` must not report to `monitor`.
+    pub(crate) fn spawn_probe(&self, monitor: Arc<StoreMonitor>, store: Arc<dyn Store>) {
+        self.maintenance.spawn_periodic(
+            Job::new("database_probe"),
             monitor.probe_interval(),
-            context,
+            (monitor, store),
             |(monitor, store)| async move {
                 monitor.probe(&*store).await;
                 Ok(())
             },
         );
-        Jobs {
-            backup,
-            maintenance,
-        }
     }
 
     /// Stops the jobs that the final flush does not need. Idempotent.
-    pub(crate) async fn stop_maintenance(&self, shared: &Shared) {
-        let _ = timeout(SHUTDOWN_GRACE, shared.pause.shut_down()).await;
+    pub(crate) async fn stop_maintenance(&self) {
+        let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
         self.maintenance.stop().await;
+    }
+
+    /// Backs up everything committed so far, and returns whether that succeeded.
+    pub(crate) async fn flush_all(&self) -> bool {
+        self.flusher.flush_all().await
     }
 
     pub(crate) async fn stop_backups(&self) {
@@ -143,7 +259,15 @@ impl Jobs {
     }
 }
 
-/// How often to scan for work that becomes due after `delay`.
-fn scan_interval(delay: Duration) -> Duration {
-    (delay / 4).clamp(MIN_INTERVAL, Duration::from_secs(3_600))
+/// Advances the retention clock periodically.
+fn spawn_retention_clock(runner: &Runner, clock: Arc<RetentionClock>, metrics: &WorkerMetrics) {
+    runner.spawn_periodic(
+        Job::new("clock"),
+        RetentionClock::TICK,
+        (clock, metrics.clock_lag.clone()),
+        |(clock, lag)| async move {
+            lag.set(clock.read().await?.lag().try_into()?);
+            Ok(())
+        },
+    );
 }

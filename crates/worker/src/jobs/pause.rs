@@ -3,8 +3,9 @@
 //! The cached state only parks and cancels jobs. Every permit is checked against the database.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use store::{Control, PauseState, Store, StoreError};
 use tokio::sync::{RwLockReadGuard, watch};
@@ -15,8 +16,8 @@ pub(crate) struct Pause {
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
-    /// The version of the current pause; 0 if there is none.
-    paused_at: AtomicI64,
+    /// The version of the current pause, if there is one.
+    paused_at: Mutex<Option<i64>>,
     gauge: IntGauge,
 }
 
@@ -28,25 +29,33 @@ impl Pause {
             store,
             is_paused: watch::Sender::new(true),
             is_shut_down: AtomicBool::new(false),
-            paused_at: AtomicI64::new(0),
+            paused_at: Mutex::new(None),
             gauge,
         };
         pause.reload().await?;
         Ok(pause)
     }
 
+    /// Whether the database recorded a pause when it was last read.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.paused_at.lock().is_some()
+    }
+
     /// Reads the state into the cache. Reinstates a pause that a database rollback has lost.
-    pub(crate) async fn reload(&self) -> Result<PauseState, StoreError> {
+    pub(super) async fn reload(&self) -> Result<PauseState, StoreError> {
         let store = self.store.control();
         let mut state = store.pause_state().await?;
-        if state.version < self.paused_at.load(Ordering::SeqCst) {
+        if self
+            .paused_at
+            .lock()
+            .is_some_and(|version| state.version < version)
+        {
             state = PauseState {
                 is_paused: true,
                 version: store.set_paused(true).await?,
             };
         }
-        let paused_at = if state.is_paused { state.version } else { 0 };
-        self.paused_at.store(paused_at, Ordering::SeqCst);
+        *self.paused_at.lock() = state.is_paused.then_some(state.version);
         self.is_paused.send_modify(|is_paused| {
             *is_paused = state.is_paused || self.is_shut_down.load(Ordering::SeqCst)
         });
@@ -55,19 +64,19 @@ impl Pause {
     }
 
     /// Waits for the steps in progress.
-    pub(crate) async fn drain(&self) {
+    pub(super) async fn drain(&self) {
         drop(self.store.control().maintenance_lock().write().await);
     }
 
     /// Pauses this worker permanently and waits for its steps in progress.
-    pub(crate) async fn shut_down(&self) {
+    pub(super) async fn shut_down(&self) {
         self.is_shut_down.store(true, Ordering::SeqCst);
         self.is_paused.send_replace(true);
         self.drain().await;
     }
 
     /// A permit for one step, which a pause waits for. `None` while paused.
-    pub(crate) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
+    pub(super) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
         let permit = self.control.maintenance_permit().await?;
         if permit.is_none() {
             // Parks the jobs until the next poll, even if the notification was lost.
@@ -77,7 +86,7 @@ impl Pause {
     }
 
     /// Like [`Pause::try_permit`], but waits out a pause. Do not hold a space's lock while waiting.
-    pub(crate) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
+    pub(super) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
         loop {
             self.resumed().await;
             if let Some(permit) = self.try_permit().await? {
@@ -87,7 +96,7 @@ impl Pause {
     }
 
     /// Waits until maintenance is not paused.
-    pub(crate) async fn resumed(&self) {
+    pub(super) async fn resumed(&self) {
         // Cannot fail, because `self` holds the sender.
         let _ = self
             .is_paused
@@ -97,7 +106,7 @@ impl Pause {
     }
 
     /// Runs cancel-safe work. Returns `None` if a pause cancelled it.
-    pub(crate) async fn unless_paused<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn unless_paused<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut is_paused = self.is_paused.subscribe();
         tokio::select! {
             biased;
@@ -123,5 +132,8 @@ mod tests {
         let work = pause.unless_paused(std::future::pending::<()>());
         let (done, permit) = tokio::join!(work, pause.try_permit());
         assert!(done.is_none() && permit.unwrap().is_none());
+        assert!(!pause.is_requested());
+        pause.reload().await.unwrap();
+        assert!(pause.is_requested());
     }
 }

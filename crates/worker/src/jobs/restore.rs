@@ -3,42 +3,54 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jobs::{Error, Job, Next, Runner};
+use bucket::schedule_restore;
+use jobs::{Error, Job, Next};
 use minca_record::content_id::ContentId;
-use store::Lease;
-use tokio::sync::oneshot;
+use store::{Lease, Store, StoreError};
 
-use super::scan::{ScanResult, SpaceJob};
-use crate::connection::RouterCommand;
-use crate::shared::Shared;
+use super::scan::{ScanQueue, ScanResult, SpaceJob};
+use crate::connection::RouterHandle;
+use crate::shards::LeaseWatch;
+use crate::space::DisconnectCause;
 
-const SCAN_INTERVAL: Duration = Duration::from_secs(300);
-
-pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let (initial, max) = (Duration::from_secs(15), Duration::from_secs(60));
-    let job = Job::new("restore").concurrency(8).backoff(initial, max);
-    let queue = &shared.queues.restore;
-    queue.spawn::<Restore>(runner, shared, job, "restore_scan", SCAN_INTERVAL);
+/// The restore job. Each space's own task does the work, and logs the cause of a failure.
+pub(super) struct Restorer {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) leases: LeaseWatch,
+    pub(super) router: RouterHandle,
+    pub(super) queue: ScanQueue,
 }
 
-struct Restore;
+impl Restorer {
+    /// Restores a space whose segments hold versions that the database lacks. Returns after one
+    /// attempt; if that fails, the job retries.
+    pub(super) async fn restore_stale(&self, space: ContentId) -> Result<(), StoreError> {
+        tracing::warn!("the bucket holds versions that the database lacks; restoring the space");
+        let lease = self.leases.for_space(&space).ok_or(StoreError::Fenced)?;
+        schedule_restore(&*self.store, &lease, &space).await?;
+        let cause = DisconnectCause::RestoreNeeded;
+        self.router.disconnect(space, cause).await;
+        self.queue.scan(lease.shard);
+        self.router.restore(space).await;
+        Ok(())
+    }
+}
 
-impl SpaceJob for Restore {
-    const IS_PAUSABLE: bool = false;
+impl SpaceJob for Restorer {
+    const SCAN_NAME: &'static str = "restore_scan";
 
-    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> ScanResult {
-        shared.store.spaces_to_restore(lease.shard, limit).await
+    fn settings(&self) -> Job {
+        let (initial, max) = (Duration::from_secs(15), Duration::from_secs(60));
+        Job::new("restore").concurrency(8).backoff(initial, max)
     }
 
-    /// The space's own task does the work, and logs the cause of a failure.
-    async fn run(shared: &Arc<Shared>, _: &Lease, space: ContentId) -> Result<Next, Error> {
-        let (done, restored) = oneshot::channel();
-        let _ = shared
-            .router
-            .send(RouterCommand::Restore { space, done })
-            .await;
-        let is_closing = || shared.router.is_closed() || shared.guard_for(&space).is_none();
-        match restored.await.is_ok() || is_closing() {
+    async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
+        self.store.spaces_to_restore(lease.shard, limit).await
+    }
+
+    async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
+        let is_closing = || self.router.is_closed() || !self.leases.is_admitting(&space);
+        match self.router.restore(space).await || is_closing() {
             true => Ok(Next::Done),
             false => Err("a space closed before it was restored; see the preceding errors".into()),
         }

@@ -7,52 +7,69 @@ use minca_record::content_id::ContentId;
 use store::{Lease, Shard, StoreError};
 use tokio::time::Duration;
 
-use crate::shards::while_valid;
-use crate::shared::Shared;
+use super::pause::Pause;
+use crate::shards::LeaseWatch;
+
+/// Keeps a delay derived from a setting of zero from causing a busy loop.
+pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How often to scan for work that becomes due after `delay`.
+pub(super) fn scan_interval(delay: Duration) -> Duration {
+    (delay / 4).clamp(MIN_INTERVAL, Duration::from_secs(3_600))
+}
 
 /// The spaces of a shard that need a job, most urgent first.
 pub(super) type ScanResult = Result<Vec<ContentId>, StoreError>;
 
 /// A job that runs for the spaces a database query returns.
-pub(super) trait SpaceJob: 'static {
-    /// Whether `bucket pause` suspends the job.
-    const IS_PAUSABLE: bool;
+pub(super) trait SpaceJob: Send + Sync + 'static {
+    /// The name of the job's scan in logs and metrics.
+    const SCAN_NAME: &'static str;
+
+    /// The job's name and limits.
+    fn settings(&self) -> Job;
+
+    /// How often each owned shard is scanned.
+    fn scan_interval(&self) -> Duration {
+        Duration::from_secs(300)
+    }
+
+    /// `Some` if `bucket pause` suspends the job.
+    fn pause(&self) -> Option<&Pause> {
+        None
+    }
 
     /// Returns at most `limit` spaces of the lease's shard that need the job.
-    fn find(
-        shared: &Shared,
-        lease: &Lease,
-        limit: usize,
-    ) -> impl Future<Output = ScanResult> + Send;
+    fn find(&self, lease: &Lease, limit: usize) -> impl Future<Output = ScanResult> + Send;
 
     /// Checked before each run, since a queued space may have waited through a pause or a backoff.
     fn is_needed(
-        shared: &Shared,
+        &self,
         lease: &Lease,
         space: ContentId,
         limit: usize,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send {
-        async move { Ok(Self::find(shared, lease, limit).await?.contains(&space)) }
+        async move { Ok(self.find(lease, limit).await?.contains(&space)) }
     }
 
     /// Cancelled when the lease ends or is paused.
     fn run(
-        shared: &Arc<Shared>,
+        &self,
         lease: &Lease,
         space: ContentId,
     ) -> impl Future<Output = Result<Next, Error>> + Send;
 }
 
-/// The shards to scan for one job, and the spaces found.
+/// The shards to scan for one job, and the spaces found. Clones share the queues.
 #[derive(Clone, Default)]
-pub(crate) struct ScanQueue {
+pub(super) struct ScanQueue {
     shards: Queue<Shard>,
     spaces: Queue<ContentId>,
 }
 
 impl ScanQueue {
     /// Triggers a scan of `shard`.
-    pub(crate) fn scan(&self, shard: Shard) {
+    pub(super) fn scan(&self, shard: Shard) {
         self.shards.trigger(shard);
     }
 
@@ -60,59 +77,53 @@ impl ScanQueue {
         self.shards.schedule(shard, delay);
     }
 
-    pub(crate) fn spaces(&self) -> &Queue<ContentId> {
-        &self.spaces
+    /// For triggering a space without a scan.
+    pub(super) fn spaces(&self) -> Queue<ContentId> {
+        self.spaces.clone()
     }
 
-    /// Starts `job`, and a job named `scan_name` that scans each owned shard every `interval`.
-    pub(super) fn spawn<J: SpaceJob>(
-        &self,
-        runner: &Runner,
-        shared: &Arc<Shared>,
-        job: Job,
-        scan_name: &'static str,
-        interval: Duration,
-    ) {
-        let context = (Arc::clone(shared), self.spaces.clone());
-        runner.spawn(job, &self.spaces, context.clone(), run::<J>);
-        runner.spawn(
-            Job::new(scan_name),
-            &self.shards,
-            context,
-            move |context, shard| scan::<J>(context, shard, interval),
-        );
+    /// Starts `job` and its scan on this queue.
+    pub(super) fn spawn<J: SpaceJob>(&self, runner: &Runner, leases: &LeaseWatch, job: Arc<J>) {
+        let settings = job.settings();
+        let driver = Arc::new(Driver {
+            job,
+            leases: leases.clone(),
+            spaces: self.spaces(),
+        });
+        runner.spawn(settings, &self.spaces, Arc::clone(&driver), Driver::run);
+        runner.spawn(Job::new(J::SCAN_NAME), &self.shards, driver, Driver::scan);
     }
 }
 
-type Context = (Arc<Shared>, Queue<ContentId>);
-
-async fn scan<J: SpaceJob>(
-    (shared, spaces): Context,
-    shard: Shard,
-    interval: Duration,
-) -> Result<Next, Error> {
-    let Some(lease) = shared.lease_of(shard) else {
-        return Ok(Next::Done);
-    };
-    Ok(spaces
-        .refill(interval, |limit| J::find(&shared, &lease, limit))
-        .await?)
+/// Runs a [`SpaceJob`] only under a valid lease.
+struct Driver<J> {
+    job: Arc<J>,
+    leases: LeaseWatch,
+    spaces: Queue<ContentId>,
 }
 
-async fn run<J: SpaceJob>((shared, spaces): Context, space: ContentId) -> Result<Next, Error> {
-    if J::IS_PAUSABLE {
-        shared.pause.resumed().await;
+impl<J: SpaceJob> Driver<J> {
+    async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
+        let Some(lease) = self.leases.for_shard(shard) else {
+            return Ok(Next::Done);
+        };
+        let find = |limit| self.job.find(&lease, limit);
+        Ok(self.spaces.refill(self.job.scan_interval(), find).await?)
     }
-    let Some(lease) = shared.lease_for(&space) else {
-        return Ok(Next::Done);
-    };
-    if !J::is_needed(&shared, &lease, space, spaces.scan_limit()).await? {
-        return Ok(Next::Done);
+
+    async fn run(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
+        if let Some(pause) = self.job.pause() {
+            pause.resumed().await;
+        }
+        let Some(lease) = self.leases.for_space(&space) else {
+            return Ok(Next::Done);
+        };
+        let limit = self.spaces.scan_limit();
+        if !self.job.is_needed(&lease, space, limit).await? {
+            return Ok(Next::Done);
+        }
+        let run = Box::pin(self.job.run(&lease, space));
+        let result = self.leases.while_valid(lease, run).await;
+        result.unwrap_or(Ok(Next::Done))
     }
-    let run = while_valid(
-        &shared.leases,
-        lease,
-        Box::pin(J::run(&shared, &lease, space)),
-    );
-    run.await.unwrap_or(Ok(Next::Done))
 }

@@ -4,10 +4,11 @@
 mod budget;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use instrumentation::gauge_value;
 use minca_record::content_id::ContentId;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntCounterVec, IntGauge};
 use tokio::sync::watch;
 
@@ -84,15 +85,11 @@ impl SpaceMemory {
             reported: Usage::default(),
             is_report_due: false,
         };
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.directives.insert(space, sender);
         inner.budget.request(space);
         self.dispatch(inner);
         share
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Delivers the budget's pending actions and updates the gauges.
@@ -168,7 +165,7 @@ impl MemoryShare {
         }
         self.is_report_due = false;
         self.reported = usage;
-        let mut inner = self.memory.lock();
+        let mut inner = self.memory.inner.lock();
         inner.budget.report(self.space, usage);
         self.memory.dispatch(inner);
     }
@@ -181,7 +178,7 @@ impl MemoryShare {
 
 impl Drop for MemoryShare {
     fn drop(&mut self) {
-        let mut inner = self.memory.lock();
+        let mut inner = self.memory.inner.lock();
         inner.directives.remove(&self.space);
         inner.budget.release(self.space);
         self.memory.dispatch(inner);

@@ -16,14 +16,19 @@ pub(crate) struct Submitter {
 }
 
 impl Submitter {
-    /// The host's own background work for `space`.
-    pub(crate) fn host(space: ContentId) -> Submitter {
+    /// A peer's work in the lowest-priority lane.
+    pub(crate) fn bulk(space: ContentId, principal: Principal, peer: PeerId) -> Submitter {
         Submitter {
             lane: Lane::Bulk,
             space,
-            principal: Principal::HOST,
-            peer: PeerId::BUCKET,
+            principal,
+            peer,
         }
+    }
+
+    /// The host's own background work for `space`.
+    pub(crate) fn host(space: ContentId) -> Submitter {
+        Submitter::bulk(space, Principal::HOST, PeerId::BUCKET)
     }
 }
 

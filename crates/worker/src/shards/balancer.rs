@@ -11,14 +11,18 @@ use futures::FutureExt;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use store::{ClusterSnapshot, Holder, Lease, Listener, OperationKind, Shard, StoreError, Topic};
+use instrumentation::gauge_value;
+use prometheus::{Histogram, IntGauge};
+use store::{
+    ClusterSnapshot, Holder, Lease, Listener, OperationKind, Shard, Store, StoreError, Topic,
+};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::assignment::assign;
 use super::heartbeat::Heartbeat;
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
-use crate::shared::Shared;
+use crate::metrics::WorkerMetrics;
 
 /// Limits how many peers redial at once.
 const MAX_CONCURRENT_HANDOVERS: usize = 4;
@@ -37,7 +41,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct Balancer {
-    shared: Arc<Shared>,
+    store: Arc<dyn Store>,
     monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     heartbeat: Arc<Heartbeat>,
@@ -50,6 +54,8 @@ pub(super) struct Balancer {
     is_leaving: bool,
     /// The last logged number of shards, and leadership.
     logged: Option<(usize, bool)>,
+    unowned_shards: IntGauge,
+    handover_duration: Histogram,
 }
 
 /// The result of one round.
@@ -61,15 +67,16 @@ pub(super) struct Round {
 
 impl Balancer {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        store: Arc<dyn Store>,
         monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         heartbeat: Arc<Heartbeat>,
         id: Holder,
+        metrics: &WorkerMetrics,
     ) -> Balancer {
         Balancer {
-            listener: shared.store.listen(Topic::Cluster, POLL_INTERVAL),
-            shared,
+            listener: store.listen(Topic::Cluster, POLL_INTERVAL),
+            store,
             monitor,
             table,
             heartbeat,
@@ -78,6 +85,8 @@ impl Balancer {
             handovers: FuturesUnordered::new(),
             is_leaving: false,
             logged: None,
+            unowned_shards: metrics.unowned_shards.clone(),
+            handover_duration: metrics.handover_duration.clone(),
         }
     }
 
@@ -114,7 +123,7 @@ impl Balancer {
     pub(super) async fn wait_for_successor(&mut self) {
         loop {
             self.listener.changed().await;
-            let snapshot = self.shared.store.cluster_snapshot().await;
+            let snapshot = self.store.cluster_snapshot().await;
             if snapshot
                 .is_ok_and(|snapshot| snapshot.workers.iter().any(|worker| !worker.is_draining))
             {
@@ -125,7 +134,7 @@ impl Balancer {
 
     /// Returns `None` after a failure, which the store middleware logs.
     async fn timed_round(&mut self) -> Option<Round> {
-        let (monitor, limit) = (Arc::clone(&self.monitor), self.shared.config.lease / 3);
+        let (monitor, limit) = (Arc::clone(&self.monitor), self.table.ttl() / 3);
         monitor
             .with_timeout(OperationKind::Lease, limit, self.round())
             .await
@@ -142,15 +151,14 @@ impl Balancer {
     }
 
     pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
-        let store = Arc::clone(&self.shared.store);
+        let store = Arc::clone(&self.store);
         let snapshot = store.cluster_snapshot().await?;
         let unowned = snapshot
             .shards
             .iter()
             .filter(|lease| lease.is_none())
             .count();
-        let gauge = &self.shared.metrics.unowned_shards;
-        gauge.set(unowned.try_into().unwrap_or(i64::MAX));
+        self.unowned_shards.set(gauge_value(unowned));
         let unsettled = Round {
             is_settled: false,
             next_in: FAST_POLL_INTERVAL,
@@ -169,7 +177,7 @@ impl Balancer {
             store.release_leases(&plan.release).await?;
         }
         if !plan.acquire.is_empty() {
-            let (sent, ttl) = (Instant::now(), self.shared.config.lease);
+            let (sent, ttl) = (Instant::now(), self.table.ttl());
             for lease in store.acquire_leases(self.id, &plan.acquire, ttl).await? {
                 self.table.insert(lease, sent);
             }
@@ -193,7 +201,7 @@ impl Balancer {
     }
 
     fn log_change(&mut self) {
-        let shards = self.shared.shards().len();
+        let shards = self.table.shards().len();
         let is_leader = self.table.get(Shard::LEADER).is_some();
         let previous = self.logged.replace((shards, is_leader));
         if previous.is_some_and(|previous| previous != (shards, is_leader)) {
@@ -218,7 +226,7 @@ impl Balancer {
         let leader = leader.or(self.members.first().copied());
         let shards = (0..)
             .map(Shard)
-            .zip(assign(self.shared.store.shards(), &self.members));
+            .zip(assign(self.store.shards(), &self.members));
         // If all workers are draining, each keeps its leases and acquires any that are free.
         let targets: Vec<(Shard, Holder)> = std::iter::once((Shard::LEADER, leader))
             .chain(shards)
@@ -261,7 +269,7 @@ impl Balancer {
 
     fn begin_handover(&mut self, lease: Lease) {
         let (table, started_at) = (Arc::clone(&self.table), Instant::now());
-        let seconds = self.shared.metrics.handover_duration.clone();
+        let seconds = self.handover_duration.clone();
         let drained = table.drain(lease.shard, DRAIN_TIMEOUT);
         self.handovers.push(Box::pin(async move {
             drained.await;

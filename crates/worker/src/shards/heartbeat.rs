@@ -4,21 +4,21 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use store::{OperationKind, StoreError, WorkerInfo, WorkerLoad};
+use store::{OperationKind, Store, StoreError, WorkerInfo, WorkerLoad};
 use tokio::time::{Duration, Instant, sleep_until};
 
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
-use crate::shared::Shared;
 
 /// Short, because paused spaces wait for the renewal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
-    shared: Arc<Shared>,
+    store: Arc<dyn Store>,
     monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     worker: WorkerInfo,
+    load: Box<dyn Fn() -> WorkerLoad + Send + Sync>,
     history: Mutex<History>,
 }
 
@@ -31,10 +31,11 @@ struct History {
 
 impl Heartbeat {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        store: Arc<dyn Store>,
         monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         worker: WorkerInfo,
+        load: impl Fn() -> WorkerLoad + Send + Sync + 'static,
     ) -> Heartbeat {
         let now = Instant::now();
         let history = Mutex::new(History {
@@ -42,16 +43,17 @@ impl Heartbeat {
             grace_until: now,
         });
         Heartbeat {
-            shared,
+            store,
             monitor,
             table,
             worker,
+            load: Box::new(load),
             history,
         }
     }
 
     pub(super) async fn run(&self) -> Infallible {
-        let interval = self.shared.config.lease / 3;
+        let interval = self.table.ttl() / 3;
         let mut next = self.history.lock().last_success + interval;
         loop {
             sleep_until(next).await;
@@ -72,11 +74,11 @@ impl Heartbeat {
 
     /// Sends one heartbeat and applies the reply.
     pub(super) async fn send(&self) -> Result<(), StoreError> {
-        let (sent, ttl, leases) = (Instant::now(), self.shared.config.lease, self.table.all());
-        let store = &self.shared.store;
-        let renewed = store
-            .heartbeat(&self.worker, self.load(), &leases, ttl)
-            .await?;
+        let (sent, ttl, leases) = (Instant::now(), self.table.ttl(), self.table.all());
+        let heartbeat = self
+            .store
+            .heartbeat(&self.worker, (self.load)(), &leases, ttl);
+        let renewed = heartbeat.await?;
         self.table.renew(&renewed, sent);
         let missing = leases.iter().filter(|lease| !renewed.contains(lease));
         let lost = missing
@@ -99,21 +101,30 @@ impl Heartbeat {
     /// Whether a database outage, rather than a crash, may be why other workers have expired.
     pub(super) fn suspects_outage(&self) -> bool {
         let history = self.history.lock();
-        history.last_success.elapsed() > self.shared.config.lease / 2
+        history.last_success.elapsed() > self.table.ttl() / 2
             || Instant::now() < history.grace_until
     }
 
     /// Whether the registration is unexpired by this process's clock.
     pub(super) fn is_registered(&self) -> bool {
-        self.history.lock().last_success.elapsed() < self.shared.config.lease
+        self.history.lock().last_success.elapsed() < self.table.ttl()
     }
 
-    fn load(&self) -> WorkerLoad {
-        let open_spaces = &self.shared.metrics.open_spaces;
-        WorkerLoad {
-            open_spaces: open_spaces.get().unsigned_abs(),
-            connections: self.shared.metrics.connections.get().unsigned_abs(),
-            versions_committed: self.shared.committer.versions_committed(),
+    /// Releases all leases and removes the registration, waiting for at most `limit`.
+    pub(super) async fn deregister(&self, limit: Duration) {
+        let leases = self.table.all();
+        for lease in &leases {
+            self.table.remove(lease, "released");
+        }
+        let requests = async {
+            self.store.release_leases(&leases).await?;
+            self.store.deregister(self.worker.id).await
+        };
+        let requests = self
+            .monitor
+            .with_timeout(OperationKind::Lease, limit, requests);
+        if let Err(error) = requests.await {
+            tracing::warn!(%error, "could not deregister the worker; its leases will expire");
         }
     }
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 
+use minca_record::content_id::ContentId;
 use store::{Lease, Shard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,11 +46,15 @@ impl Entry {
     pub(super) fn is_draining(&self) -> bool {
         *self.phase.borrow() != Phase::Serving
     }
+
+    fn is_admitting(&self) -> bool {
+        self.is_valid() && !self.is_draining()
+    }
 }
 
 impl Leases {
     /// The shard's lease, if it is valid.
-    pub(crate) fn lease_of(&self, shard: Shard) -> Option<Lease> {
+    pub(crate) fn valid_lease(&self, shard: Shard) -> Option<Lease> {
         let entry = self.entries.get(&shard)?;
         entry.is_valid().then_some(entry.lease)
     }
@@ -60,7 +66,7 @@ impl Leases {
 
     /// Whether this term's lease is valid.
     pub(crate) fn is_valid(&self, lease: &Lease) -> bool {
-        self.lease_of(lease.shard) == Some(*lease)
+        self.valid_lease(lease.shard) == Some(*lease)
     }
 
     /// Whether this term's lease is valid or paused.
@@ -88,17 +94,97 @@ impl Leases {
         })
     }
 
-    /// A guard for opening a space, unless the shard is unowned, paused or draining.
-    pub(crate) fn guard(&self, shard: Shard) -> Option<ShardGuard> {
-        let entry = self.entries.get(&shard)?;
-        // Subscribe first, so that a concurrent handover either waits for the guard or prevents it.
-        let (lease, phase) = (entry.lease, entry.phase.subscribe());
-        (entry.is_valid() && !entry.is_draining()).then_some(ShardGuard { lease, phase })
-    }
-
     fn shard_entries(&self) -> impl Iterator<Item = &Entry> {
         let entries = self.entries.values();
         entries.filter(|entry| entry.lease.shard != Shard::LEADER)
+    }
+}
+
+type ShardFn = dyn Fn(&ContentId) -> Shard + Send + Sync;
+
+/// A read-only handle to the current [`Leases`].
+#[derive(Clone)]
+pub(crate) struct LeaseWatch {
+    leases: watch::Receiver<Leases>,
+    shard_of: Arc<ShardFn>,
+}
+
+impl LeaseWatch {
+    pub(super) fn new(leases: watch::Receiver<Leases>, shard_of: Arc<ShardFn>) -> LeaseWatch {
+        LeaseWatch { leases, shard_of }
+    }
+
+    /// Holds a read lock. Clone the result to keep it across an `await`.
+    pub(crate) fn current(&self) -> watch::Ref<'_, Leases> {
+        self.leases.borrow()
+    }
+
+    /// The shard's lease, if it is valid.
+    pub(crate) fn for_shard(&self, shard: Shard) -> Option<Lease> {
+        self.current().valid_lease(shard)
+    }
+
+    /// The lease of the space's shard, if it is valid.
+    pub(crate) fn for_space(&self, space: &ContentId) -> Option<Lease> {
+        self.for_shard((self.shard_of)(space))
+    }
+
+    /// The shards whose leases are valid.
+    pub(crate) fn shards(&self) -> Vec<Shard> {
+        self.current().shards().collect()
+    }
+
+    /// Whether peers may join the space: its shard is owned, and neither paused nor draining.
+    pub(crate) fn is_admitting(&self, space: &ContentId) -> bool {
+        let leases = self.current();
+        let entry = leases.entries.get(&(self.shard_of)(space));
+        entry.is_some_and(Entry::is_admitting)
+    }
+
+    /// A guard for opening the space, if [`LeaseWatch::is_admitting`].
+    pub(crate) fn guard(&self, space: &ContentId) -> Option<ShardGuard> {
+        let leases = self.current();
+        let entry = leases.entries.get(&(self.shard_of)(space))?;
+        // Subscribe first, so that a concurrent handover either waits for the guard or prevents it.
+        let guard = ShardGuard {
+            lease: entry.lease,
+            phase: entry.phase.subscribe(),
+            leases: self.leases.clone(),
+        };
+        entry.is_admitting().then_some(guard)
+    }
+
+    /// Waits while `lease` is paused, and forever if it has ended.
+    pub(crate) fn until_valid(&self, lease: Lease) -> impl Future<Output = ()> + use<> {
+        let mut leases = self.leases.clone();
+        async move {
+            let is_valid = |leases: &Leases| leases.is_valid(&lease);
+            if leases.wait_for(is_valid).await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+
+    /// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
+    ///
+    /// The clock is checked before every poll: a process that was frozen in the middle of a job must
+    /// not send the job's next request to the bucket, which cannot fence it.
+    pub(crate) async fn while_valid<T>(
+        &self,
+        lease: Lease,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        let checked = poll_fn(|context| {
+            if !self.current().is_valid(&lease) {
+                return Poll::Ready(None);
+            }
+            std::pin::Pin::new(&mut work).poll(context).map(Some)
+        });
+        let mut changes = self.leases.clone();
+        tokio::select! {
+            output = checked => output,
+            _ = changes.wait_for(|leases| !leases.is_valid(&lease)) => None,
+        }
     }
 }
 
@@ -106,11 +192,19 @@ impl Leases {
 pub(crate) struct ShardGuard {
     lease: Lease,
     phase: watch::Receiver<Phase>,
+    leases: watch::Receiver<Leases>,
 }
 
 impl ShardGuard {
     pub(crate) fn lease(&self) -> Lease {
         self.lease
+    }
+
+    /// Whether peers may still join under this guard's lease.
+    pub(crate) fn is_admitting(&self) -> bool {
+        let leases = self.leases.borrow();
+        let entry = leases.entries.get(&self.lease.shard);
+        entry.is_some_and(|entry| entry.lease == self.lease && entry.is_admitting())
     }
 
     /// Waits until the space must close.
@@ -121,40 +215,6 @@ impl ShardGuard {
     /// Waits until the space must close without finishing its commits.
     pub(crate) async fn revoked(&mut self) {
         let _ = self.phase.wait_for(|phase| *phase == Phase::Revoked).await;
-    }
-}
-
-/// Waits while `lease` is paused, and forever if it has ended.
-pub(crate) async fn until_valid(leases: &watch::Receiver<Leases>, lease: Lease) {
-    let mut leases = leases.clone();
-    if leases
-        .wait_for(|leases| leases.is_valid(&lease))
-        .await
-        .is_err()
-    {
-        std::future::pending().await
-    }
-}
-
-/// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
-///
-/// The clock is checked before every poll: a process that was frozen in the middle of a job must not
-/// send the job's next request to the bucket, which cannot fence it.
-pub(crate) async fn while_valid<T>(
-    leases: &watch::Receiver<Leases>,
-    lease: Lease,
-    mut work: impl Future<Output = T> + Unpin,
-) -> Option<T> {
-    let checked = poll_fn(|context| {
-        if !leases.borrow().is_valid(&lease) {
-            return Poll::Ready(None);
-        }
-        std::pin::Pin::new(&mut work).poll(context).map(Some)
-    });
-    let mut changes = leases.clone();
-    tokio::select! {
-        output = checked => output,
-        _ = changes.wait_for(|leases| !leases.is_valid(&lease)) => None,
     }
 }
 
@@ -183,14 +243,18 @@ mod tests {
         };
         let entries = BTreeMap::from([(shard, entry)]);
         let (_table, leases) = watch::channel(Leases { entries });
-        let mut job = while_valid(&leases, lease, sleep(ttl / 2).boxed()).boxed();
+        let leases = LeaseWatch::new(leases, Arc::new(move |_| shard));
+        let space = ContentId::of(b"space");
+        let mut job = leases.while_valid(lease, sleep(ttl / 2).boxed()).boxed();
         assert_eq!((&mut job).now_or_never(), None);
-        assert!(leases.borrow().guard(shard).is_some());
-        assert!(until_valid(&leases, lease).now_or_never().is_some());
+        let guard = leases.guard(&space).unwrap();
+        assert!(guard.is_admitting() && leases.is_admitting(&space));
+        assert!(leases.until_valid(lease).now_or_never().is_some());
 
         advance(ttl).await;
         assert_eq!(job.await, None);
-        assert!(leases.borrow().guard(shard).is_none());
-        assert!(until_valid(&leases, lease).now_or_never().is_none());
+        assert!(leases.guard(&space).is_none());
+        assert!(!guard.is_admitting() && !leases.is_admitting(&space));
+        assert!(leases.until_valid(lease).now_or_never().is_none());
     }
 }

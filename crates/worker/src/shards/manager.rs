@@ -3,86 +3,97 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use store::{Holder, LeaderLease, OperationKind, StoreError, WorkerInfo};
+use store::{LeaderLease, Shard, Store, StoreError, WorkerInfo, WorkerLoad};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
 
 use super::balancer::Balancer;
 use super::heartbeat::Heartbeat;
-use super::leases::Leases;
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
-use crate::jobs::{Jobs, flush_all};
-use crate::shared::Shared;
+use crate::metrics::WorkerMetrics;
 
 /// Bounds each step of a shutdown that waits for the database.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The steps that a stopping worker runs, in this order, while its leases are still being renewed.
+/// All but the last are repeated if a successor appears during the flush.
+pub(crate) trait ShutdownSteps: Send + Sync + 'static {
+    /// Waits for the shard's queued commits.
+    fn settle_commits(&self, shard: Shard) -> impl Future<Output = ()> + Send;
+
+    /// Stops the jobs that the final flush does not need.
+    fn stop_maintenance(&self) -> impl Future<Output = ()> + Send;
+
+    /// Backs up the remaining shards and returns whether that succeeded. May be cancelled.
+    fn flush(&self) -> impl Future<Output = bool> + Send;
+
+    /// Stops the remaining jobs.
+    fn stop_backups(&self) -> impl Future<Output = ()> + Send;
+}
+
 /// A handle to the task. Dropping it releases the leases without a handover or flush.
-pub(crate) struct LeaseManager {
-    stop: mpsc::Sender<(Jobs, oneshot::Sender<bool>)>,
+pub(crate) struct LeaseManager<S> {
+    stop: mpsc::Sender<(S, oneshot::Sender<bool>)>,
     heartbeat: Arc<Heartbeat>,
     table: Arc<LeaseTable>,
 }
 
-impl LeaseManager {
-    /// Registers the worker as `id` and acquires those of its shards that are free. `leases` is the
-    /// sender of `shared.leases`.
+impl<S: ShutdownSteps> LeaseManager<S> {
+    /// Registers `worker` and acquires those of its shards that are free. Each heartbeat reports the
+    /// result of `load`.
     ///
     /// # Errors
     /// If the store fails.
     pub(crate) async fn start(
-        shared: Arc<Shared>,
+        store: Arc<dyn Store>,
         monitor: Arc<StoreMonitor>,
-        id: Holder,
-        leases: watch::Sender<Leases>,
-    ) -> Result<LeaseManager, StoreError> {
-        let worker = WorkerInfo {
-            id,
-            name: shared.config.name.clone(),
-            address: shared.config.link_address.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let table = Arc::new(LeaseTable::new(shared.clone(), leases));
-        let heartbeat = Heartbeat::new(shared.clone(), monitor.clone(), table.clone(), worker);
+        table: LeaseTable,
+        worker: WorkerInfo,
+        load: impl Fn() -> WorkerLoad + Send + Sync + 'static,
+        metrics: &WorkerMetrics,
+    ) -> Result<LeaseManager<S>, StoreError> {
+        let (id, table) = (worker.id, Arc::new(table));
+        let heartbeat = Heartbeat::new(store.clone(), monitor.clone(), table.clone(), worker, load);
         let heartbeat = Arc::new(heartbeat);
         let mut balancer = Balancer::new(
-            shared.clone(),
-            monitor.clone(),
+            store.clone(),
+            monitor,
             table.clone(),
             heartbeat.clone(),
             id,
+            metrics,
         );
         // A restart within one process reuses the id, and may have failed to deregister.
-        shared.store.set_draining(id, false).await?;
+        store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {
-            deregister(&shared, &monitor, &table, id).await;
+            heartbeat.deregister(STEP_TIMEOUT).await;
             return Err(error);
         }
         let (stop, mut stop_requests) = mpsc::channel(1);
-        let manager = LeaseManager {
+        let manager = LeaseManager::<S> {
             stop,
             heartbeat: heartbeat.clone(),
             table: table.clone(),
         };
         tokio::spawn(async move {
             let serve = async {
-                let (jobs, reply) = tokio::select! {
+                let (steps, reply) = tokio::select! {
                     never = balancer.run() => match never {},
                     request = stop_requests.recv() => request?,
                 };
-                let is_clean = hand_over_or_flush(&shared, &table, &mut balancer, &jobs).await;
-                jobs.stop_backups().await;
+                let is_clean = hand_over_or_flush(&table, &mut balancer, &steps).await;
+                steps.stop_backups().await;
                 Some((reply, is_clean))
             };
             let stopped = tokio::select! {
                 never = heartbeat.run() => match never {},
                 stopped = serve => stopped,
             };
-            deregister(&shared, &monitor, &table, id).await;
+            heartbeat.deregister(STEP_TIMEOUT).await;
             // The caller may reopen the store as soon as it has the reply.
-            drop((balancer, heartbeat, table, shared));
+            drop((balancer, heartbeat, table));
             if let Some((reply, is_clean)) = stopped {
                 let _ = reply.send(is_clean);
             }
@@ -91,9 +102,9 @@ impl LeaseManager {
     }
 
     /// See [`crate::Worker::stop`].
-    pub(crate) async fn stop(&self, jobs: Jobs) -> bool {
+    pub(crate) async fn stop(&self, steps: S) -> bool {
         let (reply, is_clean) = oneshot::channel();
-        let _ = self.stop.send((jobs, reply)).await;
+        let _ = self.stop.send((steps, reply)).await;
         is_clean.await.unwrap_or(false)
     }
 
@@ -112,21 +123,20 @@ impl LeaseManager {
 
 /// Returns whether every shard was either taken over or completely flushed.
 async fn hand_over_or_flush(
-    shared: &Shared,
     table: &LeaseTable,
     balancer: &mut Balancer,
-    jobs: &Jobs,
+    steps: &impl ShutdownSteps,
 ) -> bool {
     loop {
         let is_settled = balancer.leave().await;
         if !is_settled {
             tracing::warn!("the handover did not finish; check the database and the other workers");
         }
-        close_spaces(shared, table).await;
-        jobs.stop_maintenance(shared).await;
+        close_spaces(table, steps).await;
+        steps.stop_maintenance().await;
         tokio::select! {
             biased;
-            is_flushed = flush_all(shared) => return is_flushed && is_settled,
+            is_flushed = steps.flush() => return is_flushed && is_settled,
             () = balancer.wait_for_successor(), if is_settled => {}
         }
         // The next round releases the leases. If the successor stops too, they come back.
@@ -137,32 +147,10 @@ async fn hand_over_or_flush(
 }
 
 /// Drains all remaining shards, so that nothing is acknowledged after the final flush.
-async fn close_spaces(shared: &Shared, table: &LeaseTable) {
-    let leases = table.all();
-    join_all(
-        leases
-            .iter()
-            .map(|lease| table.drain(lease.shard, STEP_TIMEOUT)),
-    )
-    .await;
-    let shards = shared.shards().into_iter();
-    let commits = join_all(shards.map(|shard| shared.committer.settle(shard)));
+async fn close_spaces(table: &LeaseTable, steps: &impl ShutdownSteps) {
+    let leases = table.all().into_iter();
+    join_all(leases.map(|lease| table.drain(lease.shard, STEP_TIMEOUT))).await;
+    let shards = table.shards().into_iter();
+    let commits = join_all(shards.map(|shard| steps.settle_commits(shard)));
     let _ = timeout(STEP_TIMEOUT, commits).await;
-}
-
-async fn deregister(shared: &Shared, monitor: &StoreMonitor, table: &LeaseTable, id: Holder) {
-    let leases = table.all();
-    for lease in &leases {
-        table.remove(lease, "released");
-    }
-    let requests = async {
-        shared.store.release_leases(&leases).await?;
-        shared.store.deregister(id).await
-    };
-    if let Err(error) = monitor
-        .with_timeout(OperationKind::Lease, STEP_TIMEOUT, requests)
-        .await
-    {
-        tracing::warn!(%error, "could not deregister the worker; its leases will expire");
-    }
 }

@@ -3,6 +3,8 @@
 //! `heartbeat` renews the leases and `balancer` acquires and releases them. They run concurrently
 //! and share only the lease table, so a slow handover never delays a renewal. Safety depends on
 //! neither: the store checks the lease's term in every write.
+//!
+//! The rest of the worker reads the table through a [`LeaseWatch`].
 
 mod assignment;
 mod balancer;
@@ -11,5 +13,6 @@ mod leases;
 mod manager;
 mod table;
 
-pub(crate) use leases::{Leases, ShardGuard, until_valid, while_valid};
-pub(crate) use manager::LeaseManager;
+pub(crate) use leases::{LeaseWatch, ShardGuard};
+pub(crate) use manager::{LeaseManager, ShutdownSteps};
+pub(crate) use table::LeaseTable;

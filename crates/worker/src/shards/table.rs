@@ -3,30 +3,64 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use instrumentation::gauge_value;
+use minca_record::content_id::ContentId;
+use prometheus::{IntCounterVec, IntGauge};
 use store::{LeaderLease, Lease, Shard};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::leases::{Entry, Leases, Phase};
-use crate::shared::Shared;
+use super::leases::{Entry, LeaseWatch, Leases, Phase};
+use crate::metrics::WorkerMetrics;
 
 /// Peers of a paused shard stay connected for this many lease durations: by default, they outlast a
 /// database outage of one minute.
 const MAX_PAUSE_LEASES: u32 = 5;
 
-pub(super) struct LeaseTable {
-    shared: Arc<Shared>,
+/// The leases that this worker holds.
+pub(crate) struct LeaseTable {
+    ttl: Duration,
     leases: watch::Sender<Leases>,
     leader: watch::Sender<Option<LeaderLease>>,
+    on_valid: Box<dyn Fn(Shard) + Send + Sync>,
+    owned_shards: IntGauge,
+    is_leader: IntGauge,
+    changes: IntCounterVec,
 }
 
 impl LeaseTable {
-    pub(super) fn new(shared: Arc<Shared>, leases: watch::Sender<Leases>) -> LeaseTable {
+    /// An empty table. `on_valid` is called whenever a lease is acquired or resumed.
+    pub(crate) fn new(
+        ttl: Duration,
+        on_valid: impl Fn(Shard) + Send + Sync + 'static,
+        metrics: &WorkerMetrics,
+    ) -> LeaseTable {
         LeaseTable {
-            shared,
-            leases,
+            ttl,
+            leases: watch::Sender::default(),
             leader: watch::Sender::new(None),
+            on_valid: Box::new(on_valid),
+            owned_shards: metrics.owned_shards.clone(),
+            is_leader: metrics.leader.clone(),
+            changes: metrics.lease_changes.clone(),
         }
+    }
+
+    /// A read-only handle. `shard_of` maps a space to its shard.
+    pub(crate) fn watch(
+        &self,
+        shard_of: impl Fn(&ContentId) -> Shard + Send + Sync + 'static,
+    ) -> LeaseWatch {
+        LeaseWatch::new(self.leases.subscribe(), Arc::new(shard_of))
+    }
+
+    pub(super) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// The shards whose leases are valid.
+    pub(super) fn shards(&self) -> Vec<Shard> {
+        self.leases.borrow().shards().collect()
     }
 
     pub(super) fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
@@ -48,12 +82,12 @@ impl LeaseTable {
         let entry = Entry {
             lease,
             valid_since: Instant::now(),
-            valid_until: sent + self.shared.config.lease,
+            valid_until: sent + self.ttl,
             phase: watch::Sender::new(Phase::Serving),
         };
         self.update(|entries| entries.insert(lease.shard, entry).is_none());
         self.count(&lease, "acquired");
-        self.start_jobs(lease.shard);
+        (self.on_valid)(lease.shard);
     }
 
     /// Records a renewal by a request sent at `sent`. Ignores leases that have since been removed.
@@ -68,19 +102,19 @@ impl LeaseTable {
                     entry.valid_since = Instant::now();
                     resumed.push(entry.lease.shard);
                 }
-                entry.valid_until = sent + self.shared.config.lease;
+                entry.valid_until = sent + self.ttl;
             }
             !resumed.is_empty()
         });
         for shard in resumed {
-            self.start_jobs(shard);
+            (self.on_valid)(shard);
         }
     }
 
     /// Pauses the leases that expire within `margin`, and closes the spaces of long-paused ones.
     pub(super) fn pause_expiring(&self, margin: Duration) {
         let (now, mut paused) = (Instant::now(), 0);
-        let max_pause = self.shared.config.lease * MAX_PAUSE_LEASES;
+        let max_pause = self.ttl * MAX_PAUSE_LEASES;
         self.update(|entries| {
             for entry in entries.values_mut() {
                 if entry.is_valid() && entry.valid_until < now + margin {
@@ -138,29 +172,47 @@ impl LeaseTable {
         self.leases
             .send_if_modified(|leases| change(&mut leases.entries));
         let leases = self.leases.borrow();
-        let count = leases.shards().count().try_into().unwrap_or(i64::MAX);
-        self.shared.metrics.owned_shards.set(count);
-        let leader = leases.lease_of(Shard::LEADER).and_then(LeaderLease::new);
-        self.shared.metrics.leader.set(leader.is_some().into());
+        self.owned_shards.set(gauge_value(leases.shards().count()));
+        let leader = leases.valid_lease(Shard::LEADER).and_then(LeaderLease::new);
+        self.is_leader.set(leader.is_some().into());
         self.leader
             .send_if_modified(|current| std::mem::replace(current, leader) != leader);
     }
 
-    /// Jobs drop the work of a lease that is not valid, and rely on this to find it again.
-    fn start_jobs(&self, shard: Shard) {
-        match shard == Shard::LEADER {
-            true => self.shared.queues.expire_uploads.trigger(()),
-            false => self.shared.queues.scan(shard),
-        }
-    }
-
     fn count(&self, lease: &Lease, event: &str) {
         if lease.shard != Shard::LEADER {
-            self.shared
-                .metrics
-                .lease_changes
-                .with_label_values(&[event])
-                .inc();
+            self.changes.with_label_values(&[event]).inc();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+    use store::Holder;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn acquiring_and_resuming_a_lease_are_reported_but_a_timely_renewal_is_not() {
+        let (ttl, reported) = (Duration::from_secs(15), Arc::new(Mutex::new(Vec::new())));
+        let log = Arc::clone(&reported);
+        let on_valid = move |shard| log.lock().push(shard);
+        let table = LeaseTable::new(ttl, on_valid, &WorkerMetrics::for_test());
+        let lease = Lease {
+            shard: Shard(3),
+            holder: Holder([1; 16]),
+            term: 1,
+        };
+        table.insert(lease, Instant::now());
+        table.renew(&[lease], Instant::now());
+        assert_eq!(*reported.lock(), [lease.shard]);
+
+        advance(ttl).await;
+        assert_eq!(table.shards(), []);
+        table.renew(&[lease], Instant::now());
+        assert_eq!(table.shards(), [lease.shard]);
+        assert_eq!(*reported.lock(), [lease.shard; 2]);
     }
 }

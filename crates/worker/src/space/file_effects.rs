@@ -3,59 +3,73 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use engine::rows::StoredVersion;
-use engine::{FileEffect, FileEvent, JobId, Lane};
-use futures::future::BoxFuture;
+use engine::{FileEffect, FileEvent, JobId, PeerId};
+use futures::future::{BoxFuture, FutureExt};
 use minca_record::content_id::ContentId;
-use store::{Lease, StoreError};
 use tokio::sync::Mutex;
 
+use super::storage::SpaceStorage;
 use crate::database::to_store_failure;
-use crate::files::{FileReader, FirstPartSlot, Reservation, Uploader, Uploads};
+use crate::files::{Download, Downloader, FirstPartSlot, Reservation, SpaceUploads, UploadBudget};
 use crate::scheduling::Submitter;
-use crate::shared::Shared;
 
 /// A space's file transfers in progress.
-#[derive(Default)]
 pub(super) struct FileEffects {
+    space: ContentId,
+    storage: Arc<SpaceStorage>,
+    downloader: Arc<Downloader>,
+    downloads: HashMap<JobId, Arc<Mutex<Download>>>,
+    uploads: SpaceUploads,
+    budget: Arc<UploadBudget>,
     /// Held until each part is uploaded.
-    reservations: Arc<std::sync::Mutex<HashMap<JobId, Reservation>>>,
+    reservations: Arc<parking_lot::Mutex<HashMap<JobId, Reservation>>>,
     first_part: FirstPartSlot,
-    uploads: Uploads,
-    readers: HashMap<JobId, Arc<Mutex<FileReader>>>,
 }
 
 impl FileEffects {
+    pub(super) fn new(
+        space: ContentId,
+        storage: Arc<SpaceStorage>,
+        downloader: Arc<Downloader>,
+        uploads: SpaceUploads,
+        budget: Arc<UploadBudget>,
+    ) -> FileEffects {
+        FileEffects {
+            space,
+            storage,
+            downloader,
+            downloads: HashMap::new(),
+            uploads,
+            budget,
+            reservations: Arc::default(),
+            first_part: FirstPartSlot::default(),
+        }
+    }
+
     /// Returns the future of the resulting event, if the effect has one.
-    pub(super) fn execute(
-        &mut self,
-        shared: &Arc<Shared>,
-        (space, lease): (ContentId, Lease),
-        effect: FileEffect,
-    ) -> Option<BoxFuture<'static, FileEvent>> {
-        let shared = Arc::clone(shared);
-        let event: BoxFuture<'static, FileEvent> = match effect {
+    pub(super) fn execute(&mut self, effect: FileEffect) -> Option<BoxFuture<'static, FileEvent>> {
+        let (space, storage) = (self.space, Arc::clone(&self.storage));
+        Some(match effect {
             FileEffect::ListPending { job, after, max } => Box::pin(async move {
-                let files = shared
-                    .store
+                let files = storage
+                    .store()
                     .files_to_fetch(&space, after.as_ref(), max)
                     .await;
-                let quota = match (&files, &shared.hosting) {
+                let quota = match &files {
                     // Even an empty later page needs the quota, for the files already queued.
-                    (Ok(files), Some(hosting)) if after.is_some() || !files.files.is_empty() => {
-                        hosting.remaining_quota(&space).await
+                    Ok(page) if after.is_some() || !page.files.is_empty() => {
+                        storage.remaining_quota(&space).await
                     }
                     _ => Ok(None),
                 };
-                let (files, quota) = match quota {
+                let (files, remaining_quota) = match quota {
                     Ok(quota) => (files, quota),
                     Err(error) => (Err(error), None),
                 };
-                let files = files.map_err(|error| to_store_failure(&error));
                 FileEvent::PendingListed {
                     job,
-                    files,
-                    remaining_quota: quota,
+                    files: files.map_err(to_store_failure),
+                    remaining_quota,
                 }
             }),
             FileEffect::ReadWithheld {
@@ -64,48 +78,34 @@ impl FileEffects {
                 max,
                 max_bytes,
             } => Box::pin(async move {
-                let versions = read_withheld(&shared, &space, after, max, max_bytes).await;
-                let versions = versions.map_err(|error| to_store_failure(&error));
+                let versions = storage
+                    .withheld_versions(space, after, max, max_bytes)
+                    .await;
                 FileEvent::WithheldRead { job, versions }
             }),
-            FileEffect::ReadChunkList { job, file } => Box::pin(async move {
-                let upload = shared.store.file_upload(&space, &file).await;
-                let list = match upload {
-                    Ok(Some(upload)) => {
-                        let location = bucket::FileLocation {
-                            space,
-                            writer: upload.writer,
-                            file: file.id,
-                        };
-                        shared
-                            .bucket
-                            .chunk_list(&location, file.size)
-                            .await
-                            .ok()
-                            .flatten()
-                    }
-                    _ => None,
-                };
-                FileEvent::ChunkListRead { job, list }
-            }),
+            FileEffect::ReadChunkList { job, file } => {
+                let list = self.uploads.chunk_list(file);
+                Box::pin(list.map(move |list| FileEvent::ChunkListRead { job, list }))
+            }
             FileEffect::ReserveBudget { job, bytes } => {
-                let (reservations, first) =
-                    (Arc::clone(&self.reservations), self.first_part.clone());
+                let (budget, first_part) = (Arc::clone(&self.budget), self.first_part.clone());
+                let reservations = Arc::clone(&self.reservations);
                 Box::pin(async move {
-                    if let Some(reservation) = shared.upload_budget.reserve(bytes, first).await
-                        && let Ok(mut reservations) = reservations.lock()
-                    {
-                        reservations.insert(job, reservation);
+                    if let Some(reservation) = budget.reserve(bytes, first_part).await {
+                        reservations.lock().insert(job, reservation);
                     }
                     FileEvent::BudgetReserved { job }
                 })
             }
-            FileEffect::WatchBudget => Box::pin(async move {
-                shared.upload_budget.contended().await;
-                FileEvent::BudgetContended
-            }),
+            FileEffect::WatchBudget => {
+                let budget = Arc::clone(&self.budget);
+                Box::pin(async move {
+                    budget.contended().await;
+                    FileEvent::BudgetContended
+                })
+            }
             FileEffect::ReleaseBudget { job } => {
-                drop(self.take_reservation(job));
+                self.reservations.lock().remove(&job);
                 return None;
             }
             FileEffect::UploadPart {
@@ -115,34 +115,18 @@ impl FileEffects {
                 part,
                 pieces,
             } => {
-                let reservation = self.take_reservation(job);
-                let upload = self.uploads.slot(file);
-                let uploader = Uploader {
-                    shared,
-                    lease,
-                    space,
-                    file,
-                    list,
-                    upload,
-                };
+                let reservation = self.reservations.lock().remove(&job);
+                let upload = self.uploads.file(file, list);
                 Box::pin(async move {
-                    let outcome = uploader.upload_part(part, pieces).await;
+                    let outcome = upload.upload_part(part, pieces).await;
                     drop(reservation);
                     FileEvent::PartUploaded { job, outcome }
                 })
             }
             FileEffect::CompleteUpload { file, list } => {
-                let upload = self.uploads.slot(file);
-                let uploader = Uploader {
-                    shared,
-                    lease,
-                    space,
-                    file,
-                    list,
-                    upload,
-                };
+                let upload = self.uploads.file(file, list);
                 Box::pin(async move {
-                    let outcome = uploader.complete().await;
+                    let outcome = upload.complete().await;
                     FileEvent::UploadCompleted { file, outcome }
                 })
             }
@@ -152,55 +136,25 @@ impl FileEffects {
                 job,
                 want,
             } => {
-                let from = Submitter {
-                    lane: Lane::Bulk,
-                    space,
-                    principal,
-                    peer,
-                };
-                let reader = Arc::new(Mutex::new(FileReader::new(shared, from, want)));
-                self.readers.insert(job, Arc::clone(&reader));
-                Box::pin(async move {
-                    let read = reader.lock().await.next().await;
-                    FileEvent::Read { peer, job, read }
-                })
+                let from = Submitter::bulk(space, principal, peer);
+                let download = self.downloader.open(from, want);
+                self.downloads.insert(job, Arc::new(Mutex::new(download)));
+                self.read(peer, job)?
             }
-            FileEffect::Read { peer, job } => {
-                let reader = Arc::clone(self.readers.get(&job)?);
-                Box::pin(async move {
-                    let read = reader.lock().await.next().await;
-                    FileEvent::Read { peer, job, read }
-                })
-            }
+            FileEffect::Read { peer, job } => self.read(peer, job)?,
             FileEffect::Close { job } => {
-                self.readers.remove(&job);
+                self.downloads.remove(&job);
                 return None;
             }
-        };
-        Some(event)
+        })
     }
 
-    fn take_reservation(&mut self, job: JobId) -> Option<Reservation> {
-        self.reservations.lock().ok()?.remove(&job)
+    /// The next frames of a download. `None` if it is closed.
+    fn read(&self, peer: PeerId, job: JobId) -> Option<BoxFuture<'static, FileEvent>> {
+        let download = Arc::clone(self.downloads.get(&job)?);
+        Some(Box::pin(async move {
+            let read = download.lock().await.next().await;
+            FileEvent::Read { peer, job, read }
+        }))
     }
-}
-
-/// The next versions whose files are withheld.
-async fn read_withheld(
-    shared: &Shared,
-    space: &ContentId,
-    after: Option<ContentId>,
-    max: usize,
-    max_bytes: usize,
-) -> Result<Vec<StoredVersion>, StoreError> {
-    let ids = shared
-        .store
-        .withheld_versions(space, after.as_ref(), max)
-        .await?;
-    if ids.is_empty() {
-        return Ok(Vec::new());
-    }
-    let from = Submitter::host(*space);
-    let _permit = shared.bulk_reads.acquire(from, ids.len()).await;
-    shared.store.versions(space, &ids, max_bytes).await
 }

@@ -10,7 +10,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// The sockets of one space.
 #[derive(Debug)]
-pub(crate) struct Sockets {
+pub(super) struct Sockets {
     /// Limits on concurrent peers, and on replacements per DID per minute (04 §7.2).
     max_peers: usize,
     max_replacements: usize,
@@ -28,7 +28,7 @@ struct Socket {
 
 /// The decision on a joining peer (04 §5.3 steps 7 and 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(super) enum Admission {
     Admitted,
     /// Admitted; this older socket of the same DID must close.
     Replaces(ConnectionId),
@@ -40,8 +40,19 @@ pub(crate) enum Admission {
     RateLimited,
 }
 
+impl Admission {
+    /// The `limit` label in metrics, if a limit was enforced.
+    pub(super) fn exceeded_limit(self) -> Option<&'static str> {
+        match self {
+            Admission::Admitted | Admission::Replaces(_) => None,
+            Admission::RateLimited => Some("replacements"),
+            Admission::Evicts(_) | Admission::Full => Some("peers"),
+        }
+    }
+}
+
 impl Sockets {
-    pub(crate) fn new(max_peers: usize, max_replacements: usize) -> Sockets {
+    pub(super) fn new(max_peers: usize, max_replacements: usize) -> Sockets {
         Sockets {
             max_peers,
             max_replacements,
@@ -51,7 +62,7 @@ impl Sockets {
     }
 
     /// Decides on a joining peer. A full space evicts its longest-connected non-member.
-    pub(crate) fn admit(
+    pub(super) fn admit(
         &mut self,
         did: Did,
         connection: ConnectionId,
@@ -96,14 +107,14 @@ impl Sockets {
     }
 
     /// Removing a socket that was already replaced has no effect.
-    pub(crate) fn remove(&mut self, connection: ConnectionId) {
+    pub(super) fn remove(&mut self, connection: ConnectionId) {
         if let Some(did) = self.dids.remove(&connection) {
             self.by_did.remove(&did);
         }
     }
 
     /// Removes and returns all connections.
-    pub(crate) fn take_all(&mut self) -> Vec<ConnectionId> {
+    pub(super) fn take_all(&mut self) -> Vec<ConnectionId> {
         self.by_did.clear();
         self.dids
             .drain()

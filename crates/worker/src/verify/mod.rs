@@ -4,4 +4,4 @@ mod notes;
 mod versions;
 
 pub(crate) use notes::NoteVerifier;
-pub(crate) use versions::{Check, Outcomes, verify};
+pub(crate) use versions::VersionVerifier;

@@ -1,12 +1,15 @@
 //! Validates a message's versions (02 §9 steps 1–6) in parallel on the [`CpuPool`].
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use engine::{ValidatedVersion, Validator};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::version::VersionError;
+use prometheus::{Histogram, IntCounterVec};
 
+use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, Submitter};
 
 /// Target length of one pool task: about eight typical versions.
@@ -20,7 +23,7 @@ thread_local! {
 type Outcome = Result<ValidatedVersion, VersionError>;
 
 /// Validates one version.
-pub(crate) type Check = fn(&mut Validator, Value, ContentId) -> Outcome;
+type Check = fn(&mut Validator, Value, ContentId) -> Outcome;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
@@ -30,8 +33,55 @@ pub(crate) struct Outcomes {
     pub(crate) notes: u64,
 }
 
-/// Validates `versions`, estimated to take `micros` in total. `None` if a check panics.
-pub(crate) async fn verify(
+/// Validates versions and counts the results.
+pub(crate) struct VersionVerifier {
+    pool: Arc<CpuPool>,
+    results: IntCounterVec,
+    duration: Histogram,
+}
+
+impl VersionVerifier {
+    pub(crate) fn new(pool: Arc<CpuPool>, metrics: &WorkerMetrics) -> VersionVerifier {
+        VersionVerifier {
+            pool,
+            results: metrics.verifications.clone(),
+            duration: metrics.verification_duration.clone(),
+        }
+    }
+
+    /// Validates `versions`, estimated to take `micros` in total. There are no results if a check
+    /// panics.
+    pub(crate) async fn verify(
+        &self,
+        from: Submitter,
+        in_carry_space: bool,
+        versions: Vec<Value>,
+        micros: u64,
+    ) -> Outcomes {
+        let check: Check = match in_carry_space {
+            true => Validator::validate_in_carry_space,
+            false => Validator::validate,
+        };
+        let (count, _timer) = (versions.len(), self.duration.start_timer());
+        let Some(outcomes) = run_checks(&self.pool, check, from, versions, micros).await else {
+            self.count("error", count);
+            tracing::error!(count, "a verification task failed; dropping its versions");
+            return Outcomes::default();
+        };
+        let valid = outcomes.results.iter().flatten().count();
+        self.count("valid", valid);
+        self.count("invalid", count - valid);
+        outcomes
+    }
+
+    fn count(&self, result: &str, versions: usize) {
+        let counter = self.results.with_label_values(&[result]);
+        counter.inc_by(versions as u64);
+    }
+}
+
+/// `None` if a check panics.
+async fn run_checks(
     pool: &CpuPool,
     check: Check,
     from: Submitter,
@@ -76,14 +126,14 @@ mod tests {
 
     #[tokio::test]
     async fn outcomes_keep_their_order_and_a_panic_fails_only_its_message() {
-        let pool = CpuPool::start(1, &crate::WorkerMetrics::for_test()).unwrap();
+        let pool = CpuPool::start(1, &WorkerMetrics::for_test()).unwrap();
         let space = space(&[&key(1)], &[]);
         let valid = VersionSigner::new(key(1), &space).write(&Draft::first("a", "one"));
         let verify_with = async |index: usize, version| {
             let mut versions = vec![Value::from("invalid"); 21];
             versions[index] = version;
             let from = Submitter::host(space.id());
-            verify(&pool, panics_on_null, from, versions, 21 * 85).await
+            run_checks(&pool, panics_on_null, from, versions, 21 * 85).await
         };
         for index in [0, 7, 8, 20] {
             assert!(verify_with(index, Value::Null).await.is_none());

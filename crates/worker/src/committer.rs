@@ -11,12 +11,13 @@ use instrumentation::{record_result, span};
 use minca_record::content_id::ContentId;
 use prometheus::{Histogram, IntCounterVec};
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tracing::{Instrument, Span};
 
-use crate::jobs::FlushQueue;
+use crate::database::to_store_failure;
+use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
-use crate::shards::Leases;
+use crate::shards::LeaseWatch;
 
 /// Queued batches per shard. An engine has at most one.
 const QUEUE_CAPACITY: usize = 1_024;
@@ -51,7 +52,7 @@ impl Committer {
     /// are dropped and their queues are empty.
     pub(crate) fn start(
         store: &Arc<dyn Store>,
-        leases: &watch::Receiver<Leases>,
+        leases: &LeaseWatch,
         flush_queue: &Arc<FlushQueue>,
         concurrency: usize,
         metrics: &WorkerMetrics,
@@ -106,7 +107,7 @@ impl Committer {
         sent.map_err(|_| StoreFailure::NotOwner)
     }
 
-    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::Lost`] if
+    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::NotOwner`] if
     /// the lease has ended, and with [`StoreFailure::Unavailable`] while it is paused.
     pub(crate) async fn commit(
         &self,
@@ -142,7 +143,7 @@ impl Committer {
 struct Task {
     store: Arc<dyn Store>,
     shard: Shard,
-    leases: watch::Receiver<Leases>,
+    leases: LeaseWatch,
     flush_queue: Arc<FlushQueue>,
     /// Limits concurrent commits across shards.
     permits: Arc<Semaphore>,
@@ -166,7 +167,7 @@ impl Task {
             let mut committed = Vec::new();
             let mut spans = Vec::new();
             let mut settled = Vec::new();
-            let current = self.leases.borrow().lease_of(self.shard);
+            let current = self.leases.for_shard(self.shard);
             for command in group.drain(..) {
                 match command {
                     Command::Commit {
@@ -180,7 +181,7 @@ impl Task {
                         spans.push(span);
                     }
                     Command::Commit { lease, done, .. } => {
-                        let is_paused = self.leases.borrow().contains(&lease);
+                        let is_paused = self.leases.current().contains(&lease);
                         let _ = done.send(Err(match is_paused {
                             true => StoreFailure::Unavailable,
                             false => StoreFailure::NotOwner,
@@ -248,7 +249,7 @@ impl Task {
                     .collect()
             }
             Err(error) => {
-                let failure = to_store_failure(&error);
+                let failure = to_store_failure(error);
                 if failure == StoreFailure::Unavailable {
                     // The commit may have succeeded, and an empty flush is cheap.
                     for batch in batches {
@@ -278,16 +279,5 @@ fn batch_failure(error: BatchError) -> StoreFailure {
             tracing::error!(cause = reason, "a batch conflicts with the stored state");
             StoreFailure::Conflict
         }
-    }
-}
-
-/// Translates a store error for the engine.
-pub(crate) fn to_store_failure(error: &StoreError) -> StoreFailure {
-    match error {
-        StoreError::Fenced | StoreError::NotHosted | StoreError::Deleting => StoreFailure::NotOwner,
-        StoreError::Unavailable(_)
-        | StoreError::Aborted(_)
-        | StoreError::Corrupt(_)
-        | StoreError::UnknownSchema { .. } => StoreFailure::Unavailable,
     }
 }

@@ -7,36 +7,25 @@
 //!
 //! Peers are admitted once the access history is restored, while the rest continues.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::pin::pin;
 
 use bucket::{
     BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
 };
 use clock::unix_seconds;
-use engine::Event;
 use futures::StreamExt;
-use link::ToFront;
 use minca_record::json::{Text, Value};
 use minca_record::requirement::is_access_collection;
-use minca_sync::close::Close;
 use store::{SegmentKey, Shard, Store, StoreError};
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
 
-use super::bucket_reader::{BucketEvent, Feed, IngestOutcome};
-use super::{Input, Next, SpaceTask, send, sleep_until};
-use crate::connection::AuthenticatedPeer;
+use super::feed::{Feed, IngestOutcome, sort_by_write_time};
 use crate::scheduling::{Submitter, estimate_micros};
-
-/// If restoring the access history takes longer, joining peers are told to redial (08 §15).
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limits how often the bucket is listed when listed segments turn out to be missing.
 const MAX_LISTINGS: usize = 5;
-
-/// The interval for checking shutdown and for listing again. Peers also wait this long for the full
-/// restore, which usually suffices and saves them from resending versions that the bucket has.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Hides per-request latency while peers wait for the access history.
 const MAX_CONCURRENT_READS: usize = 8;
@@ -103,21 +92,21 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
         }
     }
     let Faults { missing, damaged } = segments.read(RestoreScope::All).await?;
-    let Feed { shared, space, .. } = feed;
+    let Feed { source, space, .. } = feed;
     let lost = missing + damaged;
     if lost > 0 {
         tracing::error!(
             segments = lost,
             "segments are missing or damaged; devices may still have their versions"
         );
-        shared.metrics.segments_lost.inc_by(lost);
+        source.segments_lost.inc_by(lost);
     }
-    let (store, now) = (&*shared.store, unix_seconds());
-    forget_missing_segments(store, &shared.bucket, &feed.lease, space, segments.unlisted).await?;
-    adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
+    let (store, now) = (&*source.store, unix_seconds());
+    forget_missing_segments(store, &source.bucket, &feed.lease, space, segments.unlisted).await?;
+    adopt_files(store, &source.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
     // Flush any stored versions that no recorded segment covers.
-    shared.queues.flush.record_commit(*space, 0);
+    source.flush_queue.record_commit(*space, 0);
     if let Ok(true) = are_all_restored(store, feed.lease.shard).await {
         tracing::info!("all spaces are restored");
     }
@@ -148,8 +137,8 @@ struct Segments<'a> {
 impl<'a> Segments<'a> {
     /// Lists the bucket's unrecorded segments.
     async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
-        let mut pending = feed.shared.bucket.list_segments(&feed.space).await?;
-        let known = feed.shared.store.segment_keys(&feed.space).await?;
+        let mut pending = feed.source.bucket.list_segments(&feed.space).await?;
+        let known = feed.source.store.segment_keys(&feed.space).await?;
         let positions = known.iter().map(|key| (key.writer, key.counter)).collect();
         let mut unlisted: HashSet<SegmentKey> = known.into_iter().collect();
         pending.retain(|segment| !unlisted.remove(&SegmentKey::from(segment)));
@@ -170,7 +159,7 @@ impl<'a> Segments<'a> {
             if faults.missing == 0 || listings == MAX_LISTINGS {
                 return Ok(faults);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(LISTING_INTERVAL).await;
             listings += 1;
             *self = Segments::list(self.feed).await?;
         }
@@ -252,7 +241,7 @@ impl<'a> Segments<'a> {
             return Ok(());
         }
         let Feed { space, lease, .. } = self.feed;
-        let store = &self.feed.shared.store;
+        let store = &self.feed.source.store;
         if !ingested.dropped.is_empty() {
             let recorded = store.record_dropped_bodies(lease, space, &ingested.dropped);
             recorded.await?;
@@ -273,8 +262,8 @@ async fn fetch_segment(
     segment: &ListedSegment,
     scope: RestoreScope,
 ) -> Result<SegmentContents, BucketError> {
-    let Feed { shared, space, .. } = feed;
-    let read = shared
+    let Feed { source, space, .. } = feed;
+    let read = source
         .bucket
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = read.await?;
@@ -291,112 +280,8 @@ async fn fetch_segment(
             is_complete,
         })
     };
-    let parsed = shared.pool.run(Submitter::host(*space), cost, parse);
+    let parsed = source.pool.run(Submitter::host(*space), cost, parse);
     parsed.await.ok_or(BucketError::CorruptSegment)?
-}
-
-impl SpaceTask {
-    /// Waits until peers can be admitted. On failure, rejects the waiting peers and returns false;
-    /// the next join retries.
-    pub(super) async fn restore_access(&mut self, joining: &mut VecDeque<Input>) -> bool {
-        let started_at = Instant::now();
-        let mut can_admit = false;
-        while self.bucket_reader.needs_restore()
-            && (!can_admit || started_at.elapsed() < POLL_INTERVAL)
-        {
-            let poll_at = if can_admit {
-                started_at
-            } else {
-                Instant::now()
-            } + POLL_INTERVAL;
-            let wake = self.wake_at().map_or(poll_at, |at| at.min(poll_at));
-            let event = tokio::select! {
-                biased;
-                () = self.guard.closing() => {
-                    can_admit = false;
-                    break;
-                }
-                Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => event,
-                event = self.bucket_reader.next(&self.shared, self.space, self.lease) => match event {
-                    BucketEvent::Versions(versions) => Event::Restore { versions, bytes: 0 },
-                    BucketEvent::AccessRestored => {
-                        can_admit = true;
-                        continue;
-                    }
-                    BucketEvent::Restored => {
-                        can_admit = true;
-                        self.finish_restore()
-                    }
-                    BucketEvent::RestoreFailed => break,
-                },
-                () = sleep_until(Some(wake)) => Event::Tick,
-            };
-            if self.handle(event).await == Next::End {
-                can_admit = false;
-                break;
-            }
-            if self.inputs.is_closed() {
-                self.finish_work(|task| !task.engine.is_idle()).await;
-                can_admit = false;
-                break;
-            }
-            if started_at.elapsed() > ADMISSION_TIMEOUT
-                && self.reject_waiters(joining).await == Next::End
-            {
-                return false;
-            }
-        }
-        if !can_admit {
-            self.reject_waiters(joining).await;
-        }
-        can_admit
-    }
-
-    pub(super) fn finish_restore(&mut self) -> Event {
-        self.metrics().restored.inc();
-        for done in self.restore_waiters.drain(..) {
-            let _ = done.send(());
-        }
-        Event::RestoreComplete
-    }
-
-    /// Tells joining peers to redial. Returns [`Next::End`] if the space's row has changed.
-    async fn reject_waiters(&mut self, joining: &mut VecDeque<Input>) -> Next {
-        let mut next = Next::Continue;
-        let code = Close::TryAgainLater.code();
-        let mut waiting = std::mem::take(joining);
-        while let Ok(input) = self.inputs.try_recv() {
-            waiting.push_back(input);
-        }
-        for input in waiting {
-            match input {
-                Input::Join(AuthenticatedPeer { connection, .. }) if !self.is_admitting() => {
-                    send(&self.to_front, ToFront::NotOwner { connection }).await;
-                }
-                Input::Join(AuthenticatedPeer { connection, .. }) => {
-                    send(&self.to_front, ToFront::Refused { connection, code }).await;
-                }
-                // Answered when the restore finishes.
-                request @ Input::Restore { .. } => joining.push_back(request),
-                Input::Disconnect { cause, done } => {
-                    let _ = done.send(());
-                    if self.close_reason(cause).is_some() {
-                        next = Next::End;
-                    }
-                }
-                Input::Message { .. }
-                | Input::Barrier(..)
-                | Input::Credit { .. }
-                | Input::Leave { .. } => {}
-            }
-        }
-        next
-    }
-}
-
-/// Approximates write order, so that dependencies usually come first.
-pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
-    segments.sort_by_key(|segment| (segment.modified_at, segment.writer, segment.name.counter));
 }
 
 fn is_access_version(version: &Value) -> bool {

@@ -12,9 +12,16 @@ use store::{ChangeKind, HostingState, SpaceChange};
 pub(crate) struct OpenSpaces(Arc<Mutex<HashMap<ContentId, Option<HostingState>>>>);
 
 /// Keeps a space registered until dropped.
-pub(crate) struct Registration {
+pub(super) struct Registration {
     spaces: OpenSpaces,
     space: ContentId,
+}
+
+impl Registration {
+    /// Records the state that the space's task uses.
+    pub(super) fn set_state(&self, state: HostingState) {
+        self.spaces.0.lock().insert(self.space, Some(state));
+    }
 }
 
 impl Drop for Registration {
@@ -25,7 +32,7 @@ impl Drop for Registration {
 
 impl OpenSpaces {
     /// Call before reading anything about the space.
-    pub(crate) fn register(&self, space: ContentId) -> Registration {
+    pub(super) fn register(&self, space: ContentId) -> Registration {
         self.0.lock().insert(space, None);
         Registration {
             spaces: self.clone(),
@@ -33,11 +40,9 @@ impl OpenSpaces {
         }
     }
 
-    /// Records the state that the space's task uses.
-    pub(crate) fn set_state(&self, space: ContentId, state: HostingState) {
-        if let Some(entry) = self.0.lock().get_mut(&space) {
-            *entry = Some(state);
-        }
+    /// The number of spaces that have finished loading.
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().values().flatten().count()
     }
 
     /// Whether the space has a task that may predate the change.
@@ -48,5 +53,24 @@ impl OpenSpaces {
                 .is_some_and(|(cached, state)| cached.is_equivalent(&state));
             change.kind == ChangeKind::Reset || !is_current
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_space_counts_as_open_from_the_end_of_loading_until_it_is_dropped() {
+        let spaces = OpenSpaces::default();
+        let registration = spaces.register(ContentId::of(b"space"));
+        assert_eq!(spaces.count(), 0);
+        registration.set_state(HostingState {
+            read_key: None,
+            policy: Default::default(),
+        });
+        assert_eq!(spaces.count(), 1);
+        drop(registration);
+        assert_eq!(spaces.count(), 0);
     }
 }

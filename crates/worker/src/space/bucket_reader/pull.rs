@@ -10,11 +10,31 @@ use bucket::{BucketError, FlushError, ListedSegment, forget_missing_segments, ow
 use minca_record::segment::segment_versions;
 use store::SegmentKey;
 
-use super::bucket_reader::Feed;
-use super::restore::sort_by_write_time;
+use super::feed::{Feed, sort_by_write_time};
 
 /// Larger segments are skipped. Equals the limit on a peer's message.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
+
+/// The result of pulling one segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PullOutcome {
+    Ingested,
+    /// Some versions wait for a dependency, so the segment will be read again.
+    Deferred,
+    Damaged,
+    TooLarge,
+}
+
+impl PullOutcome {
+    fn label(self) -> &'static str {
+        match self {
+            PullOutcome::Ingested => "ok",
+            PullOutcome::Deferred => "deferred",
+            PullOutcome::Damaged => "damaged",
+            PullOutcome::TooLarge => "too_large",
+        }
+    }
+}
 
 /// Ingests all new segments of other writers. Returns false after a store or bucket error.
 pub(super) async fn pull(feed: &Feed) -> bool {
@@ -30,20 +50,20 @@ pub(super) async fn pull(feed: &Feed) -> bool {
 }
 
 async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
-    let Feed { shared, space, .. } = feed;
+    let Feed { source, space, .. } = feed;
     // List first: the host marks its own store writers before they write a segment.
-    let mut listed = shared.bucket.list_segments(space).await?;
-    let own = own_writers(&*shared.store, &shared.bucket, space, 0).await?;
+    let mut listed = source.bucket.list_segments(space).await?;
+    let own = own_writers(&*source.store, &source.bucket, space, 0).await?;
     listed.retain(|segment| !own.contains_key(&segment.writer));
-    let mut known = shared.store.segment_keys(space).await?;
+    let mut known = source.store.segment_keys(space).await?;
     known.retain(|segment| !own.contains_key(&segment.writer));
     let present: HashSet<SegmentKey> = listed.iter().map(SegmentKey::from).collect();
     let missing = known.iter().filter(|key| !present.contains(key)).cloned();
     let missing: HashSet<SegmentKey> = missing.collect();
     if !missing.is_empty() {
-        forget_missing_segments(&*shared.store, &shared.bucket, &feed.lease, space, missing)
+        forget_missing_segments(&*source.store, &source.bucket, &feed.lease, space, missing)
             .await?;
-        shared.queues.flush.record_commit(*space, 0);
+        source.flush_queue.record_commit(*space, 0);
     }
     // If a writer reused a counter, the first segment read under it wins.
     known.retain(|segment| present.contains(segment));
@@ -54,35 +74,36 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
             continue;
         }
         let outcome = pull_segment(feed, segment).await?;
-        if outcome == "ok" {
+        if outcome == PullOutcome::Ingested {
             known.insert((segment.writer, segment.name.counter));
         }
-        let pulled = shared.metrics.segments_pulled.with_label_values(&[outcome]);
+        let pulled = source.segments_pulled.with_label_values(&[outcome.label()]);
         pulled.inc();
     }
     Ok(())
 }
 
-/// Ingests a segment and returns the metric's `result` label.
-async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static str, FlushError> {
-    let Feed { shared, space, .. } = feed;
+async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcome, FlushError> {
+    let Feed { source, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
-        return Ok("too_large");
+        return Ok(PullOutcome::TooLarge);
     }
-    let read = shared
+    let read = source
         .bucket
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
         // Partly written or synced, or since compacted by its writer.
-        Err(BucketError::CorruptSegment | BucketError::NotFound) => return Ok("damaged"),
+        Err(BucketError::CorruptSegment | BucketError::NotFound) => {
+            return Ok(PullOutcome::Damaged);
+        }
         Err(error) => return Err(error.into()),
     };
-    let _guard = shared.queues.flush.begin_pull(*space);
+    let _guard = source.flush_queue.begin_pull(*space);
     let ingested = match feed.ingest(segment_versions(&bytes)).await? {
         Some(ingested) if ingested.missing.is_empty() => ingested,
-        _ => return Ok("deferred"),
+        _ => return Ok(PullOutcome::Deferred),
     };
     feed.record_segment(segment, ingested).await?;
-    Ok("ok")
+    Ok(PullOutcome::Ingested)
 }

@@ -1,0 +1,197 @@
+//! The task of one connection: parses a peer's messages in order and forwards them to the space's
+//! task.
+//!
+//! The link window bounds the queue. While the space is busy no credit is returned, so the
+//! front-end stops reading the socket. The router never waits for a connection.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use engine::{PeerId, PeerMessage, Principal};
+use futures::FutureExt;
+use instrumentation::span;
+use link::{ConnectionId, LinkSender, ToFront};
+use minca_record::content_id::ContentId;
+use minca_sync::close::Close;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, Span};
+
+use super::parser::{ParseError, Parser, UNRESERVED_BYTES};
+use crate::scheduling::Submitter;
+use crate::space::{AuthenticatedPeer, Barrier, Input};
+
+/// Messages that may wait for a connection's task. It holds a full link window of the smallest
+/// sync messages, so a burst gets backpressure instead of a close.
+const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
+
+/// The router's handle to a connection's task.
+#[derive(Debug)]
+pub(super) struct Connection {
+    messages: mpsc::Sender<Inbound>,
+    credit: Arc<PendingCredit>,
+    _connected: DropGuard,
+}
+
+#[derive(Debug)]
+enum Inbound {
+    Message(Bytes),
+    Oversized,
+}
+
+/// Bytes written to the socket but not yet reported to the engine.
+#[derive(Debug, Default)]
+struct PendingCredit {
+    bytes: AtomicUsize,
+    added: Notify,
+}
+
+impl Connection {
+    /// Starts the connection's task, which begins by joining the space.
+    pub(super) fn start(
+        authenticated: AuthenticatedPeer,
+        space_id: ContentId,
+        space: mpsc::Sender<Input>,
+        to_front: LinkSender<ToFront>,
+        parser: Arc<Parser>,
+    ) -> Connection {
+        let (messages, inbound) = mpsc::channel(QUEUE_CAPACITY);
+        let connection = authenticated.connection;
+        let principal = Principal::Address(authenticated.address);
+        let task = Task {
+            connection,
+            from: Submitter::bulk(space_id, principal, PeerId(connection.0)),
+            space,
+            parser,
+            credit: Arc::default(),
+            disconnected: CancellationToken::new(),
+        };
+        let handle = Connection {
+            messages,
+            credit: Arc::clone(&task.credit),
+            _connected: task.disconnected.clone().drop_guard(),
+        };
+        tokio::spawn(async move {
+            if let Err(close) = task.run(authenticated, inbound).await {
+                let code = close.code();
+                let _ = to_front.send(ToFront::Close { connection, code }).await;
+            }
+        });
+        handle
+    }
+
+    /// Returns false if the queue is full, which means that the link window was exceeded.
+    pub(super) fn try_enqueue(&self, bytes: Bytes) -> bool {
+        // A task that has ended closes its own connection.
+        !matches!(
+            self.messages.try_send(Inbound::Message(bytes)),
+            Err(TrySendError::Full(_))
+        )
+    }
+
+    /// Reports a message that the front-end dropped for its size.
+    pub(super) fn report_oversized(&self) {
+        let _ = self.messages.try_send(Inbound::Oversized);
+    }
+
+    /// Records that `bytes` were written to the socket.
+    pub(super) fn add_credit(&self, bytes: usize) {
+        self.credit.bytes.fetch_add(bytes, Ordering::AcqRel);
+        self.credit.added.notify_one();
+    }
+}
+
+struct Task {
+    connection: ConnectionId,
+    from: Submitter,
+    space: mpsc::Sender<Input>,
+    parser: Arc<Parser>,
+    credit: Arc<PendingCredit>,
+    disconnected: CancellationToken,
+}
+
+impl Task {
+    /// Runs until the peer disconnects, or fails with the reason to close its socket.
+    async fn run(
+        self,
+        authenticated: AuthenticatedPeer,
+        inbound: mpsc::Receiver<Inbound>,
+    ) -> Result<(), Close> {
+        let connection = self.connection;
+        self.send(Input::Join(authenticated)).await?;
+        // Credit must keep flowing while a message waits: the engine may need it to make progress.
+        let result = tokio::select! {
+            biased;
+            () = self.space.closed() => Err(Close::InternalError),
+            result = self.forward_credit() => result,
+            result = AssertUnwindSafe(self.forward_messages(inbound)).catch_unwind() => {
+                result.unwrap_or(Err(Close::InternalError))
+            }
+        };
+        let _ = self.send(Input::Leave { connection }).await;
+        result
+    }
+
+    async fn forward_credit(&self) -> Result<(), Close> {
+        let connection = self.connection;
+        loop {
+            self.credit.added.notified().await;
+            let bytes = self.credit.bytes.swap(0, Ordering::AcqRel);
+            self.send(Input::Credit { connection, bytes }).await?;
+        }
+    }
+
+    async fn forward_messages(&self, mut inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
+        let connection = self.connection;
+        let forward = |message, bytes, span| {
+            self.send(Input::Message {
+                connection,
+                message,
+                bytes,
+                span,
+            })
+        };
+        // Excess bytes forwarded since the last barrier.
+        let mut excess = 0;
+        while let Some(next) = inbound.recv().await {
+            let Inbound::Message(bytes) = next else {
+                forward(PeerMessage::Oversized, 0, Span::none()).await?;
+                continue;
+            };
+            let length = bytes.len();
+            let span = span!(None, "receive", bytes = length);
+            // Boxed to keep idle connections small.
+            let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
+            let parsed = match parsing.instrument(span!(&span, "parse")).await {
+                Ok(parsed) => parsed,
+                Err(ParseError::Disconnected) => break,
+                Err(ParseError::Panicked) => return Err(Close::InternalError),
+                Err(ParseError::TooLarge) => {
+                    forward(PeerMessage::Oversized, 0, Span::none()).await?;
+                    return Err(Close::TooBig);
+                }
+            };
+            forward(parsed.message, length, span).await?;
+            excess += parsed.excess;
+            if excess > UNRESERVED_BYTES {
+                let (barrier, passed) = Barrier::new(parsed.reservation);
+                self.send(Input::Barrier(connection, barrier)).await?;
+                tokio::select! {
+                    _ = passed => excess = 0,
+                    () = self.disconnected.cancelled() => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, input: Input) -> Result<(), Close> {
+        self.space
+            .send(input)
+            .await
+            .map_err(|_| Close::InternalError)
+    }
+}

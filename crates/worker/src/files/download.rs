@@ -1,0 +1,266 @@
+//! Streams files from the bucket to a peer, with backpressure from its socket.
+//!
+//! One range request covers all chunks of a reply. Frames are encoded in small batches on the fair
+//! CPU pool, so a slow peer holds little memory and a large download does not delay a small one.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bucket::{Bucket, BucketError, FileLocation};
+use bytes::{Bytes, BytesMut};
+use engine::{FileFrame, FileRead, file_frames};
+use futures::stream::{BoxStream, StreamExt};
+use minca_record::did::Did;
+use minca_record::files::{CHUNK_SIZE, ChunkList, chunk_count, chunk_len};
+use minca_sync::message::{MAX_FILE_BYTES, Part, PartSelection, WantFile};
+use prometheus::IntCounter;
+use store::Store;
+
+use super::cache::{FileCache, read_cached};
+use crate::metrics::WorkerMetrics;
+use crate::scheduling::{CpuPool, Submitter, estimate_micros};
+
+/// Bytes encoded per batch of frames.
+const BATCH_BYTES: usize = 4 * MAX_FILE_BYTES;
+
+/// Consecutive bucket requests without progress before the rest is reported missing.
+const MAX_ATTEMPTS: usize = 3;
+
+/// Serves files to the peers of all spaces.
+pub(crate) struct Downloader {
+    /// The host's DID, which frames name as their sender.
+    node: Did,
+    store: Arc<dyn Store>,
+    bucket: Bucket,
+    cache: Arc<FileCache>,
+    pool: Arc<CpuPool>,
+    bytes_served: IntCounter,
+}
+
+impl Downloader {
+    pub(crate) fn new(
+        node: Did,
+        store: Arc<dyn Store>,
+        bucket: Bucket,
+        cache: Arc<FileCache>,
+        pool: Arc<CpuPool>,
+        metrics: &WorkerMetrics,
+    ) -> Downloader {
+        Downloader {
+            node,
+            store,
+            bucket,
+            cache,
+            pool,
+            bytes_served: metrics.file_bytes.with_label_values(&["out"]),
+        }
+    }
+
+    /// Begins the reply to `want`. Nothing is read before [`Download::next`].
+    pub(crate) fn open(self: &Arc<Self>, from: Submitter, want: WantFile) -> Download {
+        Download {
+            downloader: Arc::clone(self),
+            from,
+            want,
+            state: State::New,
+        }
+    }
+}
+
+/// A `want-file` being answered from the bucket.
+pub(crate) struct Download {
+    downloader: Arc<Downloader>,
+    from: Submitter,
+    want: WantFile,
+    state: State,
+}
+
+enum State {
+    /// The file has not been looked up yet.
+    New,
+    Chunks(ChunkReader),
+    Done,
+}
+
+impl Download {
+    /// The next frames of the reply. The last call also returns the missing parts.
+    pub(crate) async fn next(&mut self) -> FileRead {
+        let mut reader = match std::mem::replace(&mut self.state, State::Done) {
+            State::New => {
+                let Some(file) = self.look_up().await else {
+                    return self.missing_from(0);
+                };
+                match &self.want.selection {
+                    PartSelection::Chunks(chunks) => ChunkReader::new(file, chunks),
+                    PartSelection::List => {
+                        return self
+                            .list(file)
+                            .await
+                            .unwrap_or_else(|| self.missing_from(0));
+                    }
+                }
+            }
+            State::Chunks(reader) => reader,
+            State::Done => return self.missing_from(u32::MAX),
+        };
+        let Some(messages) = self.next_frames(&mut reader).await else {
+            return self.missing_from(reader.first_unsent_chunk());
+        };
+        self.state = State::Chunks(reader);
+        FileRead {
+            messages,
+            missing: None,
+        }
+    }
+
+    /// `None` if the file is missing. Errors count as missing, because the peer can ask again.
+    async fn look_up(&mut self) -> Option<FoundFile> {
+        let Downloader {
+            store,
+            bucket,
+            cache,
+            ..
+        } = &*self.downloader;
+        let space = self.from.space;
+        let file = store.stored_file(&space, &self.want.file).await.ok()??;
+        let cached = match FileCache::is_cacheable(file.named.size) {
+            true => Some(ok_or_log(read_cached(cache, bucket, space, &file).await)??),
+            false => None,
+        };
+        Some(FoundFile {
+            location: FileLocation {
+                space,
+                writer: file.writer,
+                file: file.named.id,
+            },
+            size: file.named.size,
+            cached,
+        })
+    }
+
+    /// Ends the reply, reporting the requested parts from `chunk` onwards as missing.
+    fn missing_from(&self, chunk: u32) -> FileRead {
+        let is_missing = |part: &Part| match part {
+            Part::Chunk(index) => *index >= chunk,
+            Part::List => chunk == 0,
+        };
+        FileRead {
+            messages: Vec::new(),
+            missing: Some(self.want.selection.parts().filter(is_missing).collect()),
+        }
+    }
+
+    /// The whole reply to a request for the chunk list.
+    async fn list(&mut self, file: FoundFile) -> Option<FileRead> {
+        let bucket = &self.downloader.bucket;
+        let list = match file.cached {
+            Some(bytes) => ChunkList::from_file(&bytes)?,
+            None => ok_or_log(bucket.chunk_list(&file.location, file.size).await)??,
+        };
+        let bytes = Bytes::copy_from_slice(list.as_bytes());
+        Some(FileRead {
+            messages: self.encode(Part::List, 0, bytes).await?,
+            missing: Some(Vec::new()),
+        })
+    }
+
+    /// `None` at the end of the range, or after a failure.
+    async fn next_frames(&mut self, reader: &mut ChunkReader) -> Option<Vec<FileFrame>> {
+        if reader.offset == reader.end {
+            return None;
+        }
+        let (index, offset) = (reader.offset / CHUNK_SIZE, reader.offset % CHUNK_SIZE);
+        let remaining = chunk_len(reader.file.size, index)? - offset;
+        let length = BATCH_BYTES.min(usize::try_from(remaining).ok()?);
+        let bytes = reader.read(&self.downloader.bucket, length).await?;
+        let part = Part::Chunk(u32::try_from(index).ok()?);
+        let frames = self.encode(part, offset, bytes).await?;
+        reader.offset += length as u64;
+        Some(frames)
+    }
+
+    /// Encodes `bytes` of a part as frames. `None` if that panics.
+    async fn encode(&mut self, part: Part, offset: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
+        let (node, want) = (self.downloader.node, self.want.clone());
+        self.downloader.bytes_served.inc_by(bytes.len() as u64);
+        let cost = estimate_micros(bytes.len());
+        let encode = move || file_frames(&node, &want, part, offset, &bytes);
+        self.downloader.pool.run(self.from, cost, encode).await
+    }
+}
+
+struct FoundFile {
+    location: FileLocation,
+    size: u64,
+    /// The whole file, if it is small enough to cache.
+    cached: Option<Bytes>,
+}
+
+/// Reads the bytes `offset..end` of a file, and resumes after a failed request.
+struct ChunkReader {
+    file: FoundFile,
+    offset: u64,
+    end: u64,
+    body: Option<BoxStream<'static, Result<Bytes, BucketError>>>,
+    /// Bytes from `offset` on that `body` has delivered.
+    buffer: BytesMut,
+}
+
+impl ChunkReader {
+    /// Clamps `chunks` to the file's size.
+    fn new(file: FoundFile, chunks: &RangeInclusive<u32>) -> ChunkReader {
+        let count = chunk_count(file.size).unwrap_or(0);
+        let position = |chunk: u64| (chunk.min(count) * CHUNK_SIZE).min(file.size);
+        ChunkReader {
+            offset: position(u64::from(*chunks.start())),
+            end: position(u64::from(*chunks.end()) + 1),
+            file,
+            body: None,
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// The `length` bytes at `offset`, which the caller then advances. `None` after
+    /// [`MAX_ATTEMPTS`] failures.
+    async fn read(&mut self, bucket: &Bucket, length: usize) -> Option<Bytes> {
+        if let Some(cached) = &self.file.cached {
+            let start = self.offset as usize;
+            return Some(cached.slice(start..cached.len().min(start + length)));
+        }
+        // Counted per batch, because a slow peer may outlast many requests.
+        let mut failures = 0;
+        while self.buffer.len() < length {
+            match &mut self.body {
+                None => {
+                    let range = self.offset + self.buffer.len() as u64..self.end;
+                    self.body =
+                        ok_or_log(bucket.read_file(&self.file.location, range).await).flatten();
+                }
+                Some(body) => match ok_or_log(body.next().await.transpose()).flatten() {
+                    Some(bytes) => self.buffer.extend_from_slice(&bytes),
+                    None => self.body = None,
+                },
+            }
+            failures += usize::from(self.body.is_none());
+            if failures == MAX_ATTEMPTS {
+                return None;
+            }
+        }
+        Some(self.buffer.split_to(length).freeze())
+    }
+
+    /// A partly sent chunk counts as unsent. The file's last chunk may be short.
+    fn first_unsent_chunk(&self) -> u32 {
+        let chunk = match self.offset == self.end {
+            true => self.offset.div_ceil(CHUNK_SIZE),
+            false => self.offset / CHUNK_SIZE,
+        };
+        u32::try_from(chunk).unwrap_or(u32::MAX)
+    }
+}
+
+fn ok_or_log<T>(result: Result<T, BucketError>) -> Option<T> {
+    let log =
+        |error: &BucketError| tracing::warn!(%error, "a file could not be read from the bucket");
+    result.inspect_err(log).ok()
+}

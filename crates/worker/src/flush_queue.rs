@@ -1,0 +1,233 @@
+//! Decides when each space is flushed to the bucket. The flush job does the writing.
+//!
+//! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit reaches
+//! `flush_after`, or on request, it is drained up to a high-water mark: the newest version pending at
+//! that moment. Later commits start a new timer, so they never prolong a flush.
+
+use std::collections::{HashMap, HashSet};
+
+use bucket::{FlushBacklog, FlushPolicy};
+use jobs::{Next, Queue};
+use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
+use store::Shard;
+use tokio::time::Instant;
+
+/// Tracks the spaces with unflushed commits and schedules their runs.
+pub(crate) struct FlushQueue {
+    policy: FlushPolicy,
+    state: Mutex<State>,
+    spaces: Queue<ContentId>,
+    shards: Queue<Shard>,
+}
+
+#[derive(Default)]
+struct State {
+    pending: HashMap<ContentId, Pending>,
+    pulling: HashSet<ContentId>,
+    /// Shards that have not been scanned since their lease was acquired or resumed.
+    unscanned: HashSet<Shard>,
+}
+
+#[derive(Default)]
+struct Pending {
+    /// Commits since the last drain began.
+    commits: FlushBacklog,
+    is_drain_requested: bool,
+    /// Changes only after a successful run, so a failure or panic loses nothing.
+    drain: Option<Slice>,
+}
+
+/// The work of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Slice {
+    /// Write one segment, because this many bytes are pending.
+    Full(u64),
+    /// Write the next segment up to this version number, which the first run reads.
+    Drain(Option<u64>),
+}
+
+/// Suspends a space's size trigger until dropped: pulled versions are already in the bucket.
+pub(crate) struct PullGuard<'a> {
+    queue: &'a FlushQueue,
+    space: ContentId,
+}
+
+impl Drop for PullGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.queue.state.lock();
+        state.pulling.remove(&self.space);
+        self.queue.reschedule(&mut state, self.space);
+    }
+}
+
+impl FlushQueue {
+    pub(crate) fn new(policy: FlushPolicy) -> FlushQueue {
+        FlushQueue {
+            policy,
+            state: Mutex::default(),
+            spaces: Queue::default(),
+            shards: Queue::default(),
+        }
+    }
+
+    /// Records that a commit added `bytes` to a space.
+    pub(crate) fn record_commit(&self, space: ContentId, bytes: u64) {
+        let mut state = self.state.lock();
+        let pending = state.pending.entry(space).or_default();
+        pending
+            .commits
+            .record_commit(bytes, Instant::now().into_std());
+        self.reschedule(&mut state, space);
+    }
+
+    /// Flushes the space's pending versions without waiting for their age or size limit.
+    pub(crate) fn expedite(&self, space: ContentId) {
+        self.request_drain(space);
+        self.spaces.trigger(space);
+    }
+
+    /// Marks a space as ingesting other writers' segments.
+    pub(crate) fn begin_pull(&self, space: ContentId) -> PullGuard<'_> {
+        self.state.lock().pulling.insert(space);
+        PullGuard { queue: self, space }
+    }
+
+    /// The spaces that are due for a run of the flush job.
+    pub(crate) fn spaces(&self) -> &Queue<ContentId> {
+        &self.spaces
+    }
+
+    /// The shards that are due for a scan.
+    pub(crate) fn shards(&self) -> &Queue<Shard> {
+        &self.shards
+    }
+
+    /// Triggers the first scan of a shard whose lease was acquired or resumed.
+    pub(crate) fn scan(&self, shard: Shard) {
+        self.state.lock().unscanned.insert(shard);
+        self.shards.trigger(shard);
+    }
+
+    /// Records a scan, and returns whether it was the first since [`FlushQueue::scan`].
+    pub(crate) fn mark_scanned(&self, shard: Shard) -> bool {
+        self.state.lock().unscanned.remove(&shard)
+    }
+
+    /// Forgets a space whose shard has no valid lease.
+    pub(crate) fn forget(&self, space: ContentId) {
+        self.state.lock().pending.remove(&space);
+    }
+
+    /// Makes the space's next run begin a drain. It does not trigger that run.
+    pub(crate) fn request_drain(&self, space: ContentId) {
+        self.state
+            .lock()
+            .pending
+            .entry(space)
+            .or_default()
+            .is_drain_requested = true;
+    }
+
+    fn policy(&self, ignores_size: bool) -> FlushPolicy {
+        let bytes = if ignores_size {
+            u64::MAX
+        } else {
+            self.policy.max_bytes
+        };
+        FlushPolicy {
+            max_bytes: bytes,
+            ..self.policy
+        }
+    }
+
+    /// Schedules the space's next run, or forgets the space if it needs none.
+    fn reschedule(&self, state: &mut State, space: ContentId) {
+        let Some(pending) = state.pending.get(&space) else {
+            return;
+        };
+        let (policy, now) = (
+            self.policy(state.pulling.contains(&space)),
+            Instant::now().into_std(),
+        );
+        if let Some(due) = pending.commits.due_at(&policy, now) {
+            self.spaces
+                .schedule(space, due.saturating_duration_since(now));
+        } else if pending.drain.is_none() && !pending.is_drain_requested {
+            state.pending.remove(&space);
+        }
+    }
+
+    /// The work of the run that starts now; `None` if nothing is due.
+    pub(crate) fn next_slice(&self, space: ContentId) -> Option<Slice> {
+        let mut state = self.state.lock();
+        let (policy, now) = (
+            self.policy(state.pulling.contains(&space)),
+            Instant::now().into_std(),
+        );
+        let pending = state.pending.get_mut(&space)?;
+        let is_old = pending.commits.is_due(&self.policy(true), now);
+        if pending.is_drain_requested || (is_old && pending.drain.is_none()) {
+            *pending = Pending::default();
+            pending.drain = Some(Slice::Drain(None));
+        }
+        let is_full = pending.commits.is_due(&policy, now);
+        pending
+            .drain
+            .or(is_full.then_some(Slice::Full(pending.commits.bytes())))
+    }
+
+    /// Records a successful run: the pending bytes it covered, and the mark of an unfinished drain.
+    pub(crate) fn finish(&self, space: ContentId, bytes: u64, mark: Option<u64>) -> Next {
+        let mut state = self.state.lock();
+        if let Some(pending) = state.pending.get_mut(&space) {
+            pending.commits.record_flush(bytes);
+            pending.drain = mark.map(|_| Slice::Drain(mark));
+        }
+        self.reschedule(&mut state, space);
+        mark.map_or(Next::Done, |_| Next::Continue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Duration;
+
+    use super::*;
+
+    const AFTER: Duration = Duration::from_secs(300);
+
+    fn queue() -> (FlushQueue, ContentId) {
+        let policy = FlushPolicy {
+            max_age: AFTER,
+            max_bytes: 100,
+        };
+        (FlushQueue::new(policy), ContentId::of(b"space"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pulling_suspends_the_size_trigger_but_not_the_timer() {
+        let (queue, space) = queue();
+        let guard = queue.begin_pull(space);
+        queue.record_commit(space, 100);
+        assert_eq!(queue.next_slice(space), None);
+        drop(guard);
+        assert_eq!(queue.next_slice(space), Some(Slice::Full(100)));
+        let _guard = queue.begin_pull(space);
+        tokio::time::advance(AFTER).await;
+        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_remainder_of_a_full_segment_keeps_its_deadline() {
+        let (queue, space) = queue();
+        queue.record_commit(space, 150);
+        tokio::time::advance(AFTER / 2).await;
+        queue.finish(space, 100, None);
+        assert_eq!(queue.next_slice(space), None);
+        tokio::time::advance(AFTER / 2).await;
+        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+        queue.finish(space, 0, None);
+        assert!(queue.state.lock().pending.is_empty());
+    }
+}

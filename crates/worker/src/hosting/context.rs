@@ -1,0 +1,97 @@
+//! The hosting store, policy and retention clock that the hosting code works with.
+
+use std::sync::Arc;
+
+use hosting::policy::Policy;
+use hosting::references::EndReason;
+use minca_record::content_id::ContentId;
+use store::{
+    HostingStore, OperationKind, RetentionClock, StoreError, are_references_known, remaining_quota,
+};
+
+use crate::database::StoreMonitor;
+
+/// The dependencies for hosting spaces on behalf of subscriptions.
+pub struct Hosting {
+    /// Must be the same database as the worker's space store.
+    pub store: Arc<dyn HostingStore>,
+    /// Requirements and quotas for carry spaces.
+    pub policy: Policy,
+}
+
+/// [`Hosting`] with outage tracking and the retention clock.
+pub(crate) struct HostingContext {
+    store: Arc<dyn HostingStore>,
+    policy: Policy,
+    monitor: Arc<StoreMonitor>,
+    retention: Arc<RetentionClock>,
+}
+
+impl HostingContext {
+    pub(crate) fn new(
+        hosting: Hosting,
+        monitor: Arc<StoreMonitor>,
+        retention: Arc<RetentionClock>,
+    ) -> HostingContext {
+        HostingContext {
+            store: hosting.store,
+            policy: hosting.policy,
+            monitor,
+            retention,
+        }
+    }
+
+    /// The bytes that a space may still add; `None` if unlimited.
+    pub(crate) async fn remaining_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<u64>, StoreError> {
+        remaining_quota(&*self.store, &self.policy, space).await
+    }
+
+    /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].
+    pub(super) fn store(&self) -> &dyn HostingStore {
+        &*self.store
+    }
+
+    pub(super) fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// The end of the retention period of a reference that ends now, in Unix seconds.
+    pub(super) fn retention_deadline(&self, reason: EndReason) -> u64 {
+        self.retention.deadline(reason.retention_seconds())
+    }
+
+    /// The time to compare retention deadlines with; `None` while references may be incomplete.
+    pub(super) async fn expiry_cutoff(&self) -> Result<Option<u64>, StoreError> {
+        let now = self.retention.read().await?.trusted();
+        let are_known = self.read(are_references_known(&*self.store, now)).await?;
+        Ok(are_known.then_some(now))
+    }
+
+    /// Reports the result to the monitor, because the hosting store has no middleware.
+    async fn monitored<T>(
+        &self,
+        kind: OperationKind,
+        operation: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let result = operation.await;
+        self.monitor.record(kind, &result);
+        result
+    }
+
+    pub(super) async fn read<T>(
+        &self,
+        operation: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        self.monitored(OperationKind::Read, operation).await
+    }
+
+    pub(super) async fn write<T>(
+        &self,
+        operation: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        self.monitored(OperationKind::Space, operation).await
+    }
+}

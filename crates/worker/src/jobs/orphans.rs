@@ -1,0 +1,93 @@
+//! Expires orphaned spaces, and prunes spaces that are hosted only for `sys.*` (08 §16).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{DeletionKind, DeletionLog};
+use jobs::{Error, Job, Next, Queue, Runner};
+use minca_record::content_id::ContentId;
+use store::{Lease, Shard};
+
+use super::gc::{BLOCKED_INTERVAL, deletion_job};
+use super::locks::SpaceLocks;
+use super::pause::Pause;
+use super::scan::{ScanQueue, ScanResult, SpaceJob};
+use crate::hosting::{HostingContext, expire_orphans, prune, spaces_to_prune};
+use crate::shards::LeaseWatch;
+
+/// Orphaned spaces marked for deletion per run.
+const EXPIRE_BATCH: usize = 64;
+
+/// The expiry and prune jobs.
+pub(super) struct OrphanCollector {
+    /// `None` if the host does not offer subscriptions, which leaves the jobs without work.
+    pub(super) hosting: Option<Arc<HostingContext>>,
+    pub(super) leases: LeaseWatch,
+    pub(super) locks: SpaceLocks,
+    pub(super) pause: Arc<Pause>,
+    pub(super) interval: Duration,
+    pub(super) space_deletions: ScanQueue,
+    pub(super) log: DeletionLog,
+}
+
+impl OrphanCollector {
+    pub(super) fn spawn(self, runner: &Runner, expire: &Queue<Shard>, prune: &ScanQueue) {
+        let (job, collector) = (deletion_job("expire", self.interval), Arc::new(self));
+        prune.spawn(runner, &collector.leases, Arc::clone(&collector));
+        runner.spawn(job, expire, collector, Self::expire);
+    }
+
+    /// Marks orphaned spaces for deletion once their retention period is over.
+    async fn expire(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
+        let _permit = self.pause.permit().await?;
+        let (Some(hosting), Some(lease)) = (&self.hosting, self.leases.for_shard(shard)) else {
+            return Ok(Next::Done);
+        };
+        Ok(match expire_orphans(hosting, &lease, EXPIRE_BATCH).await? {
+            None => Next::After(self.interval.min(BLOCKED_INTERVAL)),
+            Some(0) => Next::After(self.interval),
+            Some(_) => {
+                self.space_deletions.scan(shard);
+                Next::Continue
+            }
+        })
+    }
+}
+
+/// Each run removes one batch of application records.
+impl SpaceJob for OrphanCollector {
+    const SCAN_NAME: &'static str = "prune_scan";
+
+    fn settings(&self) -> Job {
+        deletion_job("prune", self.interval)
+    }
+
+    fn scan_interval(&self) -> Duration {
+        self.interval
+    }
+
+    fn pause(&self) -> Option<&Pause> {
+        Some(&self.pause)
+    }
+
+    async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
+        match &self.hosting {
+            Some(hosting) => spaces_to_prune(hosting, lease, limit).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let _lock = self.locks.lock(space).await;
+        let Some(_permit) = self.pause.try_permit().await? else {
+            return Ok(Next::Continue);
+        };
+        if let Some(hosting) = &self.hosting
+            && !prune(hosting, lease, &space).await?
+        {
+            return Ok(Next::Continue);
+        }
+        self.log.record(DeletionKind::PrunedSpace, 1);
+        Ok(Next::Done)
+    }
+}

@@ -1,0 +1,73 @@
+//! The queues of all jobs. They exist before the jobs start, so that leases can trigger scans.
+
+use std::sync::Arc;
+
+use jobs::Queue;
+use minca_record::content_id::ContentId;
+use store::Shard;
+
+use super::scan::ScanQueue;
+use crate::flush_queue::FlushQueue;
+
+/// Clones share the queues.
+#[derive(Clone)]
+pub(crate) struct Queues {
+    pub(super) flush: Arc<FlushQueue>,
+    pub(super) metadata: ScanQueue,
+    pub(super) restore: ScanQueue,
+    pub(super) passes: ScanQueue,
+    pub(super) delete_space: ScanQueue,
+    pub(super) delete_files: ScanQueue,
+    pub(super) prune: ScanQueue,
+    pub(super) compact: ScanQueue,
+    pub(super) scrub: ScanQueue,
+    pub(super) expire: Queue<Shard>,
+    pub(super) expire_uploads: Queue,
+    pub(super) outbox: Queue,
+    pub(super) flush_requests: Queue,
+}
+
+impl Queues {
+    pub(crate) fn new(flush: Arc<FlushQueue>) -> Queues {
+        Queues {
+            flush,
+            metadata: ScanQueue::default(),
+            restore: ScanQueue::default(),
+            passes: ScanQueue::default(),
+            delete_space: ScanQueue::default(),
+            delete_files: ScanQueue::default(),
+            prune: ScanQueue::default(),
+            compact: ScanQueue::default(),
+            scrub: ScanQueue::default(),
+            expire: Queue::default(),
+            expire_uploads: Queue::default(),
+            outbox: Queue::default(),
+            flush_requests: Queue::default(),
+        }
+    }
+
+    /// The carry spaces for which the passes job runs.
+    pub(crate) fn carry_spaces(&self) -> Queue<ContentId> {
+        self.passes.spaces()
+    }
+
+    /// Finds the pending work of a shard whose lease was just acquired or resumed. Jobs drop the work
+    /// of a lease that is not valid, and rely on this to find it again.
+    pub(crate) fn scan(&self, shard: Shard) {
+        if shard == Shard::LEADER {
+            return self.expire_uploads.trigger(());
+        }
+        self.outbox.trigger(());
+        self.flush_requests.trigger(());
+        self.flush.scan(shard);
+        self.metadata.scan(shard);
+        self.restore.scan(shard);
+        self.passes.scan(shard);
+        self.delete_space.scan(shard);
+        self.delete_files.scan(shard);
+        self.prune.scan(shard);
+        self.expire.trigger(shard);
+        self.compact.scan(shard);
+        self.scrub.scan(shard);
+    }
+}

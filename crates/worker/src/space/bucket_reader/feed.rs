@@ -1,0 +1,209 @@
+//! The subtask's side of the reader: passes a segment's versions to the space's task, then checks
+//! which of them were stored.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bucket::{Bucket, ListedSegment, SegmentEntry};
+use engine::rows::RowQuery;
+use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use prometheus::{IntCounter, IntCounterVec};
+use store::{Lease, SegmentRow, Store, StoreError};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::flush_queue::FlushQueue;
+use crate::metrics::WorkerMetrics;
+use crate::scheduling::CpuPool;
+
+/// Versions per batch.
+const BATCH_SIZE: usize = 1_000;
+
+/// The dependencies of restores and pulls.
+pub(crate) struct BucketSource {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) bucket: Bucket,
+    pub(super) pool: Arc<CpuPool>,
+    pub(super) flush_queue: Arc<FlushQueue>,
+    pub(super) segments_lost: IntCounter,
+    pub(super) segments_pulled: IntCounterVec,
+}
+
+impl BucketSource {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        bucket: Bucket,
+        pool: Arc<CpuPool>,
+        flush_queue: Arc<FlushQueue>,
+        metrics: &WorkerMetrics,
+    ) -> BucketSource {
+        BucketSource {
+            store,
+            bucket,
+            pool,
+            flush_queue,
+            segments_lost: metrics.segments_lost.clone(),
+            segments_pulled: metrics.segments_pulled.clone(),
+        }
+    }
+}
+
+/// A message from the subtask to the space's task.
+pub(super) enum TaskMessage {
+    Versions {
+        versions: Vec<Value>,
+        ids: Vec<ContentId>,
+        /// Receives the ids of the refused versions.
+        done: oneshot::Sender<HashSet<ContentId>>,
+    },
+    AccessRestored,
+}
+
+/// The subtask's handle to its space.
+pub(super) struct Feed {
+    pub(super) source: Arc<BucketSource>,
+    pub(super) space: ContentId,
+    pub(super) lease: Lease,
+    to_space: mpsc::Sender<TaskMessage>,
+}
+
+/// The stored state of a segment's versions after ingestion.
+#[derive(Debug, Default)]
+pub(super) struct IngestOutcome {
+    /// Stored, and the segment's copy is a sufficient backup.
+    pub(super) stored: Vec<ContentId>,
+    /// Whole in the segment, but stored as a stub.
+    pub(super) dropped: Vec<ContentId>,
+    /// A stub in both the segment and the store.
+    pub(super) stubs: Vec<ContentId>,
+    pub(super) missing: Vec<ContentId>,
+}
+
+impl Feed {
+    pub(super) fn new(
+        source: Arc<BucketSource>,
+        space: ContentId,
+        lease: Lease,
+    ) -> (Feed, mpsc::Receiver<TaskMessage>) {
+        let (to_space, messages) = mpsc::channel(1);
+        let feed = Feed {
+            source,
+            space,
+            lease,
+            to_space,
+        };
+        (feed, messages)
+    }
+
+    /// Ingests versions and returns their stored state, or `None` if the space's task has ended.
+    /// Refused copies are omitted: the store may have a genuine version with the same id, which
+    /// this segment does not back up.
+    pub(super) async fn ingest(
+        &self,
+        versions: Vec<Value>,
+    ) -> Result<Option<IngestOutcome>, StoreError> {
+        let mut ingested = IngestOutcome::default();
+        let mut versions = versions.into_iter();
+        loop {
+            let batch: Vec<Value> = versions.by_ref().take(BATCH_SIZE).collect();
+            if batch.is_empty() {
+                return Ok(Some(ingested));
+            }
+            let mut claimed: Vec<SegmentEntry> =
+                batch.iter().filter_map(SegmentEntry::from_json).collect();
+            let (done, reply) = oneshot::channel();
+            let next = TaskMessage::Versions {
+                versions: batch,
+                ids: claimed.iter().map(|claimed| claimed.id).collect(),
+                done,
+            };
+            if self.to_space.send(next).await.is_err() {
+                return Ok(None);
+            }
+            let Ok(refused) = reply.await else {
+                return Ok(None);
+            };
+            claimed.retain(|claimed| !refused.contains(&claimed.id));
+            self.look_up(&claimed, &mut ingested).await?;
+        }
+    }
+
+    pub(super) async fn report_access_restored(&self) {
+        // If the space's task has ended, the next batch detects it.
+        let _ = self.to_space.send(TaskMessage::AccessRestored).await;
+    }
+
+    /// Looks up versions of a segment, by the ids they claim.
+    async fn look_up(
+        &self,
+        claimed: &[SegmentEntry],
+        ingested: &mut IngestOutcome,
+    ) -> Result<(), StoreError> {
+        let query = RowQuery {
+            versions: claimed.iter().map(|claimed| claimed.id).collect(),
+            ..RowQuery::default()
+        };
+        let rows = self.source.store.read(&self.space, &query).await?;
+        for claimed in claimed {
+            let Some(row) = rows.versions.get(&claimed.id) else {
+                ingested.missing.push(claimed.id);
+                continue;
+            };
+            if claimed.is_whole || row.deleted || !row.whole {
+                ingested.stored.push(claimed.id);
+            }
+            match (claimed.is_whole, row.whole) {
+                (true, false) => ingested.dropped.push(claimed.id),
+                (false, false) => ingested.stubs.push(claimed.id),
+                (_, true) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a fully ingested segment. Stubs that a peer has filled in since the lookup are
+    /// flushed again, because the segment lacks their bodies.
+    pub(super) async fn record_segment(
+        &self,
+        segment: &ListedSegment,
+        ingested: IngestOutcome,
+    ) -> Result<(), StoreError> {
+        let Feed {
+            source,
+            space,
+            lease,
+            ..
+        } = self;
+        let row = SegmentRow {
+            writer: segment.writer,
+            counter: segment.name.counter,
+            name: segment.name.to_string(),
+            bytes: segment.bytes,
+            versions: ingested.stored,
+        };
+        source.store.record_segment(lease, space, &row).await?;
+        if ingested.stubs.is_empty() {
+            return Ok(());
+        }
+        let query = RowQuery {
+            versions: ingested.stubs,
+            ..RowQuery::default()
+        };
+        let rows = source.store.read(space, &query).await?;
+        let filled = rows.versions.iter().filter(|(_, row)| row.whole);
+        let filled: Vec<ContentId> = filled.map(|(id, _)| *id).collect();
+        if !filled.is_empty() {
+            source
+                .store
+                .requeue_for_flush(lease, space, &filled)
+                .await?;
+            source.flush_queue.record_commit(*space, 0);
+        }
+        Ok(())
+    }
+}
+
+/// Approximates write order, so that dependencies usually come first.
+pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
+    segments.sort_by_key(|segment| (segment.modified_at, segment.writer, segment.name.counter));
+}

@@ -1,0 +1,174 @@
+//! Feeds versions from the bucket to a space's engine.
+//!
+//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. It first
+//! restores the space, if necessary, and then periodically pulls other writers' segments.
+
+mod feed;
+mod pull;
+mod restore;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use store::Lease;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Duration, Instant};
+
+pub(crate) use feed::BucketSource;
+use feed::{Feed, TaskMessage};
+use pull::pull;
+use restore::{RestoreScope, restore};
+
+/// The delay before a failed restore resumes, if the space is still open.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Progress reported to the space's task.
+#[derive(Debug)]
+pub(super) enum BucketEvent {
+    /// A batch to ingest. Call [`BucketReader::batch_ingested`] afterwards.
+    Versions(Vec<Value>),
+    /// The access history is complete, so peers can be admitted.
+    AccessRestored,
+    Restored,
+    RestoreFailed,
+}
+
+/// Schedules a space's restore and pulls.
+pub(super) struct BucketReader {
+    source: Arc<BucketSource>,
+    space: ContentId,
+    lease: Lease,
+    /// The scope at which the restore resumes; `None` if no restore is needed.
+    unrestored: Option<RestoreScope>,
+    /// `None` if the host is the bucket's only writer.
+    pull_interval: Option<Duration>,
+    /// When the next subtask starts.
+    due: Instant,
+    task: Option<ReaderTask>,
+    /// The ids of the batch being ingested, and its reply channel.
+    pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
+    /// Notified when the restore succeeds, and dropped if it fails.
+    restore_waiters: Vec<oneshot::Sender<()>>,
+}
+
+struct ReaderTask {
+    /// One task, which returns whether it succeeded and is aborted on drop. It is spawned so that
+    /// its transactions never wait for the space to poll it.
+    running: JoinSet<bool>,
+    messages: mpsc::Receiver<TaskMessage>,
+}
+
+impl BucketReader {
+    pub(super) fn new(
+        source: Arc<BucketSource>,
+        space: ContentId,
+        lease: Lease,
+        needs_restore: bool,
+        pull_interval: Option<Duration>,
+    ) -> BucketReader {
+        BucketReader {
+            source,
+            space,
+            lease,
+            unrestored: needs_restore.then_some(RestoreScope::Access),
+            pull_interval,
+            due: Instant::now(),
+            task: None,
+            pending_batch: None,
+            restore_waiters: Vec::new(),
+        }
+    }
+
+    pub(super) fn needs_restore(&self) -> bool {
+        self.unrestored.is_some()
+    }
+
+    /// Skips the retry delay of a failed restore.
+    pub(super) fn retry_now(&mut self) {
+        if self.needs_restore() {
+            self.due = Instant::now();
+        }
+    }
+
+    /// Signals `done` once the space needs no restore, and skips any retry delay.
+    pub(super) fn request_restore(&mut self, done: oneshot::Sender<()>) {
+        self.retry_now();
+        self.restore_waiters.push(done);
+        if !self.needs_restore() {
+            self.notify_restored();
+        }
+    }
+
+    /// Call after [`BucketEvent::Restored`].
+    pub(super) fn notify_restored(&mut self) {
+        for done in self.restore_waiters.drain(..) {
+            let _ = done.send(());
+        }
+    }
+
+    /// Starts the subtask when it is due, and waits for its next event. Cancel-safe.
+    pub(super) async fn next(&mut self) -> BucketEvent {
+        if self.unrestored.is_none() && self.pull_interval.is_none() {
+            return std::future::pending().await;
+        }
+        loop {
+            let Some(task) = &mut self.task else {
+                tokio::time::sleep_until(self.due).await;
+                self.task = Some(self.start_task());
+                continue;
+            };
+            tokio::select! {
+                biased;
+                Some(message) = task.messages.recv() => match message {
+                    TaskMessage::Versions { versions, ids, done } => {
+                        self.pending_batch = Some((ids, done));
+                        return BucketEvent::Versions(versions);
+                    }
+                    TaskMessage::AccessRestored => {
+                        self.unrestored = Some(RestoreScope::All);
+                        return BucketEvent::AccessRestored;
+                    }
+                },
+                ended = task.running.join_next() => {
+                    self.task = None;
+                    let succeeded = matches!(ended, Some(Ok(true)));
+                    match (self.unrestored, succeeded) {
+                        (Some(_), true) => {
+                            self.unrestored = None;
+                            self.due = Instant::now();
+                            return BucketEvent::Restored;
+                        }
+                        (Some(_), false) => {
+                            self.due = Instant::now() + RETRY_INTERVAL;
+                            self.restore_waiters.clear();
+                            return BucketEvent::RestoreFailed;
+                        }
+                        (None, _) => {
+                            self.due = Instant::now() + self.pull_interval.unwrap_or(RETRY_INTERVAL);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Resumes the subtask once each version of the batch is stored, waiting, dropped or refused.
+    pub(super) fn batch_ingested(&mut self, was_refused: impl Fn(&ContentId) -> bool) {
+        if let Some((ids, done)) = self.pending_batch.take() {
+            let _ = done.send(ids.into_iter().filter(was_refused).collect());
+        }
+    }
+
+    fn start_task(&self) -> ReaderTask {
+        let (feed, messages) = Feed::new(Arc::clone(&self.source), self.space, self.lease);
+        let mut running = JoinSet::new();
+        match self.unrestored {
+            Some(scope) => running.spawn(async move { restore(&feed, scope).await }),
+            None => running.spawn(async move { pull(&feed).await }),
+        };
+        ReaderTask { running, messages }
+    }
+}

@@ -1,0 +1,273 @@
+//! Runs an engine's asynchronous effects: verification, store reads, commits and file transfers.
+//!
+//! The space's task polls the work in flight, so ending the task cancels it.
+
+use std::sync::Arc;
+
+use engine::{Effect, Event, Metric, Millis, PeerId, StoreFailure};
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{FuturesUnordered, StreamExt};
+use link::ToFront;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use store::Lease;
+
+use super::file_effects::FileEffects;
+use super::peers::to_connection_id;
+use super::storage::SpaceStorage;
+use super::trace::WriteTrace;
+use crate::database::to_store_failure;
+use crate::files::{Downloader, UploadBudget, Uploader};
+use crate::hosting::may_change_passes;
+use crate::scheduling::{AddressLimiter, Submitter};
+use crate::shards::LeaseWatch;
+use crate::verify::{NoteVerifier, VersionVerifier};
+
+/// The process-wide components to which executors delegate.
+pub(crate) struct EffectServices {
+    pub(crate) storage: Arc<SpaceStorage>,
+    pub(crate) versions: Arc<VersionVerifier>,
+    pub(crate) notes: Arc<NoteVerifier>,
+    pub(crate) address_limiter: Arc<AddressLimiter>,
+    pub(crate) downloader: Arc<Downloader>,
+    pub(crate) uploader: Arc<Uploader>,
+    pub(crate) upload_budget: Arc<UploadBudget>,
+}
+
+/// An effect that the space's task must apply itself, in order.
+pub(super) enum Action {
+    Send(ToFront),
+    /// The engine has handled the batch from the bucket.
+    BatchIngested,
+    ReadKeyChanged(Did),
+    Count(Metric),
+    /// The space must close.
+    Abandon,
+}
+
+/// The effects in flight for one open space.
+pub(super) struct Executor {
+    space: ContentId,
+    lease: Lease,
+    leases: LeaseWatch,
+    storage: Arc<SpaceStorage>,
+    versions: Arc<VersionVerifier>,
+    notes: Arc<NoteVerifier>,
+    address_limiter: Arc<AddressLimiter>,
+    files: FileEffects,
+    in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
+    passes: Passes,
+    trace: WriteTrace,
+}
+
+/// How the space's commits concern passes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Passes {
+    NotACarrySpace,
+    Unchanged,
+    /// The commit in flight may change passes.
+    Committing,
+}
+
+impl Executor {
+    /// For a space that was opened under `lease`.
+    pub(super) fn new(
+        services: &EffectServices,
+        leases: LeaseWatch,
+        space: ContentId,
+        lease: Lease,
+        is_carry_space: bool,
+    ) -> Executor {
+        Executor {
+            space,
+            lease,
+            leases,
+            storage: Arc::clone(&services.storage),
+            versions: Arc::clone(&services.versions),
+            notes: Arc::clone(&services.notes),
+            address_limiter: Arc::clone(&services.address_limiter),
+            files: FileEffects::new(
+                space,
+                Arc::clone(&services.storage),
+                Arc::clone(&services.downloader),
+                services.uploader.for_space(space, lease),
+                Arc::clone(&services.upload_budget),
+            ),
+            in_flight: FuturesUnordered::new(),
+            passes: match is_carry_space {
+                true => Passes::Unchanged,
+                false => Passes::NotACarrySpace,
+            },
+            trace: WriteTrace::default(),
+        }
+    }
+
+    pub(super) fn trace(&mut self) -> &mut WriteTrace {
+        &mut self.trace
+    }
+
+    pub(super) fn is_committing_passes(&self) -> bool {
+        self.passes == Passes::Committing
+    }
+
+    /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Event {
+        let Some(event) = self.in_flight.next().await else {
+            return std::future::pending().await;
+        };
+        if self.is_committing_passes() && matches!(event, Event::Committed { .. }) {
+            self.passes = Passes::Unchanged;
+        }
+        event
+    }
+
+    /// Starts an asynchronous effect, or translates a synchronous one for the caller.
+    pub(super) fn execute(&mut self, effect: Effect, now: Millis) -> Option<Action> {
+        let (space, lease, storage) = (self.space, self.lease, Arc::clone(&self.storage));
+        let send = |message| Some(Action::Send(message));
+        match effect {
+            Effect::Verify {
+                job,
+                principal,
+                peer,
+                lane,
+                in_carry_space,
+                versions,
+                micros,
+            } => {
+                let from = Submitter {
+                    lane,
+                    space,
+                    principal,
+                    peer,
+                };
+                let verifier = Arc::clone(&self.versions);
+                let span = self.trace.verify(job, versions.len());
+                self.start(async move {
+                    let outcomes = verifier
+                        .verify(from, in_carry_space, versions, micros)
+                        .await;
+                    drop(span);
+                    Event::Verified {
+                        job,
+                        outcomes: outcomes.results,
+                        notes_checked: outcomes.notes,
+                    }
+                })
+            }
+            Effect::CheckWho {
+                peer,
+                session,
+                payload,
+            } => {
+                let notes = Arc::clone(&self.notes);
+                self.start(async move {
+                    let account = notes.verified_account(session, payload).await;
+                    Event::WhoChecked { peer, account }
+                })
+            }
+            Effect::ReadRows { job, query } => self.start(async move {
+                let rows = storage.store().read(&space, &query).await;
+                let rows = rows.map_err(to_store_failure);
+                Event::RowsRead { job, rows }
+            }),
+            Effect::ReadRuns {
+                job,
+                collections,
+                depth,
+            } => self.start_fenced(async move {
+                let runs = storage.store().runs(&space, &collections, depth).await;
+                let runs = runs.map_err(to_store_failure);
+                Event::RunsRead { job, runs }
+            }),
+            Effect::ReadItems {
+                job,
+                collection,
+                depth,
+                spans,
+            } => self.start_fenced(async move {
+                let items = storage.store().items(&space, &collection, depth, &spans);
+                let items = items.await.map_err(to_store_failure);
+                Event::ItemsRead { job, items }
+            }),
+            Effect::ReadVersions {
+                job,
+                principal,
+                peer,
+                ids,
+                max_bytes,
+            } => self.start_fenced(async move {
+                let from = Submitter::bulk(space, principal, peer);
+                // Spawned, so that a busy space cannot hold the bulk read permit idle.
+                let read =
+                    tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
+                let versions = read.await.unwrap_or(Err(StoreFailure::Unavailable));
+                Event::VersionsRead { job, versions }
+            }),
+            Effect::ReadUsage { job } => self.start(async move {
+                let bytes = storage.store().bytes_used(&space).await;
+                let bytes = bytes.map_err(to_store_failure);
+                Event::UsageRead { job, bytes }
+            }),
+            Effect::Commit { job, batch } => {
+                let has_passes = self.passes != Passes::NotACarrySpace && may_change_passes(&batch);
+                if has_passes {
+                    self.passes = Passes::Committing;
+                }
+                let span = self.trace.commit(batch.inserts.len());
+                self.start(async move {
+                    let outcome = storage.commit(lease, space, batch, has_passes, span).await;
+                    Event::Committed { job, outcome }
+                })
+            }
+            Effect::File(effect) => {
+                let event = self.files.execute(effect)?;
+                self.start_fenced(event.map(Event::File))
+            }
+            Effect::CpuUsed { address, micros } => {
+                let until = self.address_limiter.charge(address, micros, now)?;
+                self.start(async move { Event::ThrottleAddress { address, until } })
+            }
+            Effect::Send { peer, message } => send(ToFront::Send {
+                connection: to_connection_id(peer),
+                bytes: message,
+            }),
+            Effect::SendPriority { peer, message } => send(ToFront::SendPriority {
+                connection: to_connection_id(peer),
+                bytes: message,
+            }),
+            Effect::Handled { peer, .. } if peer == PeerId::BUCKET => Some(Action::BatchIngested),
+            Effect::Handled { peer, bytes } => send(ToFront::Credit {
+                connection: to_connection_id(peer),
+                bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
+            }),
+            Effect::Throttled { peer, is_throttled } => send(ToFront::Throttled {
+                connection: to_connection_id(peer),
+                is_throttled,
+            }),
+            Effect::Close { peer, code } => send(ToFront::Close {
+                connection: to_connection_id(peer),
+                code,
+            }),
+            Effect::ReadKeyChanged(read_key) => Some(Action::ReadKeyChanged(read_key)),
+            Effect::Metric(metric) => Some(Action::Count(metric)),
+            Effect::Abandon => Some(Action::Abandon),
+        }
+    }
+
+    /// Adds `work` to the work in flight, which leaves no action for the caller.
+    fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) -> Option<Action> {
+        self.in_flight.push(Box::pin(work));
+        None
+    }
+
+    /// Withholds the result while the lease is not valid. It may then contain a new owner's commits,
+    /// and this engine would not know which members that owner has removed.
+    fn start_fenced(
+        &mut self,
+        read: impl Future<Output = Event> + Send + 'static,
+    ) -> Option<Action> {
+        let valid = self.leases.until_valid(self.lease);
+        self.start(read.then(|event| valid.map(|()| event)))
+    }
+}

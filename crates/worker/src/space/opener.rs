@@ -1,0 +1,271 @@
+//! Opens a space on demand: reserves memory, loads its state and assembles its task.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use engine::Engine;
+use instrumentation::{record_result, span};
+use link::{LinkSender, ToFront};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use store::HostingState;
+use tokio::sync::mpsc;
+use tracing::{Instrument, Span};
+
+use super::activity::{Activity, EngineClock};
+use super::bucket_reader::{BucketReader, BucketSource};
+use super::executor::{EffectServices, Executor};
+use super::input::{AuthenticatedPeer, Input};
+use super::metrics::SpaceMetrics;
+use super::open_spaces::OpenSpaces;
+use super::peers::Peers;
+use super::sockets::Sockets;
+use super::storage::{LoadedSpace, Rejection};
+use super::task::SpaceTask;
+use crate::config::WorkerConfig;
+use crate::memory::{MemoryShare, SpaceMemory};
+use crate::metrics::WorkerMetrics;
+use crate::shards::{LeaseWatch, ShardGuard};
+
+/// Opens and runs the spaces of a worker.
+pub(crate) struct SpaceOpener {
+    config: WorkerConfig,
+    /// The host's DID.
+    node: Did,
+    clock: EngineClock,
+    leases: LeaseWatch,
+    memory: Arc<SpaceMemory>,
+    open_spaces: OpenSpaces,
+    services: EffectServices,
+    bucket: Arc<BucketSource>,
+    metrics: Arc<WorkerMetrics>,
+}
+
+impl SpaceOpener {
+    pub(crate) fn new(
+        config: &WorkerConfig,
+        node: Did,
+        leases: LeaseWatch,
+        open_spaces: OpenSpaces,
+        services: EffectServices,
+        bucket: BucketSource,
+        metrics: &WorkerMetrics,
+    ) -> SpaceOpener {
+        SpaceOpener {
+            config: config.clone(),
+            node,
+            clock: EngineClock::start(),
+            leases,
+            memory: Arc::new(SpaceMemory::new(config.space_memory, metrics)),
+            open_spaces,
+            services,
+            bucket: Arc::new(bucket),
+            metrics: Arc::new(metrics.clone()),
+        }
+    }
+
+    /// Waits for a peer, opens the space and runs it until it closes. Afterwards `inputs` may contain
+    /// a late join.
+    pub(crate) async fn serve(
+        &self,
+        space: ContentId,
+        inputs: &mut mpsc::Receiver<Input>,
+        to_front: LinkSender<ToFront>,
+    ) {
+        // Boxed separately, so that a running space does not retain the opening future's memory.
+        let opened = Box::pin(self.open_on_demand(space, inputs, to_front)).await;
+        if let Some((task, joining)) = opened {
+            Box::pin(task.run(inputs, joining)).await;
+        }
+    }
+
+    /// Returns the task and the inputs that waited for it, or `None` if no peer needs the space.
+    async fn open_on_demand(
+        &self,
+        space: ContentId,
+        inputs: &mut mpsc::Receiver<Input>,
+        to_front: LinkSender<ToFront>,
+    ) -> Option<(Box<SpaceTask>, VecDeque<Input>)> {
+        loop {
+            let mut waiters = Waiters::default();
+            let first = tokio::time::timeout(self.config.idle_timeout, inputs.recv());
+            waiters.handle(first.await.ok()??);
+            if waiters.is_empty() {
+                continue;
+            }
+            let Some(mut guard) = self.leases.guard(&space) else {
+                waiters.reject(Rejection::NotOwner, &to_front).await;
+                continue;
+            };
+            let (started, span) = (Instant::now(), span!(None, "open_space"));
+            let mut memory = self.memory.share(space);
+            let limit = self.config.memory_wait_timeout;
+            let wait = tokio::select! {
+                wait = waiters.wait_for(&mut memory, inputs, limit) => wait,
+                () = guard.closing() => MemoryWait::ShardClosing,
+            };
+            let rejection = match wait {
+                MemoryWait::Granted => {
+                    let open = self.open(space, guard, memory, &to_front);
+                    match open.instrument(span.clone()).await {
+                        Ok(task) => {
+                            self.count_open(&span, "ok");
+                            let seconds = started.elapsed().as_secs_f64();
+                            self.metrics.space_open_duration.observe(seconds);
+                            return Some((task, waiters.joining));
+                        }
+                        Err(rejection) => rejection,
+                    }
+                }
+                MemoryWait::TimedOut => Close::TryAgainLater.into(),
+                MemoryWait::ShardClosing => Rejection::NotOwner,
+                MemoryWait::Abandoned => continue,
+                MemoryWait::LinkDown => return None,
+            };
+            self.count_open(&span, result_label(rejection));
+            waiters.reject(rejection, &to_front).await;
+        }
+    }
+
+    async fn open(
+        &self,
+        space: ContentId,
+        mut guard: ShardGuard,
+        memory: MemoryShare,
+        to_front: &LinkSender<ToFront>,
+    ) -> Result<Box<SpaceTask>, Rejection> {
+        let (config, lease) = (&self.config, guard.lease());
+        // Registered before the first read, so that the task learns of every later change.
+        let registration = self.open_spaces.register(space);
+        let LoadedSpace {
+            stored,
+            judge,
+            read_key,
+        } = tokio::select! {
+            loaded = self.services.storage.load(space, lease) => loaded?,
+            () = guard.closing() => return Err(Rejection::NotOwner),
+        };
+        let (policy, needs_restore) = (stored.policy, stored.needs_restore);
+        let sockets = Sockets::new(config.peers_per_space, config.replacements_per_minute);
+        let state = HostingState { read_key, policy };
+        let peers = Peers::new(to_front.clone(), sockets, state, registration);
+
+        let limits = Arc::clone(&config.engine);
+        let mut engine = Engine::new(self.node, stored.sums, judge, read_key, policy, limits);
+        engine.load_waiting(stored.waiting);
+        if stored.has_pending_files {
+            engine.fetch_pending_files();
+        }
+        if needs_restore {
+            engine.begin_restore();
+        }
+        let leases = self.leases.clone();
+        Ok(SpaceTask::new(
+            engine,
+            guard,
+            peers,
+            Executor::new(&self.services, leases, space, lease, policy.is_carry_space),
+            BucketReader::new(
+                Arc::clone(&self.bucket),
+                space,
+                lease,
+                needs_restore,
+                config.pull_interval,
+            ),
+            Activity::new(self.clock, config.idle_timeout, memory, !needs_restore),
+            SpaceMetrics::new(Arc::clone(&self.metrics)),
+        ))
+    }
+
+    fn count_open(&self, span: &Span, result: &str) {
+        self.metrics.space_opens.with_label_values(&[result]).inc();
+        record_result(span, result, !matches!(result, "ok" | "not_found"));
+    }
+}
+
+fn result_label(rejection: Rejection) -> &'static str {
+    match rejection {
+        Rejection::NotOwner => "unavailable",
+        Rejection::Refused(Close::NotAReader) => "not_found",
+        Rejection::Refused(Close::TryAgainLater) => "no_memory",
+        Rejection::Refused(_) => "error",
+    }
+}
+
+/// The joins and restore requests that wait for a space to open.
+#[derive(Default)]
+struct Waiters {
+    joining: VecDeque<Input>,
+}
+
+/// How waiting for memory ended.
+enum MemoryWait {
+    Granted,
+    TimedOut,
+    /// All waiting peers have disconnected.
+    Abandoned,
+    ShardClosing,
+    LinkDown,
+}
+
+impl Waiters {
+    fn is_empty(&self) -> bool {
+        self.joining.is_empty()
+    }
+
+    async fn reject(self, rejection: Rejection, to_front: &LinkSender<ToFront>) {
+        for input in self.joining {
+            let Input::Join(AuthenticatedPeer { connection, .. }) = input else {
+                continue;
+            };
+            let reply = match rejection {
+                Rejection::NotOwner => ToFront::NotOwner { connection },
+                Rejection::Refused(close) => ToFront::Refused {
+                    connection,
+                    code: close.code(),
+                },
+            };
+            let _ = to_front.send(reply).await;
+        }
+    }
+
+    fn handle(&mut self, input: Input) {
+        match input {
+            join @ (Input::Join(_) | Input::Restore { .. }) => self.joining.push_back(join),
+            // The hosting state is loaded when the space opens.
+            Input::Disconnect { done, .. } => {
+                let _ = done.send(());
+            }
+            Input::Leave { connection } => self.joining.retain(
+                |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
+            ),
+            // From connections that are already closed.
+            Input::Message { .. } | Input::Barrier(..) | Input::Credit { .. } => {}
+        }
+    }
+
+    /// Waits for memory while there are waiters, for at most `limit`.
+    async fn wait_for(
+        &mut self,
+        share: &mut MemoryShare,
+        inputs: &mut mpsc::Receiver<Input>,
+        limit: Duration,
+    ) -> MemoryWait {
+        let deadline = tokio::time::sleep(limit);
+        tokio::pin!(deadline);
+        while !self.is_empty() {
+            tokio::select! {
+                biased;
+                () = share.granted() => return MemoryWait::Granted,
+                input = inputs.recv() => match input {
+                    Some(input) => self.handle(input),
+                    None => return MemoryWait::LinkDown,
+                },
+                () = &mut deadline => return MemoryWait::TimedOut,
+            }
+        }
+        MemoryWait::Abandoned
+    }
+}

@@ -1,0 +1,122 @@
+//! The connections of one open space, and the hosting state under which they were admitted.
+
+use engine::{Engine, PeerId};
+use link::{ConnectionId, LinkSender, ToFront};
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use store::HostingState;
+use tokio::time::Instant;
+
+use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
+use super::open_spaces::Registration;
+use super::sockets::{Admission, Sockets};
+
+/// A connection and its peer in the engine have the same number.
+pub(super) fn to_peer_id(connection: ConnectionId) -> PeerId {
+    PeerId(connection.0)
+}
+
+pub(super) fn to_connection_id(peer: PeerId) -> ConnectionId {
+    ConnectionId(peer.0)
+}
+
+/// Admits, disconnects and sends to the peers of one space.
+pub(super) struct Peers {
+    to_front: LinkSender<ToFront>,
+    sockets: Sockets,
+    barriers: Vec<(PeerId, Barrier)>,
+    state: HostingState,
+    registration: Registration,
+}
+
+impl Peers {
+    /// Publishes `state` through `registration`.
+    pub(super) fn new(
+        to_front: LinkSender<ToFront>,
+        sockets: Sockets,
+        state: HostingState,
+        registration: Registration,
+    ) -> Peers {
+        registration.set_state(state);
+        Peers {
+            to_front,
+            sockets,
+            barriers: Vec::new(),
+            state,
+            registration,
+        }
+    }
+
+    /// Ignores a closed link, which the router detects.
+    pub(super) async fn send(&self, message: ToFront) {
+        let _ = self.to_front.send(message).await;
+    }
+
+    /// Rejects a handshake.
+    pub(super) async fn refuse(&self, connection: ConnectionId, close: Close) {
+        let code = close.code();
+        self.send(ToFront::Refused { connection, code }).await;
+    }
+
+    pub(super) async fn disconnect(&self, connection: ConnectionId, close: Close) {
+        let code = close.code();
+        self.send(ToFront::Close { connection, code }).await;
+    }
+
+    pub(super) async fn disconnect_all(&mut self, close: Close) {
+        for connection in self.sockets.take_all() {
+            self.disconnect(connection, close).await;
+        }
+    }
+
+    /// Decides on a joining peer. `None` if it may not read the space.
+    pub(super) fn admit(
+        &mut self,
+        peer: &AuthenticatedPeer,
+        engine: &mut Engine,
+    ) -> Option<Admission> {
+        if peer.read_key != self.state.read_key || engine.is_session_barred(&peer.did) {
+            return None;
+        }
+        let is_member = |connection| engine.is_named(to_peer_id(connection));
+        Some(
+            self.sockets
+                .admit(peer.did, peer.connection, Instant::now(), is_member),
+        )
+    }
+
+    /// Forgets a socket that has closed.
+    pub(super) fn remove(&mut self, connection: ConnectionId) {
+        self.sockets.remove(connection);
+    }
+
+    pub(super) fn add_barrier(&mut self, connection: ConnectionId, barrier: Barrier) {
+        self.barriers.push((to_peer_id(connection), barrier));
+    }
+
+    /// Resumes the paused connections whose earlier messages the engine has handled.
+    pub(super) fn release_barriers(&mut self, engine: &Engine) {
+        self.barriers
+            .retain(|(peer, _)| engine.has_pending_messages(*peer));
+    }
+
+    /// Peers admitted with the old key stay connected, because they learn the new key from the space.
+    pub(super) fn set_read_key(&mut self, read_key: Did) {
+        self.state.read_key = Some(read_key);
+        self.registration.set_state(self.state);
+    }
+
+    /// The close code for all peers, or `None` if the space already reflects the change.
+    pub(super) fn close_reason(&self, cause: DisconnectCause) -> Option<Close> {
+        match cause {
+            DisconnectCause::HostingState(None) => Some(Close::NotAReader),
+            DisconnectCause::RestoreNeeded => Some(Close::TryAgainLater),
+            DisconnectCause::ReadKey(read_key) => {
+                (read_key != self.state.read_key).then_some(Close::NotAReader)
+            }
+            DisconnectCause::HostingState(Some(state)) => {
+                (!self.state.is_equivalent(&state)).then_some(Close::TryAgainLater)
+            }
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The database as open spaces use it: loading, reads and commits.
+
+use std::sync::Arc;
+
+use engine::rows::{Batch, OpenedSpace, StoredVersion};
+use engine::{Judge, StoreFailure};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use store::{Lease, Store, StoreError};
+use tracing::Span;
+
+use crate::committer::Committer;
+use crate::database::{parse_constitution, to_store_failure};
+use crate::hosting::{HostingContext, PassApplier};
+use crate::scheduling::{FairSemaphore, Submitter};
+
+/// Why a space was not opened.
+#[derive(Clone, Copy)]
+pub(super) enum Rejection {
+    /// The front-end holds the handshake and retries.
+    NotOwner,
+    Refused(Close),
+}
+
+impl From<Close> for Rejection {
+    fn from(close: Close) -> Rejection {
+        Rejection::Refused(close)
+    }
+}
+
+impl From<StoreError> for Rejection {
+    fn from(error: StoreError) -> Rejection {
+        match error {
+            StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced => {
+                Rejection::NotOwner
+            }
+            _ => Close::CouldNotOpen.into(),
+        }
+    }
+}
+
+/// The initial state of a space's task.
+pub(super) struct LoadedSpace {
+    /// The stored state, without the access versions.
+    pub(super) stored: OpenedSpace,
+    /// Write permissions according to the access versions.
+    pub(super) judge: Judge,
+    /// The key that readers of a private space must prove.
+    pub(super) read_key: Option<Did>,
+}
+
+/// Adds group commit, fair bulk reads and pass processing to the store.
+pub(crate) struct SpaceStorage {
+    store: Arc<dyn Store>,
+    committer: Committer,
+    bulk_reads: FairSemaphore,
+    /// `None` if the host does not offer subscriptions.
+    passes: Option<Arc<PassApplier>>,
+    hosting: Option<Arc<HostingContext>>,
+}
+
+impl SpaceStorage {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        committer: Committer,
+        max_concurrent_bulk_reads: usize,
+        passes: Option<Arc<PassApplier>>,
+        hosting: Option<Arc<HostingContext>>,
+    ) -> SpaceStorage {
+        SpaceStorage {
+            store,
+            committer,
+            bulk_reads: FairSemaphore::new(max_concurrent_bulk_reads),
+            passes,
+            hosting,
+        }
+    }
+
+    /// For small reads, which need no permit.
+    pub(super) fn store(&self) -> &dyn Store {
+        &*self.store
+    }
+
+    /// Loads a space. `lease` predates the first read, so the result is current for as long as it lasts.
+    pub(super) async fn load(
+        &self,
+        space: ContentId,
+        lease: Lease,
+    ) -> Result<LoadedSpace, Rejection> {
+        let settled = self.committer.settle(lease.shard).await;
+        settled.map_err(|_| Close::CouldNotOpen)?;
+        let read_policy = self.store.read_policy(&space).await?;
+        let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
+        let stored = self.store.open_space(&space).await?;
+        let mut stored = stored.ok_or(Close::NotAReader)?;
+        if stored.policy.is_carry_space
+            && let Some(passes) = &self.passes
+        {
+            // A peer that finds itself level concludes that its passes are in effect.
+            passes.apply(lease, space).await?;
+        }
+        let constitution = parse_constitution(space, &stored.constitution).ok_or_else(|| {
+            tracing::error!("a space's stored constitution is invalid");
+            Close::CouldNotOpen
+        })?;
+        // Replaying a long history would block the runtime.
+        let access = std::mem::take(&mut stored.access);
+        let judge = tokio::task::spawn_blocking(move || Judge::open(constitution, &access));
+        let judge = judge.await.map_err(|error| {
+            tracing::error!(%error, "a space's history could not be replayed");
+            Close::CouldNotOpen
+        })?;
+        let judge = judge.map_err(|error| {
+            tracing::error!(%error, "a space could not be opened");
+            Close::CouldNotOpen
+        })?;
+        Ok(LoadedSpace {
+            stored,
+            judge,
+            read_key,
+        })
+    }
+
+    /// Commits a batch. If it `has_passes`, they are applied before the engine can acknowledge it.
+    pub(super) async fn commit(
+        &self,
+        lease: Lease,
+        space: ContentId,
+        batch: Arc<Batch>,
+        has_passes: bool,
+        span: Span,
+    ) -> Result<(), StoreFailure> {
+        let outcome = self.committer.commit(lease, space, batch, span).await;
+        // A commit that reported failure may have succeeded.
+        if has_passes && let Some(passes) = &self.passes {
+            passes.apply_with_retry(lease, space).await;
+        }
+        outcome
+    }
+
+    /// Reads versions of the submitter's space under a bulk read permit.
+    pub(super) async fn versions(
+        &self,
+        from: Submitter,
+        ids: &[ContentId],
+        max_bytes: usize,
+    ) -> Result<Vec<StoredVersion>, StoreFailure> {
+        let _permit = self.bulk_reads.acquire(from, ids.len()).await;
+        let versions = self.store.versions(&from.space, ids, max_bytes).await;
+        versions.map_err(to_store_failure)
+    }
+
+    /// The next versions whose files are withheld.
+    pub(super) async fn withheld_versions(
+        &self,
+        space: ContentId,
+        after: Option<ContentId>,
+        max: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<StoredVersion>, StoreFailure> {
+        let ids = self
+            .store
+            .withheld_versions(&space, after.as_ref(), max)
+            .await;
+        let ids = ids.map_err(to_store_failure)?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.versions(Submitter::host(space), &ids, max_bytes).await
+    }
+
+    /// The bytes that a space may still add; `None` if unlimited.
+    pub(super) async fn remaining_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<u64>, StoreError> {
+        match &self.hosting {
+            Some(hosting) => hosting.remaining_quota(space).await,
+            None => Ok(None),
+        }
+    }
+}

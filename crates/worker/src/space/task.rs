@@ -1,0 +1,438 @@
+//! The event loop of one open space.
+//!
+//! It receives peers' input over a bounded channel, feeds the engine one event at a time, and
+//! dispatches the resulting effects.
+
+use std::collections::VecDeque;
+
+use engine::rows::StoredVersion;
+use engine::{Engine, Event, Metric};
+use link::{ToFront, consume_budget_for};
+use minca_sync::close::Close;
+use tokio::sync::mpsc::Receiver;
+use tokio::time::{Duration, Instant, sleep_until};
+
+use super::activity::Activity;
+use super::bucket_reader::{BucketEvent, BucketReader};
+use super::executor::{Action, Executor};
+use super::input::{AuthenticatedPeer, Input};
+use super::metrics::SpaceMetrics;
+use super::peers::{Peers, to_peer_id};
+use super::sockets::Admission;
+use crate::memory::Pressure;
+use crate::shards::ShardGuard;
+
+/// The minimum cost of an event for cooperative yielding, in bytes.
+const MIN_EVENT_WEIGHT: usize = 4 << 10;
+
+/// How long a space may take to finish its work in flight before it closes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// If restoring the access history takes longer, joining peers are told to redial (08 §15).
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a restore checks for shutdown. Peers also wait this long for the full restore, which
+/// usually suffices and saves them from resending versions that the bucket has.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the loop sleeps when no timer is set.
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+/// Whether the task keeps running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Continue,
+    End,
+}
+
+/// One open space.
+pub(super) struct SpaceTask {
+    guard: ShardGuard,
+    engine: Engine,
+    executor: Executor,
+    bucket_reader: BucketReader,
+    activity: Activity,
+    peers: Peers,
+    /// Dropped last, so that the space counts as open until it has released everything.
+    metrics: SpaceMetrics,
+}
+
+impl SpaceTask {
+    /// Boxed, because each future that the task is moved through would otherwise reserve its size.
+    pub(super) fn new(
+        engine: Engine,
+        guard: ShardGuard,
+        peers: Peers,
+        executor: Executor,
+        bucket_reader: BucketReader,
+        activity: Activity,
+        metrics: SpaceMetrics,
+    ) -> Box<SpaceTask> {
+        Box::new(SpaceTask {
+            guard,
+            engine,
+            executor,
+            bucket_reader,
+            activity,
+            peers,
+            metrics,
+        })
+    }
+
+    /// Handles `joining`, then `inputs`, until the space is idle or must close.
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        inputs: &mut Receiver<Input>,
+        mut joining: VecDeque<Input>,
+    ) {
+        if self.bucket_reader.needs_restore() && !self.restore_access(inputs, &mut joining).await {
+            return;
+        }
+        let is_peer = |input: &Input| !matches!(input, Input::Restore { .. });
+        let has_peers = joining.iter().any(is_peer) || !inputs.is_empty();
+        if !self.bucket_reader.needs_restore() && !has_peers {
+            for request in joining {
+                self.handle_input(request).await;
+            }
+            return;
+        }
+        let mut just_ticked = false;
+        loop {
+            self.peers.release_barriers(&self.engine);
+            let wake = self.next_deadline();
+            // Alternate between due timers and other events, so that neither starves.
+            let is_due = wake.is_some_and(|at| at <= Instant::now());
+            let event = if let Some(first) = joining.pop_front() {
+                self.handle_input(first).await
+            } else if is_due && !just_ticked {
+                just_ticked = true;
+                Some(Event::Tick)
+            } else {
+                just_ticked = false;
+                tokio::select! {
+                    biased;
+                    () = self.guard.closing() => {
+                        self.finish_work(|task| task.engine.is_ingesting()).await;
+                        // Peers redial and reach the next owner.
+                        return self.peers.disconnect_all(Close::ShuttingDown).await;
+                    }
+                    pressure = self.activity.pressure() => match pressure {
+                        Pressure::Close if self.is_idle() && inputs.is_empty() => {
+                            return self.activity.count_reclaim("evict");
+                        }
+                        Pressure::Close => {
+                            self.activity.report_memory(&self.engine, self.is_idle());
+                            None
+                        }
+                        Pressure::Shrink => {
+                            self.activity.count_reclaim("shrink");
+                            Some(Event::ReleaseMemory)
+                        }
+                        Pressure::Exhausted(is_exhausted) => Some(Event::MemoryPressure(is_exhausted)),
+                    },
+                    event = self.executor.next() => Some(event),
+                    event = self.bucket_reader.next() => match event {
+                        BucketEvent::Versions(versions) => Some(Event::Restore { versions, bytes: 0 }),
+                        BucketEvent::AccessRestored => None,
+                        BucketEvent::Restored => {
+                            let event = self.finish_restore();
+                            if self.is_idle() && inputs.is_empty() {
+                                return;
+                            }
+                            Some(event)
+                        }
+                        BucketEvent::RestoreFailed if self.engine.is_idle() && inputs.is_empty() => return,
+                        BucketEvent::RestoreFailed => None,
+                    },
+                    input = inputs.recv() => match input {
+                        Some(Input::Disconnect { cause, done }) => {
+                            let Some(close) = self.peers.close_reason(cause) else {
+                                let _ = done.send(());
+                                continue;
+                            };
+                            // `carry:closed` takes effect before it is acknowledged.
+                            self.finish_work(|task| task.executor.is_committing_passes()).await;
+                            self.peers.disconnect_all(close).await;
+                            let _ = done.send(());
+                            return;
+                        }
+                        Some(input) => self.handle_input(input).await,
+                        None => return self.finish_work(|task| !task.engine.is_idle()).await,
+                    },
+                    () = sleep_until(wake.unwrap_or_else(|| Instant::now() + MAX_SLEEP)) => {
+                        if inputs.is_empty() && self.activity.has_timed_out() {
+                            return;
+                        }
+                        Some(Event::Tick)
+                    }
+                }
+            };
+            let Some(event) = event else {
+                continue;
+            };
+            consume_budget_for(event_weight(&event)).await;
+            if self.handle(event).await == Flow::End {
+                return;
+            }
+        }
+    }
+
+    /// Feeds one event to the engine and dispatches its effects.
+    async fn handle(&mut self, event: Event) -> Flow {
+        let _span = self.executor.trace().before(&event);
+        let (clock, mut effects) = (self.activity.clock(), Vec::new());
+        self.engine.handle(clock.now(), event, &mut effects);
+        for effect in effects {
+            match self.executor.execute(effect, clock.now()) {
+                None => {}
+                Some(Action::Send(message)) => self.peers.send(message).await,
+                Some(Action::BatchIngested) => {
+                    self.bucket_reader
+                        .batch_ingested(|id| self.engine.was_refused(id));
+                }
+                Some(Action::ReadKeyChanged(read_key)) => self.peers.set_read_key(read_key),
+                Some(Action::Count(metric)) => self.metrics.count(metric),
+                // The store can report a lost lease or an unhosted space before this worker notices.
+                // Peers redial, and either reach the new owner or are refused.
+                Some(Action::Abandon) => {
+                    self.peers.disconnect_all(Close::TryAgainLater).await;
+                    return Flow::End;
+                }
+            }
+        }
+        self.executor.trace().after(self.engine.is_ingesting());
+        self.metrics.set_stall(self.engine.stall());
+        self.activity.update(&self.engine, self.is_idle());
+        Flow::Continue
+    }
+
+    /// Handles an input and returns its engine event, if any.
+    async fn handle_input(&mut self, input: Input) -> Option<Event> {
+        match input {
+            Input::Join(authenticated) => {
+                self.activity.touch();
+                self.bucket_reader.retry_now();
+                self.join(authenticated).await
+            }
+            Input::Message {
+                connection,
+                message,
+                bytes,
+                span,
+            } => {
+                self.activity.touch();
+                self.executor.trace().received(span);
+                let peer = to_peer_id(connection);
+                Some(Event::Message {
+                    peer,
+                    message,
+                    bytes,
+                })
+            }
+            Input::Barrier(connection, barrier) => {
+                self.peers.add_barrier(connection, barrier);
+                None
+            }
+            Input::Credit { connection, bytes } => {
+                let peer = to_peer_id(connection);
+                Some(Event::Credit { peer, bytes })
+            }
+            Input::Leave { connection } => {
+                self.peers.remove(connection);
+                let peer = to_peer_id(connection);
+                Some(Event::PeerLeft { peer })
+            }
+            Input::Restore { done } => {
+                self.bucket_reader.request_restore(done);
+                None
+            }
+            // The callers intercept it, because it can end the task.
+            Input::Disconnect { .. } => None,
+        }
+    }
+
+    /// Admits or refuses a peer (04 §5.3 steps 7–9). No other input is handled between closing the
+    /// socket it displaces, releasing its welcome and adding it to the engine.
+    async fn join(&mut self, authenticated: AuthenticatedPeer) -> Option<Event> {
+        let connection = authenticated.connection;
+        if !self.guard.is_admitting() {
+            self.peers.send(ToFront::NotOwner { connection }).await;
+            return None;
+        }
+        let Some(admission) = self.peers.admit(&authenticated, &mut self.engine) else {
+            self.peers.refuse(connection, Close::NotAReader).await;
+            return None;
+        };
+        if let Some(limit) = admission.exceeded_limit() {
+            self.metrics.count(Metric::Limited(limit));
+        }
+        let displaced = match admission {
+            Admission::Full | Admission::RateLimited => {
+                self.peers.send(ToFront::Limited { connection }).await;
+                return None;
+            }
+            Admission::Admitted => None,
+            Admission::Replaces(older) => Some((older, Close::Replaced)),
+            Admission::Evicts(other) => Some((other, Close::TryAgainLater)),
+        };
+        if let Some((displaced, close)) = displaced {
+            self.peers.disconnect(displaced, close).await;
+            let peer = to_peer_id(displaced);
+            self.handle(Event::PeerLeft { peer }).await;
+        }
+        self.peers.send(ToFront::Admitted { connection }).await;
+        Some(Event::PeerJoined {
+            peer: to_peer_id(connection),
+            did: authenticated.did,
+            address: authenticated.address,
+        })
+    }
+
+    /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
+    /// [`FINISH_TIMEOUT`], so that peers need not send it again.
+    async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) {
+        let end = Instant::now() + FINISH_TIMEOUT;
+        while is_busy(self) && Instant::now() < end {
+            let wake = self.next_deadline().map_or(end, |at| at.min(end));
+            let event = tokio::select! {
+                biased;
+                event = self.executor.next() => event,
+                () = self.guard.revoked() => return,
+                () = sleep_until(wake) => Event::Tick,
+            };
+            if self.handle(event).await == Flow::End {
+                return;
+            }
+        }
+    }
+
+    /// Runs a restore until peers can be admitted. On failure, rejects the waiting peers and returns
+    /// false; the next join retries.
+    async fn restore_access(
+        &mut self,
+        inputs: &mut Receiver<Input>,
+        joining: &mut VecDeque<Input>,
+    ) -> bool {
+        let started_at = Instant::now();
+        let mut can_admit = false;
+        while self.bucket_reader.needs_restore()
+            && (!can_admit || started_at.elapsed() < RESTORE_POLL_INTERVAL)
+        {
+            let poll_at = match can_admit {
+                true => started_at + RESTORE_POLL_INTERVAL,
+                false => Instant::now() + RESTORE_POLL_INTERVAL,
+            };
+            let wake = self.next_deadline().map_or(poll_at, |at| at.min(poll_at));
+            let event = tokio::select! {
+                biased;
+                () = self.guard.closing() => {
+                    can_admit = false;
+                    break;
+                }
+                event = self.executor.next() => event,
+                event = self.bucket_reader.next() => match event {
+                    BucketEvent::Versions(versions) => Event::Restore { versions, bytes: 0 },
+                    BucketEvent::AccessRestored => {
+                        can_admit = true;
+                        continue;
+                    }
+                    BucketEvent::Restored => {
+                        can_admit = true;
+                        self.finish_restore()
+                    }
+                    BucketEvent::RestoreFailed => break,
+                },
+                () = sleep_until(wake) => Event::Tick,
+            };
+            if self.handle(event).await == Flow::End {
+                can_admit = false;
+                break;
+            }
+            if inputs.is_closed() {
+                self.finish_work(|task| !task.engine.is_idle()).await;
+                can_admit = false;
+                break;
+            }
+            if started_at.elapsed() > ADMISSION_TIMEOUT
+                && self.reject_waiters(inputs, joining).await == Flow::End
+            {
+                return false;
+            }
+        }
+        if !can_admit {
+            self.reject_waiters(inputs, joining).await;
+        }
+        can_admit
+    }
+
+    fn finish_restore(&mut self) -> Event {
+        self.metrics.count_restore();
+        self.bucket_reader.notify_restored();
+        Event::RestoreComplete
+    }
+
+    /// Tells joining peers to redial. Returns [`Flow::End`] if the space's row has changed.
+    async fn reject_waiters(
+        &mut self,
+        inputs: &mut Receiver<Input>,
+        joining: &mut VecDeque<Input>,
+    ) -> Flow {
+        let mut flow = Flow::Continue;
+        let mut waiting = std::mem::take(joining);
+        while let Ok(input) = inputs.try_recv() {
+            waiting.push_back(input);
+        }
+        for input in waiting {
+            match input {
+                Input::Join(AuthenticatedPeer { connection, .. }) => {
+                    match self.guard.is_admitting() {
+                        true => self.peers.refuse(connection, Close::TryAgainLater).await,
+                        false => self.peers.send(ToFront::NotOwner { connection }).await,
+                    }
+                }
+                // Answered when the restore finishes.
+                request @ Input::Restore { .. } => joining.push_back(request),
+                Input::Disconnect { cause, done } => {
+                    let _ = done.send(());
+                    if self.peers.close_reason(cause).is_some() {
+                        flow = Flow::End;
+                    }
+                }
+                Input::Message { .. }
+                | Input::Barrier(..)
+                | Input::Credit { .. }
+                | Input::Leave { .. } => {}
+            }
+        }
+        flow
+    }
+
+    /// The earliest timer of the engine or the task.
+    fn next_deadline(&self) -> Option<Instant> {
+        let clock = self.activity.clock();
+        let engine = self.engine.next_wake().map(|at| clock.to_instant(at));
+        engine
+            .into_iter()
+            .chain(self.activity.next_deadline())
+            .min()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.engine.is_idle() && !self.bucket_reader.needs_restore()
+    }
+}
+
+/// The cost of an event for cooperative yielding, in bytes.
+fn event_weight(event: &Event) -> usize {
+    match event {
+        Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),
+        Event::VersionsRead {
+            versions: Ok(versions),
+            ..
+        } => {
+            let bytes: usize = versions.iter().map(StoredVersion::stored_bytes).sum();
+            MIN_EVENT_WEIGHT + bytes
+        }
+        _ => MIN_EVENT_WEIGHT,
+    }
+}
