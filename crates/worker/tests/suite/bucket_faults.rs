@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{TestWorker, files, objects, open};
+use crate::support::{TestWorker, acquire_lease, files, objects, open};
 use bucket::{Bucket, SpaceMetadata};
 use engine::rows::{RowQuery, RowSet};
 use futures::TryStreamExt;
@@ -14,7 +14,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store::{AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, Store};
+use store::{BackedUpSpace, NewSpace, Shard, Store};
 use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
@@ -66,11 +66,11 @@ async fn run(seed: u64) {
     host.control.flush().await.ok();
     assert!(host.control.delete(deleted.id()).await.unwrap());
 
-    let mut pen = VersionSigner::new(key(1), &kept);
+    let mut signer = VersionSigner::new(key(1), &kept);
     let mut versions = Vec::new();
     for round in 0..4 {
         host.front.join(1, kept.id(), key(1).did()).await;
-        write_random(&mut host, &mut pen, &mut versions, &mut rng).await;
+        write_random(&mut host, &mut signer, &mut versions, &mut rng).await;
         if round < 3 {
             let (_, store, folder) = host.stop().await;
             store.close().await;
@@ -121,7 +121,7 @@ async fn run(seed: u64) {
 /// Creates, edits and deletes records at random.
 async fn write_random(
     host: &mut TestWorker,
-    pen: &mut VersionSigner,
+    signer: &mut VersionSigner,
     versions: &mut Vec<Object>,
     rng: &mut StdRng,
 ) {
@@ -133,7 +133,7 @@ async fn write_random(
         let version = match heads.get(index) {
             Some(head) => {
                 let body = rng.random_ratio(4, 5).then_some(text.as_str());
-                let next = pen.write(&Draft::after(head, body));
+                let next = signer.write(&Draft::after(head, body));
                 match body {
                     Some(_) => heads[index] = next.clone(),
                     None => drop(heads.swap_remove(index)),
@@ -141,7 +141,7 @@ async fn write_random(
                 next
             }
             None => {
-                let first = pen.write(&Draft::first(&name, &text));
+                let first = signer.write(&Draft::first(&name, &text));
                 heads.push(first.clone());
                 first
             }
@@ -189,10 +189,7 @@ async fn restore(
         by_operator: metadata.by_operator,
     });
     let store = open(folder, "new").await;
-    let outcome = store.acquire_lease(Shard(0), Holder([9; 16]), Duration::from_secs(60));
-    let AcquireOutcome::Acquired(lease) = outcome.await.unwrap() else {
-        panic!("the lease is already held");
-    };
+    let lease = acquire_lease(&store).await;
     let lost: Vec<BackedUpSpace> = lost.collect();
     let count = store.schedule_restores(&lease, &lost, include_hosted).await;
     assert_eq!(count.unwrap(), 1);

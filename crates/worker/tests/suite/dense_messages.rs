@@ -24,8 +24,8 @@ async fn dense_messages_share_a_budget_that_ordinary_messages_bypass() {
     let mut host = TestWorker::start(config).await;
     let space = space(&[&key(1)], &[]);
     host.host_space(&space).await;
-    let mut pen = VersionSigner::new(key(1), &space);
-    let [a, b, c] = ["a", "b", "c"].map(|name| pen.write(&Draft::first(name, "one")));
+    let mut signer = VersionSigner::new(key(1), &space);
+    let [a, b, c] = ["a", "b", "c"].map(|name| signer.write(&Draft::first(name, "one")));
     for connection in 1..=3 {
         host.front
             .join(connection, space.id(), key(connection).did())

@@ -35,7 +35,7 @@ struct Fixture {
     host: TestWorker,
     provider: FlakyBucket<dyn bucket::ObjectBackend>,
     space: Constitution,
-    pen: VersionSigner,
+    signer: VersionSigner,
     source: FileSource,
 }
 
@@ -68,7 +68,7 @@ impl Fixture {
         Fixture {
             host,
             provider,
-            pen: VersionSigner::new(key(1), &space),
+            signer: VersionSigner::new(key(1), &space),
             space,
             source: FileSource::new(files),
         }
@@ -76,14 +76,14 @@ impl Fixture {
 
     /// Pushes a version that references files.
     async fn reference(&mut self, record: &str, files: &[FileRef]) -> Object {
-        let version = version_with_files(&mut self.pen, &Draft::first(record, "one"), files);
+        let version = version_with_files(&mut self.signer, &Draft::first(record, "one"), files);
         self.host.front.push(1, &version).await;
         version
     }
 
     /// Pushes a version and serves file requests until it is stored.
     async fn write(&mut self, draft: &Draft<'_>) {
-        let version = self.pen.write(draft);
+        let version = self.signer.write(draft);
         self.host.front.push(1, &version).await;
         let id = version_id(&version);
         let is_done = async |source: &FileSource| source.stored.contains(&id);
@@ -429,10 +429,10 @@ async fn identical_files_are_not_shared_between_spaces() {
     fixture.wait_until_stored(&[named_file(&file)]).await;
 
     let other = space(&[&key(3)], &[]);
-    let (host, mut pen) = (&mut fixture.host, VersionSigner::new(key(3), &other));
+    let (host, mut signer) = (&mut fixture.host, VersionSigner::new(key(3), &other));
     host.host_space(&other).await;
     host.front.join(3, other.id(), key(3).did()).await;
-    let version = version_with_files(&mut pen, &Draft::first("a", "one"), &[named_file(&file)]);
+    let version = version_with_files(&mut signer, &Draft::first("a", "one"), &[named_file(&file)]);
     host.front.push(3, &version).await;
     let mut source = FileSource::new(std::slice::from_ref(&file));
     let (store, space) = (Arc::clone(&host.store), other.id());

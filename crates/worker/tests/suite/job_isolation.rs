@@ -37,7 +37,7 @@ async fn start(flush_after: Duration) -> (TestWorker, FlakyBucket<dyn bucket::Ob
 struct Tenant {
     connection: u64,
     space: ContentId,
-    pen: VersionSigner,
+    signer: VersionSigner,
     records: usize,
 }
 
@@ -52,7 +52,7 @@ impl Tenant {
         Tenant {
             connection,
             space: hosted.id(),
-            pen: VersionSigner::new(key(connection), &hosted),
+            signer: VersionSigner::new(key(connection), &hosted),
             records: 0,
         }
     }
@@ -60,7 +60,7 @@ impl Tenant {
     async fn write(&mut self, front: &mut Front, bytes: usize) -> Object {
         self.records += 1;
         let version = self
-            .pen
+            .signer
             .write(&Draft::first(&self.records.to_string(), &"x".repeat(bytes)));
         front.push(self.connection, &version).await;
         front.next_stored(self.connection).await;
@@ -163,7 +163,9 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
     let mut healthy = Tenant::join(&mut host, 3).await;
     let first = compacted.write(&mut host.front, 1).await;
     host.control.flush().await.unwrap();
-    let edit = compacted.pen.write(&Draft::after(&first, Some("edited")));
+    let edit = compacted
+        .signer
+        .write(&Draft::after(&first, Some("edited")));
     host.front.push(1, &edit).await;
     host.front.next_stored(1).await;
     assert!(host.control.delete(stuck.space).await.unwrap());

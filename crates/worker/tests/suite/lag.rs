@@ -32,11 +32,11 @@ async fn a_bucket_outage_raises_the_lag_and_writes_continue() {
     provider.fail_one_in(1);
     provider.enable_faults();
     host.front.join(1, hosted.id(), key(1).did()).await;
-    let mut pen = VersionSigner::new(key(1), &hosted);
+    let mut signer = VersionSigner::new(key(1), &hosted);
     let mut written = 0;
     // Writes are acknowledged throughout.
     while lag.get() < 2 {
-        let version = pen.write(&Draft::first(&written.to_string(), "words"));
+        let version = signer.write(&Draft::first(&written.to_string(), "words"));
         host.front.push(1, &version).await;
         host.front.next_stored(1).await;
         written += 1;

@@ -54,19 +54,19 @@ async fn wait_for_waiters(host: &TestWorker, count: i64) {
 async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
     let spaces = host_spaces(host, count).await;
     let mut stored: Vec<Vec<ContentId>> = vec![Vec::new(); spaces.len()];
-    let mut pens: Vec<VersionSigner> = spaces
+    let mut signers: Vec<VersionSigner> = spaces
         .iter()
         .map(|space| VersionSigner::new(key(1), space))
         .collect();
     let mut connection = 0;
     let mut rss = Vec::new();
     for round in 0..rounds {
-        for ((space, stored), pen) in spaces.iter().zip(&mut stored).zip(&mut pens) {
+        for ((space, stored), signer) in spaces.iter().zip(&mut stored).zip(&mut signers) {
             connection += 1;
             host.front.join(connection, space.id(), key(1).did()).await;
             let hello = host.front.next_hello(connection).await;
             assert_eq!(hello.sums.contains_key("app.note"), round > 0);
-            let version = pen.write(&Draft::first(&format!("r{round}"), "one"));
+            let version = signer.write(&Draft::first(&format!("r{round}"), "one"));
             host.front.push(connection, &version).await;
             stored.extend(host.front.next_stored(connection).await);
             host.front.disconnect(connection).await;

@@ -32,12 +32,13 @@ fn config() -> WorkerConfig {
 async fn write_and_edit(host: &mut TestWorker, hosted: &Constitution) {
     host.host_space(hosted).await;
     host.front.join(1, hosted.id(), key(1).did()).await;
-    let mut pen = VersionSigner::new(key(1), hosted);
-    let firsts = (0..RECORDS).map(|number| pen.write(&Draft::first(&number.to_string(), "words")));
+    let mut signer = VersionSigner::new(key(1), hosted);
+    let firsts =
+        (0..RECORDS).map(|number| signer.write(&Draft::first(&number.to_string(), "words")));
     let firsts: Vec<Object> = firsts.collect();
     let edits = firsts
         .iter()
-        .map(|first| pen.write(&Draft::after(first, Some("others"))));
+        .map(|first| signer.write(&Draft::after(first, Some("others"))));
     let edits: Vec<Object> = edits.collect();
     for versions in [firsts, edits] {
         for chunk in versions.chunks(PER_MESSAGE) {
@@ -51,6 +52,7 @@ async fn write_and_edit(host: &mut TestWorker, hosted: &Constitution) {
     }
 }
 
+/// Polls more often than `eventually!`, to catch a compaction between two steps.
 async fn wait_until(mut condition: impl FnMut() -> bool) {
     let condition = async {
         while !condition() {

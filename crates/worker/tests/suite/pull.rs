@@ -81,7 +81,7 @@ fn pulled(host: &TestWorker, outcome: &str) -> u64 {
 #[tokio::test]
 async fn hosts_with_synced_folders_see_each_others_versions() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = VersionSigner::new(key(1), &space);
+    let mut signer = VersionSigner::new(key(1), &space);
     // A timed flush could rewrite pulled versions before their segment is recorded.
     let config = || WorkerConfig {
         flush_after: Duration::from_secs(3_600),
@@ -97,7 +97,7 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
     }
     let mut all = Vec::new();
     for (from, to) in [(0, 1), (1, 0), (0, 1)] {
-        let version = pen.write(&Draft::first(&format!("note{}", all.len()), "one"));
+        let version = signer.write(&Draft::first(&format!("note{}", all.len()), "one"));
         all.push(version_id(&version));
         hosts[from].front.join(2, space.id(), key(1).did()).await;
         hosts[from].front.push(2, &version).await;
@@ -124,9 +124,9 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
 #[tokio::test]
 async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = VersionSigner::new(key(1), &space);
-    let first = pen.write(&Draft::first("changes", "one"));
-    let second = pen.write(&Draft::after(&first, Some("two")));
+    let mut signer = VersionSigner::new(key(1), &space);
+    let first = signer.write(&Draft::first("changes", "one"));
+    let second = signer.write(&Draft::after(&first, Some("two")));
     let mut host = TestWorker::start(config()).await;
     host.host_space(&space).await;
     let damaged = write(
@@ -160,7 +160,7 @@ async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
 #[tokio::test]
 async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
     let space = space(&[&key(1)], &[]);
-    let mut pen = VersionSigner::new(key(1), &space);
+    let mut signer = VersionSigner::new(key(1), &space);
     let mut host = TestWorker::start(WorkerConfig {
         compact_after: Duration::ZERO,
         ..config()
@@ -170,11 +170,11 @@ async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
     let mut foreign = Vec::new();
     let mut ids = Vec::new();
     // Enough small segments with superseded bodies to trigger compaction.
-    let mut last = pen.write(&Draft::first("changes", "version"));
+    let mut last = signer.write(&Draft::first("changes", "version"));
     for counter in 1..=12 {
         foreign.push(put(&host, &space, counter, &[&last]));
         ids.push(version_id(&last));
-        last = pen.write(&Draft::after(&last, Some("version")));
+        last = signer.write(&Draft::after(&last, Some("version")));
     }
     host.front.join(1, space.id(), key(1).did()).await;
     eventually!(pulled(&host, "ok") == 12);

@@ -157,7 +157,7 @@ fn unique() -> u64 {
 /// The founder's device in a space of its own.
 struct Device {
     space: Constitution,
-    pen: VersionSigner,
+    signer: VersionSigner,
     connection: u64,
 }
 
@@ -165,10 +165,10 @@ impl Device {
     async fn join(host: &mut TestWorker, shard: u32) -> Device {
         let (founder, space) = space_in(&*host.store, Shard(shard));
         host.host_space(&space).await;
-        let pen = VersionSigner::new(founder, &space);
+        let signer = VersionSigner::new(founder, &space);
         let mut device = Device {
             space,
-            pen,
+            signer,
             connection: 0,
         };
         eventually!(device.dial(host).await);
@@ -190,7 +190,9 @@ impl Device {
     }
 
     async fn push(&mut self, host: &mut TestWorker) -> ContentId {
-        let version = self.pen.write(&Draft::first(&unique().to_string(), "text"));
+        let version = self
+            .signer
+            .write(&Draft::first(&unique().to_string(), "text"));
         host.front.push(self.connection, &version).await;
         version_id(&version)
     }

@@ -27,26 +27,26 @@ fn config() -> WorkerConfig {
     }
 }
 
-/// A worker that hosts one space, and a pen for that space.
+/// A worker that hosts one space, and a signer for that space.
 async fn start(config: WorkerConfig) -> (TestWorker, Constitution, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let host = TestWorker::start(config).await;
     host.host_space(&space).await;
-    let pen = VersionSigner::new(founder, &space);
-    (host, space, pen)
+    let signer = VersionSigner::new(founder, &space);
+    (host, space, signer)
 }
 
-fn note(pen: &mut VersionSigner, name: &str) -> Object {
-    pen.write(&Draft::first(name, "one"))
+fn note(signer: &mut VersionSigner, name: &str) -> Object {
+    signer.write(&Draft::first(name, "one"))
 }
 
 #[tokio::test]
 async fn a_stored_version_is_pushed_to_other_peers() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
     assert_eq!(host.front.next_pushed(2).await, version_id(&version));
@@ -59,9 +59,9 @@ async fn a_stored_version_is_pushed_to_other_peers() {
 
 #[tokio::test]
 async fn an_idle_space_closes_and_reopens_with_its_data() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    host.front.push(1, &note(&mut pen, "a")).await;
+    host.front.push(1, &note(&mut signer, "a")).await;
     host.front.next_stored(1).await;
     host.wait_for_open_spaces(1).await;
     host.front.disconnect(1).await;
@@ -102,10 +102,10 @@ async fn an_unhosted_space_disconnects_and_refuses_peers() {
 
 #[tokio::test]
 async fn peers_are_disconnected_only_if_the_read_key_changes() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.host_space(&space).await;
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
     host.host_space_with_key(&space, Some(key(5).did())).await;
@@ -121,10 +121,10 @@ async fn peers_are_disconnected_only_if_the_read_key_changes() {
 
 #[tokio::test]
 async fn a_space_closed_during_a_commit_reopens_with_that_commit() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     let permits = host.store.middleware.block_commits().await;
-    host.front.push(1, &note(&mut pen, "a")).await;
+    host.front.push(1, &note(&mut signer, "a")).await;
     host.store.middleware.wait_for_blocked_commit().await;
     // Disconnects all peers while the commit is in flight.
     host.control.unhost_space(space.id()).await.unwrap();
@@ -147,21 +147,21 @@ async fn a_space_closed_during_a_commit_reopens_with_that_commit() {
 
 #[tokio::test]
 async fn a_new_socket_replaces_the_older_one_of_its_did() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     // A refused socket replaces no other.
     host.front
         .admit_with_key(9, space.id(), key(1).did(), key(5).did())
         .await;
     assert_eq!(host.front.next_code(9).await, 4003);
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
     host.front.join(2, space.id(), key(1).did()).await;
     assert_eq!(host.front.next_code(1).await, 4009);
     host.front.disconnect(1).await;
     host.front.join(3, space.id(), key(3).did()).await;
-    let version = note(&mut pen, "b");
+    let version = note(&mut signer, "b");
     host.front.push(3, &version).await;
     assert_eq!(host.front.next_pushed(2).await, version_id(&version));
 }
@@ -196,7 +196,7 @@ async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
 
 #[tokio::test]
 async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
-    let (mut host, first, mut pen) = start(config()).await;
+    let (mut host, first, mut signer) = start(config()).await;
     let second = space(&[&key(1), &key(2)], &[]);
     host.host_space(&second).await;
     host.front.join(1, first.id(), key(1).did()).await;
@@ -206,20 +206,20 @@ async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
         .store(true, Ordering::SeqCst);
     host.front.admit(2, second.id(), key(2).did()).await;
     assert_eq!(host.front.next_code(2).await, 1011);
-    host.front.push(1, &note(&mut pen, "a")).await;
+    host.front.push(1, &note(&mut signer, "a")).await;
     host.front.next_stored(1).await;
     host.front.join(3, second.id(), key(2).did()).await;
 }
 
 #[tokio::test]
 async fn a_commit_that_panics_is_retried() {
-    let (mut host, space, mut pen) = start(config()).await;
+    let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.store
         .middleware
         .panics_at_commit
         .store(true, Ordering::SeqCst);
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
 }
@@ -227,9 +227,11 @@ async fn a_commit_that_panics_is_retried() {
 #[tokio::test]
 async fn a_stop_commits_and_flushes_versions_in_flight() {
     for _ in 0..5 {
-        let (mut host, space, mut pen) = start(config()).await;
+        let (mut host, space, mut signer) = start(config()).await;
         host.front.join(1, space.id(), key(1).did()).await;
-        let versions: Vec<Object> = (0..100).map(|n| note(&mut pen, &format!("r{n}"))).collect();
+        let versions: Vec<Object> = (0..100)
+            .map(|n| note(&mut signer, &format!("r{n}")))
+            .collect();
         host.front.send_versions(1, &versions).await;
         host.front.disconnect(1).await;
         let (flushed, store, _folder) = host.stop().await;
@@ -247,7 +249,7 @@ async fn a_failed_flush_is_retried() {
         flush_after: Duration::from_millis(50),
         ..config()
     };
-    let (mut host, space, mut pen) = start(config).await;
+    let (mut host, space, mut signer) = start(config).await;
     // A file blocks the creation of the space's folder.
     let blocker = host
         .folder
@@ -256,7 +258,7 @@ async fn a_failed_flush_is_retried() {
         .join(space.id().to_string());
     std::fs::write(&blocker, b"no folder").unwrap();
     host.front.join(1, space.id(), key(1).did()).await;
-    host.front.push(1, &note(&mut pen, "a")).await;
+    host.front.push(1, &note(&mut signer, "a")).await;
     host.front.next_stored(1).await;
     assert!(
         host.control.flush().await.is_err(),
@@ -272,14 +274,16 @@ async fn commits_during_an_upload_wait_for_a_full_segment() {
         segment_bytes: 8_000,
         ..config()
     };
-    let (mut host, space, mut pen) = start(config).await;
+    let (mut host, space, mut signer) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
     let faults = &host.store.middleware;
     faults.segments.forget_permits(usize::MAX);
     let mut number = 0;
     let mut push = async |front: &mut support::Front| {
         number += 1;
-        front.push(1, &note(&mut pen, &format!("r{number}"))).await;
+        front
+            .push(1, &note(&mut signer, &format!("r{number}")))
+            .await;
         front.next_stored(1).await;
     };
     while faults.segments_waiting.load(Ordering::SeqCst) == 0 {
@@ -304,7 +308,7 @@ async fn new_commits_do_not_bypass_flush_backoff() {
         segment_bytes: 1,
         ..config()
     };
-    let (mut host, space, mut pen) = start(config).await;
+    let (mut host, space, mut signer) = start(config).await;
     let blocker = host
         .folder
         .path()
@@ -313,7 +317,9 @@ async fn new_commits_do_not_bypass_flush_backoff() {
     std::fs::write(&blocker, b"no folder").unwrap();
     host.front.join(1, space.id(), key(1).did()).await;
     for n in 0..30 {
-        host.front.push(1, &note(&mut pen, &format!("r{n}"))).await;
+        host.front
+            .push(1, &note(&mut signer, &format!("r{n}")))
+            .await;
         host.front.next_stored(1).await;
         tokio::task::yield_now().await;
     }
@@ -329,7 +335,7 @@ async fn new_commits_do_not_bypass_flush_backoff() {
 
 #[tokio::test]
 async fn a_busy_connection_does_not_block_other_spaces() {
-    let (mut host, first, mut pen) = start(config()).await;
+    let (mut host, first, mut signer) = start(config()).await;
     let second = space(&[&key(1), &key(2)], &[]);
     host.host_space(&second).await;
     host.front.join(1, first.id(), key(1).did()).await;
@@ -346,7 +352,7 @@ async fn a_busy_connection_does_not_block_other_spaces() {
     let version = note(&mut other, "a");
     host.front.push(2, &version).await;
     assert_eq!(host.front.next_stored(2).await, [version_id(&version)]);
-    host.front.push(1, &note(&mut pen, "b")).await;
+    host.front.push(1, &note(&mut signer, "b")).await;
     host.front.next_stored(1).await;
 }
 
@@ -356,7 +362,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
         lease: Duration::from_secs(1),
         ..config()
     };
-    let (mut host, space, mut pen) = start(config).await;
+    let (mut host, space, mut signer) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
     eventually!(host.worker.is_ready());
 
@@ -382,7 +388,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
     eventually!(host.worker.is_ready());
     assert!(!host.worker.owns_shard(Shard(0)) && !host.worker.has_failed());
 
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     let stored = host
@@ -396,20 +402,20 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
 /// A worker with one peer and the given lease TTL.
 async fn start_with_lease_ttl(lease: Duration) -> (TestWorker, Constitution, VersionSigner) {
     let config = WorkerConfig { lease, ..config() };
-    let (mut host, space, pen) = start(config).await;
+    let (mut host, space, signer) = start(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    (host, space, pen)
+    (host, space, signer)
 }
 
 #[tokio::test]
 async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
-    let (mut host, space, mut pen) = start_with_lease_ttl(Duration::from_secs(1)).await;
+    let (mut host, space, mut signer) = start_with_lease_ttl(Duration::from_secs(1)).await;
     host.store
         .middleware
         .fails_heartbeats
         .store(true, Ordering::SeqCst);
     eventually!(!host.worker.is_ready());
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     let id = version_id(&version);
     host.front.push(1, &version).await;
     eventually!(host.metrics.commits.with_label_values(&["error"]).get() > 0);
@@ -438,11 +444,11 @@ async fn bulk_reads_are_limited_and_do_not_block_writes() {
         max_concurrent_bulk_reads: 1,
         ..config()
     };
-    let (mut host, space, mut pen) = start(config).await;
+    let (mut host, space, mut signer) = start(config).await;
     let store = Arc::clone(&host.store);
     let reads = &store.middleware;
     host.front.join(1, space.id(), key(1).did()).await;
-    let version = note(&mut pen, "a");
+    let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
     let all = u32::try_from(reads.bulk_reads.available_permits()).unwrap();
@@ -456,7 +462,7 @@ async fn bulk_reads_are_limited_and_do_not_block_writes() {
         host.front.send_sync(connection, write).await;
     }
     eventually!(reads.bulk_reads_waiting.load(Ordering::SeqCst) > 0);
-    let another = note(&mut pen, "b");
+    let another = note(&mut signer, "b");
     host.front.push(1, &another).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&another)]);
     reads.bulk_reads.add_permits(2);
@@ -489,7 +495,7 @@ async fn the_address_rate_limit_spans_spaces() {
         micros_per_version: 20_000,
         ..EngineConfig::default()
     };
-    let (mut host, first, mut pen) = start(WorkerConfig {
+    let (mut host, first, mut signer) = start(WorkerConfig {
         cpu_micros_per_address: 50_000,
         engine: Arc::new(engine),
         ..config()
@@ -497,14 +503,14 @@ async fn the_address_rate_limit_spans_spaces() {
     .await;
     let second = space(&[&key(1), &key(2)], &[]);
     host.host_space(&second).await;
-    let mut other_pen = VersionSigner::new(key(1), &second);
+    let mut other_signer = VersionSigner::new(key(1), &second);
     let mut served_counts = Vec::new();
     let peers = [
-        (7, 1, &first, &mut pen, 2),
-        (7, 2, &second, &mut other_pen, 10),
+        (7, 1, &first, &mut signer, 2),
+        (7, 2, &second, &mut other_signer, 10),
     ];
-    for (address, connection, space, pen, max) in peers {
-        let (version, writer) = (note(pen, "a"), connection + 20);
+    for (address, connection, space, signer, max) in peers {
+        let (version, writer) = (note(signer, "a"), connection + 20);
         host.front.join(writer, space.id(), key(1).did()).await;
         host.front.push(writer, &version).await;
         host.front.next_stored(writer).await;

@@ -28,11 +28,15 @@ impl Scenario {
         let (one, other, guest) = (key(1), key(3), key(2));
         let space = space(&[&one, &other], &[&guest]);
         let file = file_contents(300_000, 1);
-        let mut pen = VersionSigner::new(guest.clone(), &space);
+        let mut signer = VersionSigner::new(guest.clone(), &space);
         let mut one = VersionSigner::new(one, &space);
         Scenario {
             removal: one.remove(&guest.did(), &[]),
-            written: version_with_files(&mut pen, &Draft::first("a", "one"), &[named_file(&file)]),
+            written: version_with_files(
+                &mut signer,
+                &Draft::first("a", "one"),
+                &[named_file(&file)],
+            ),
             step_down: one.step_down(&[]),
             space,
             file,

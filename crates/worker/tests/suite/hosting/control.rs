@@ -76,15 +76,15 @@ impl Cluster {
         workers
     }
 
-    /// Spaces in the matching shards, each with its founder's pen.
+    /// Spaces in the matching shards, each with its founder's signer.
     fn spaces<const N: usize>(
         &self,
         matches: impl Fn(Shard) -> bool,
     ) -> [(Constitution, VersionSigner); N] {
         let mut spaces = (1..).filter_map(|number| {
             let space = space(&[&key(number)], &[]);
-            let pen = VersionSigner::new(key(number), &space);
-            matches(self.store.shard_of(&space.id())).then_some((space, pen))
+            let signer = VersionSigner::new(key(number), &space);
+            matches(self.store.shard_of(&space.id())).then_some((space, signer))
         });
         std::array::from_fn(|_| spaces.next().unwrap())
     }
@@ -179,10 +179,10 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     let (store, control) = (&cluster.store, &cluster.control);
     let mut workers = cluster.two_workers().await;
     for host in &mut workers {
-        let [(space, mut pen)] = cluster.spaces(|shard| host.worker.owns_shard(shard));
+        let [(space, mut signer)] = cluster.spaces(|shard| host.worker.owns_shard(shard));
         control.host_space(&NewSpace::from(&space)).await.unwrap();
         host.front.join(1, space.id(), key(1).did()).await;
-        host.front.push(1, &new_record(&mut pen, "a")).await;
+        host.front.push(1, &new_record(&mut signer, "a")).await;
         host.front.next_stored(1).await;
     }
     control.flush().await.unwrap();

@@ -219,14 +219,7 @@ impl Fixture {
     }
 
     pub(crate) async fn wait_until_hosted(&self, space: &Constitution, is_hosted: bool) {
-        let wait = async {
-            while self.is_hosted(space).await != is_hosted {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(TIMEOUT, wait)
-            .await
-            .expect("the condition holds in time");
+        wait_until(async || self.is_hosted(space).await == is_hosted).await;
     }
 
     /// How many passes were read with this result. A pass is counted before it is acknowledged.
@@ -241,7 +234,7 @@ pub(crate) struct Account {
     pub(crate) key: SigningKey,
     pub(crate) carry: Constitution,
     pub(crate) space_key: SpaceKey,
-    pub(crate) pen: VersionSigner,
+    pub(crate) signer: VersionSigner,
 }
 
 impl Account {
@@ -250,7 +243,7 @@ impl Account {
         let space_key = SpaceKey::new([number; 32]);
         let carry = accounts::private_space(&[key.did()], &space_key);
         Account {
-            pen: VersionSigner::new(key.clone(), &carry),
+            signer: VersionSigner::new(key.clone(), &carry),
             key,
             carry,
             space_key,
@@ -283,7 +276,7 @@ impl Account {
         };
         let carry = self.carry.id();
         seal(
-            &mut self.pen,
+            &mut self.signer,
             &draft,
             (&self.space_key, carry, record_key),
             body,
@@ -297,7 +290,7 @@ impl Account {
 }
 
 pub(crate) fn seal(
-    pen: &mut VersionSigner,
+    signer: &mut VersionSigner,
     draft: &Draft<'_>,
     (space_key, carry, record_key): (&SpaceKey, ContentId, &str),
     body: Object,
@@ -308,7 +301,7 @@ pub(crate) fn seal(
         .map_or(draft.collection, |prev| text(prev, "collection"));
     let sealed = accounts::sealed(space_key, carry, collection, record_key, body);
     let hash = ContentId::of(&sealed.canonical()).to_string();
-    let mut version = pen.write_with(draft, |version| {
+    let mut version = signer.write_with(draft, |version| {
         version.insert("key", record_key);
         version.insert("bodyHash", hash);
         change(version);
@@ -318,6 +311,18 @@ pub(crate) fn seal(
 }
 
 /// The first version of a record in a public space.
-pub(crate) fn new_record(pen: &mut VersionSigner, name: &str) -> Object {
-    pen.write(&Draft::first(name, "words"))
+pub(crate) fn new_record(signer: &mut VersionSigner, name: &str) -> Object {
+    signer.write(&Draft::first(name, "words"))
+}
+
+/// Polls `condition` for at most [`TIMEOUT`].
+pub(crate) async fn wait_until(condition: impl AsyncFn() -> bool) {
+    let wait = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(TIMEOUT, wait)
+        .await
+        .expect("the condition holds in time");
 }

@@ -19,14 +19,14 @@ async fn a_space_is_served_while_its_pass_exists() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    let mut pen = VersionSigner::new(key(1), &club);
+    let mut signer = VersionSigner::new(key(1), &club);
     let pass = fixture.host_space(&mut account, &club).await;
 
     let front = &mut fixture.host.front;
     front.join(2, club.id(), key(1).did()).await;
-    front.push(2, &new_record(&mut pen, "a")).await;
+    front.push(2, &new_record(&mut signer, "a")).await;
     front.next_stored(2).await;
-    let deletion = account.pen.write(&Draft::after(&pass, None));
+    let deletion = account.signer.write(&Draft::after(&pass, None));
     fixture.write(3, &account, &deletion).await;
     assert_eq!(
         fixture.host.front.next_code(2).await,
@@ -39,7 +39,7 @@ async fn a_space_is_served_while_its_pass_exists() {
     let location = (&account.space_key, account.carry.id(), &*record_key);
     let draft = Draft::after(&deletion, Some(""));
     let renewed = seal(
-        &mut account.pen,
+        &mut account.signer,
         &draft,
         location,
         pass_body(&club, None),
@@ -103,8 +103,8 @@ async fn a_forged_pass_disconnects_no_peer() {
         .unwrap()
         .unwrap();
     assert_eq!(policy.read_key, Some(read_key));
-    let mut pen = VersionSigner::new(key(1), &club);
-    let version = new_record(&mut pen, "a");
+    let mut signer = VersionSigner::new(key(1), &club);
+    let version = new_record(&mut signer, "a");
     fixture.host.front.push(2, &version).await;
     let stored = fixture.host.front.next_stored(2).await;
     assert_eq!(
@@ -196,7 +196,7 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     ] {
         let location = (seal_key, account.carry.id(), &*record_key);
         pass = seal(
-            &mut account.pen,
+            &mut account.signer,
             &Draft::after(&pass, Some("")),
             location,
             body,
@@ -213,7 +213,7 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     fixture.subscribe(&account, None, u32::MAX.into()).await;
     fixture.attach(&account).await;
     fixture.wait_until_hosted(&club, true).await;
-    let deletion = account.pen.write(&Draft::after(&pass, None));
+    let deletion = account.signer.write(&Draft::after(&pass, None));
     fixture.write(7, &account, &deletion).await;
     assert!(!fixture.is_hosted(&club).await);
 }
@@ -251,7 +251,7 @@ async fn a_revoked_device_has_its_passes_withdrawn() {
     let own = account.pass(&choir, None);
     fixture.write(1, &account, &own).await;
     let device = key(5);
-    let mut pen = VersionSigner::new(device.clone(), &account.carry);
+    let mut signer = VersionSigner::new(device.clone(), &account.carry);
     let note = note(&account.key, &device.did(), "/");
     let draft = Draft {
         collection: PASSES,
@@ -260,7 +260,7 @@ async fn a_revoked_device_has_its_passes_withdrawn() {
     let record_key = pass_key(&club.id());
     let location = (&account.space_key, account.carry.id(), &*record_key);
     let pass = seal(
-        &mut pen,
+        &mut signer,
         &draft,
         location,
         pass_body(&club, None),
@@ -274,7 +274,7 @@ async fn a_revoked_device_has_its_passes_withdrawn() {
     let stolen = device.did().to_string();
     let record = record_keys::revoke(&stolen.as_str().into(), &account.did());
     let body = Object::from([("key", stolen)]);
-    let revoke = account.pen.change("sys.revoke", &record, body, &[]);
+    let revoke = account.signer.change("sys.revoke", &record, body, &[]);
     fixture.write(3, &account, &revoke).await;
     fixture.wait_until_hosted(&club, false).await;
     assert!(

@@ -9,22 +9,10 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
 use store::{SpaceRefStore, Store};
-use tokio::time::timeout;
 
-use super::fixture::{Account, Fixture, TIMEOUT};
+use super::fixture::{Account, Fixture, wait_until};
 use crate::support::objects;
 use testkit::signer::Draft;
-
-async fn wait_until(condition: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, wait)
-        .await
-        .expect("the condition holds in time");
-}
 
 /// The concatenated segments of a space.
 async fn segments(bucket: &Bucket, space: &ContentId) -> String {
@@ -64,7 +52,7 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
         opened.policy.mode == IngestMode::All
     };
     wait_until(&ingests_all).await;
-    let key = owned_key(&owner.pen.did.to_string(), "note");
+    let key = owned_key(&owner.signer.did.to_string(), "note");
     let note = owner.record_in("app.notes", &key, Object::new());
     fixture.write(2, &owner, &note).await;
     let own = owner.record("own", Object::new());
@@ -73,7 +61,7 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     let bucket = Bucket::new(objects(&fixture.host.folder).await, "").unwrap();
     assert!(segments(&bucket, &hosted).await.contains("app.notes"));
 
-    let deletion = other.pen.write(&Draft::after(&pass, None));
+    let deletion = other.signer.write(&Draft::after(&pass, None));
     fixture.write(4, &other, &deletion).await;
     wait_until(async || !ingests_all().await).await;
     tokio::time::sleep(Duration::from_millis(200)).await;

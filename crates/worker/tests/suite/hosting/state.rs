@@ -48,7 +48,7 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    let mut pen = VersionSigner::new(key(1), &club);
+    let mut signer = VersionSigner::new(key(1), &club);
     fixture.host_space(&mut account, &club).await;
     for (connection, frozen) in [(2, vec![club.id()]), (3, Vec::new())] {
         let is_frozen = !frozen.is_empty();
@@ -63,13 +63,13 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
         );
         let redial = connection + 10;
         front.join(redial, club.id(), key(1).did()).await;
-        let note = new_record(&mut pen, &format!("r{connection}"));
+        let note = new_record(&mut signer, &format!("r{connection}"));
         let name = format!("p{connection}");
         let profile = Draft {
             collection: "sys.profile",
             ..Draft::first(&name, "me")
         };
-        let profile = pen.write(&profile);
+        let profile = signer.write(&profile);
         front
             .send_versions(redial, &[note.clone(), profile.clone()])
             .await;
@@ -192,7 +192,7 @@ async fn a_hung_bucket_does_not_delay_disconnects() {
     fixture.host.host_space(&choir).await;
     provider.until_hung().await;
 
-    let deletion = account.pen.write(&Draft::after(&pass, None));
+    let deletion = account.signer.write(&Draft::after(&pass, None));
     fixture.write(3, &account, &deletion).await;
     let code = fixture.host.front.next_code(2).await;
     assert_eq!(code, Close::NotAReader.code());

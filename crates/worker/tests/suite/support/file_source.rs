@@ -30,7 +30,11 @@ pub fn named_file(contents: &[u8]) -> FileRef {
 }
 
 /// A version that references files.
-pub fn version_with_files(pen: &mut VersionSigner, draft: &Draft<'_>, files: &[FileRef]) -> Object {
+pub fn version_with_files(
+    signer: &mut VersionSigner,
+    draft: &Draft<'_>,
+    files: &[FileRef],
+) -> Object {
     let entry = |file: &FileRef| {
         Value::from(Object::from([
             ("hash", Value::from(file.id.to_string())),
@@ -38,7 +42,7 @@ pub fn version_with_files(pen: &mut VersionSigner, draft: &Draft<'_>, files: &[F
         ]))
     };
     let files: Vec<Value> = files.iter().map(entry).collect();
-    pen.write_with(draft, |version| drop(version.insert("files", files)))
+    signer.write_with(draft, |version| drop(version.insert("files", files)))
 }
 
 #[derive(Default)]

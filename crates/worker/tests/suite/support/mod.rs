@@ -17,8 +17,8 @@ use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::ChunkList;
-use minca_record::json::{Object, Value};
+use minca_record::files::{ChunkList, FileRef};
+use minca_record::json::Object;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Hello, Message, write_push_update, write_versions};
@@ -402,11 +402,10 @@ impl Front {
 }
 
 /// A version that references a file.
-pub fn version_with_file(pen: &mut signer::VersionSigner, list: &ChunkList) -> Object {
-    let mut file = Object::new();
-    file.insert("hash", list.id().to_string());
-    file.insert("size", list.size());
-    pen.write_with(&signer::Draft::first("file", "text"), |version| {
-        version.insert("files", vec![Value::from(file)]);
-    })
+pub fn version_with_file(signer: &mut signer::VersionSigner, list: &ChunkList) -> Object {
+    let file = FileRef {
+        id: list.id(),
+        size: list.size(),
+    };
+    file_source::version_with_files(signer, &signer::Draft::first("file", "text"), &[file])
 }
