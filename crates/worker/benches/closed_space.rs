@@ -9,6 +9,8 @@
     dead_code
 )]
 
+mod host;
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
@@ -30,7 +32,7 @@ use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
 use minca_sync::shallow::Depth;
-use store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SpaceBatch, SqliteStore, Store};
+use store::{Lease, NewSpace, SpaceBatch, SqliteStore, Store};
 use testkit::signer::{key, space};
 
 const ITEMS: u64 = 1_000_000;
@@ -42,7 +44,6 @@ const PEERS: u64 = 1_000;
 /// If set, only session memory is measured, on the database in this folder.
 const SESSIONS_DIR_VAR: &str = "HOLDFAST_BENCH_SESSIONS_IN";
 const COLLECTION: &str = "app.note";
-const HOUR: Duration = Duration::from_secs(3_600);
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -60,7 +61,7 @@ async fn measure() {
     let large = large_space();
     let wide = space(&[&key(2)], &[]);
     let store = SqliteStore::open(folder.path()).await.unwrap();
-    let lease = lease(&store).await;
+    let lease = host::acquire_lease(&store).await;
     fill(
         &store,
         &lease,
@@ -81,7 +82,11 @@ async fn measure() {
         hellos.push(host.elapsed);
         host.store.close().await;
     }
-    print_timing("a hello of 100000 versions in 50 collections", hellos, 5.0);
+    print_timing(
+        "first hello for 100000 versions in 50 collections",
+        hellos,
+        5.0,
+    );
 
     let peer: SortedItems = (0..ITEMS)
         .filter(|n| *n != MISSING_ITEM)
@@ -103,18 +108,18 @@ async fn measure() {
             host.store.close().await;
         }
         let label = if host_initiates {
-            "asking"
+            "host as initiator"
         } else {
-            "answering"
+            "host as responder"
         };
         print_timing(
-            &format!("{label}, one different of {ITEMS} items"),
+            &format!("{label}, {ITEMS} items with one difference"),
             times,
             20.0,
         );
         let (items, runs) = read;
         let ratio = items as f64 / 5_000.0;
-        println!("  {items} items read, {ratio:.2} of the bar, 5000; and {runs} runs");
+        println!("  {runs} runs and {items} items read, {ratio:.2} of the 5000-item target");
     }
     // A fresh process, so that earlier allocations do not affect the measurement.
     let mut sessions = Command::new(std::env::current_exe().unwrap());
@@ -144,17 +149,17 @@ async fn measure_sessions(folder: &Path) {
     host.outbox.clear();
     let kib_per_session = resident_bytes().saturating_sub(before) as f64 / PEERS as f64 / 1024.0;
     println!(
-        "a session under way: {kib_per_session:.1} KiB, {:.2} of the bar, 64 KiB",
+        "memory per open session: {kib_per_session:.1} KiB, {:.2} of the 64 KiB target",
         kib_per_session / 64.0
     );
 }
 
 /// Prints the best time, and the median, which includes noise from other processes.
-fn print_timing(label: &str, mut times: Vec<Duration>, bar: f64) {
+fn print_timing(label: &str, mut times: Vec<Duration>, target: f64) {
     times.sort_unstable();
     let (best, median) = (times[0], times[times.len() / 2]);
-    let ratio = best.as_secs_f64() * 1e3 / bar;
-    println!("{label}: {best:.2?} (median {median:.2?}), {ratio:.2} of the bar, {bar} ms");
+    let ratio = best.as_secs_f64() * 1e3 / target;
+    println!("{label}: {best:.2?} (median {median:.2?}), {ratio:.2} of the {target} ms target");
 }
 
 fn node() -> Did {
@@ -201,14 +206,6 @@ fn row(number: u64, collection: &str) -> VersionRow {
         envelope: vec![b'e'; 300],
         proof: None,
         body: Some(vec![b'b'; 100]),
-    }
-}
-
-async fn lease(store: &dyn Store) -> Lease {
-    let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
-    match outcome.unwrap() {
-        AcquireOutcome::Acquired(lease) => lease,
-        other => panic!("{other:?}"),
     }
 }
 

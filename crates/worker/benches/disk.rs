@@ -12,25 +12,24 @@
     dead_code
 )]
 
+mod host;
+
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use testkit::signer;
 
 use engine::rows::{Batch, RecordRow, VersionRow};
+use host::HOUR;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::record_key::derive_owner_part;
 use minca_record::version::{Version, VersionParts};
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{
-    AcquireOutcome, Holder, Lease, NewSpace, PostgresStore, SegmentRow, Shard, SpaceBatch,
-    SqliteStore, Store,
-};
+use store::{Lease, NewSpace, PostgresStore, SegmentRow, SpaceBatch, SqliteStore, Store};
 use testkit::postgres_server::Server;
 use testkit::signer::{Draft, VersionSigner, key, space};
 
-const HOUR: Duration = Duration::from_secs(3_600);
 const WRITER: [u8; 16] = [7; 16];
 /// Versions ingested in batches.
 const BATCHED: usize = 100_000;
@@ -52,12 +51,12 @@ async fn main() {
     let pushes: usize = count.map_or(PUSHES, |text| text.parse().unwrap());
     let template = Template::new();
     println!(
-        "versions of {} bytes, notes with them; {BATCHED} in batches of {PER_BATCH}, {pushes} one by one",
+        "versions of {} bytes including their notes; {BATCHED} in batches of {PER_BATCH}, {pushes} single pushes",
         template.bytes
     );
 
     let mut ratios = Vec::new();
-    for (name, single) in [("in batches", false), ("one by one", true)] {
+    for (name, single) in [("batches", false), ("single pushes", true)] {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(folder.path()).await.unwrap();
         let empty = folder_bytes(folder.path());
@@ -69,7 +68,7 @@ async fn main() {
     compare(&ratios);
 
     let mut ratios = Vec::new();
-    for (name, single) in [("in batches", false), ("one by one", true)] {
+    for (name, single) in [("batches", false), ("single pushes", true)] {
         let server = Server::with_default_wal();
         let options = PostgresOptions::new(&server.url(), 4, HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
@@ -86,7 +85,7 @@ async fn main() {
 fn report(store: &str, mode: &str, used: usize, input: usize) -> f64 {
     let ratio = used as f64 / input as f64;
     println!(
-        "{store}, {mode}: {} MB for {} MB, {ratio:.2} bytes a byte",
+        "{store}, {mode}: {} MB for {} MB, {ratio:.2} disk bytes per input byte",
         used / 1_000_000,
         input / 1_000_000
     );
@@ -94,16 +93,20 @@ fn report(store: &str, mode: &str, used: usize, input: usize) -> f64 {
 }
 
 fn compare(ratios: &[f64]) {
-    for (label, ratio, bar) in [
-        ("a byte in batches", ratios[0], TARGET_RATIO),
+    for (label, ratio, target) in [
         (
-            "one by one, of that",
+            "disk bytes per input byte in batches",
+            ratios[0],
+            TARGET_RATIO,
+        ),
+        (
+            "single pushes relative to batches",
             ratios[1] / ratios[0],
             PUSHES_TARGET_RATIO,
         ),
     ] {
-        let verdict = if ratio <= bar { "met" } else { "MISSED" };
-        println!("  {label}: {ratio:.2}, bar {bar}: {verdict}");
+        let verdict = if ratio <= target { "met" } else { "MISSED" };
+        println!("  {label}: {ratio:.2}, target {target}: {verdict}");
     }
 }
 
@@ -180,10 +183,7 @@ impl Template {
 /// Commits versions and records their segments, singly if `pushes` is set and otherwise in batches.
 /// Returns the number of versions.
 async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -> usize {
-    let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
-    let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
-        panic!("the lease is already held");
-    };
+    let lease = host::acquire_lease(store).await;
     let (spaces, batch_size) = match pushes {
         Some(_) => (SPACES, 1),
         None => (1, PER_BATCH),
@@ -224,7 +224,7 @@ async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -
     }
     let count = rounds * batch_size * spaces;
     println!(
-        "  {:.0} versions a second",
+        "  {:.0} versions/s",
         count as f64 / start.elapsed().as_secs_f64()
     );
     count

@@ -15,13 +15,12 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 use testkit::signer;
 
-use host::{HOUR, Host};
+use host::{HOUR, Host, cpu_time};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
-use rustix::time::{ClockId, clock_gettime};
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, SqliteStore, Store};
 use testkit::postgres_server::Server;
@@ -93,10 +92,10 @@ fn messages(
 async fn measure() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut pen = VersionSigner::new(founder, &space);
-    let (changes, messages, bytes) = messages(&space, &mut pen);
+    let mut signer = VersionSigner::new(founder, &space);
+    let (changes, messages, bytes) = messages(&space, &mut signer);
     let changes: Vec<Vec<u8>> = changes.iter().map(Object::canonical).collect();
-    let changes = write_sync(&pen.did, |out| {
+    let changes = write_sync(&signer.did, |out| {
         write_versions(out, None, changes.iter().map(Vec::as_slice));
     });
     println!(
@@ -109,7 +108,7 @@ async fn measure() {
     let store = SqliteStore::open(folder.path()).await.unwrap();
     let measured = ingest(&store, &space, &changes, &messages, || Duration::ZERO).await;
     println!(
-        "SQLite: {:.1?} of CPU each, {:.2} of a verify ({:.1?}), the database's with it; {:.0}/s",
+        "SQLite: {:.1?} CPU per version including the database, {:.2}x a signature check ({:.1?}); {:.0} versions/s",
         measured.host,
         measured.host.as_secs_f64() / measured.verify.as_secs_f64(),
         measured.verify,
@@ -123,15 +122,10 @@ async fn measure() {
     let server_cpu = || server_cpu(server.pid());
     let measured = ingest(&store, &space, &changes, &messages, server_cpu).await;
     println!(
-        "Postgres: {:.0}/s; a verify takes {:.1?}",
+        "Postgres: {:.0} versions/s; a signature check takes {:.1?}",
         measured.per_second, measured.verify
     );
-    compare(
-        "the host",
-        measured.host,
-        measured.verify,
-        HOST_TARGET_RATIO,
-    );
+    compare("host", measured.host, measured.verify, HOST_TARGET_RATIO);
     compare(
         "Postgres",
         measured.database,
@@ -140,10 +134,12 @@ async fn measure() {
     );
 }
 
-fn compare(label: &str, each: Duration, verify: Duration, bar: f64) {
-    let ratio = each.as_secs_f64() / verify.as_secs_f64();
-    let verdict = if ratio <= bar { "met" } else { "MISSED" };
-    println!("  {label}: {each:.1?} of CPU each, {ratio:.2} of a verify, bar {bar}: {verdict}");
+fn compare(label: &str, per_version: Duration, verify: Duration, target: f64) {
+    let ratio = per_version.as_secs_f64() / verify.as_secs_f64();
+    let verdict = if ratio <= target { "met" } else { "MISSED" };
+    println!(
+        "  {label}: {per_version:.1?} CPU per version, {ratio:.2}x a signature check, target {target}: {verdict}"
+    );
 }
 
 struct Measurement {
@@ -175,9 +171,9 @@ async fn ingest(
     let database = database_cpu();
     let (mut elapsed, mut wall) = (Duration::ZERO, Duration::ZERO);
     for message in messages {
-        let (before, start) = (cpu(), Instant::now());
+        let (before, start) = (cpu_time(), Instant::now());
         host.receive(message).await;
-        elapsed += cpu() - before;
+        elapsed += cpu_time() - before;
         wall += start.elapsed();
         baseline.verify_batch();
     }
@@ -217,12 +213,6 @@ fn server_cpu(server_pid: u32) -> Duration {
     Duration::from_millis(hundredths.sum::<u64>() * 10)
 }
 
-/// This process's CPU time. `/proc` would lag by several milliseconds.
-fn cpu() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::try_from(time).unwrap()
-}
-
 /// Plain signature verification. Signatures are distinct, because repeating one trains the branch
 /// predictor. A few are timed after each message, so that noise affects both measurements equally.
 struct Baseline {
@@ -251,11 +241,11 @@ impl Baseline {
     }
 
     fn verify_batch(&mut self) {
-        let before = cpu();
+        let before = cpu_time();
         for (message, signature) in &self.signed[self.count..][..Baseline::BATCH_SIZE] {
             assert!(black_box(&self.key).verify(message, signature));
         }
-        self.elapsed += cpu() - before;
+        self.elapsed += cpu_time() - before;
         self.count += Baseline::BATCH_SIZE;
     }
 

@@ -18,12 +18,11 @@ use std::time::{Duration, Instant};
 use bucket::{
     Bucket, FolderStore, ScrubProgress, ScrubThrottle, SpaceMetadata, flush_space, scrub_space,
 };
-use host::Host;
+use host::{Host, cpu_time};
 use minca_record::constitution::Constitution;
 use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
-use rustix::time::{ClockId, clock_gettime};
 use store::{SqliteStore, Store};
 use testkit::signer::{Draft, VersionSigner, key, space};
 
@@ -61,10 +60,10 @@ async fn main() {
 
     let (mut elapsed, mut wall, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     for _ in 0..ROUNDS {
-        let (before, start) = (cpu(), Instant::now());
+        let (before, start) = (cpu_time(), Instant::now());
         let progress = ScrubProgress::default();
         let report = scrub_space(&store, &bucket, &space.id(), THROTTLE, &progress).await;
-        elapsed += cpu() - before;
+        elapsed += cpu_time() - before;
         wall += start.elapsed();
         let report = report.unwrap().unwrap();
         assert_eq!(report.versions, (MESSAGES * PER_MESSAGE) as u64);
@@ -81,22 +80,29 @@ async fn main() {
         "MISSED"
     };
     println!(
-        "scrubbing {} versions on SQLite and a folder, on {THREADS} threads: {scrubbed:.0}/s, {:.1?} of CPU each",
+        "scrubbing {} versions on SQLite and a folder, on {THREADS} threads: {scrubbed:.0}/s, {:.1?} CPU per version",
         MESSAGES * PER_MESSAGE,
         elapsed.div_f64(versions),
     );
-    println!("  {share:.2} of bare verifies ({verified:.0}/s), bar {TARGET_RATIO}: {verdict}");
+    println!(
+        "  {share:.2}x the rate of plain signature checks ({verified:.0}/s), target {TARGET_RATIO}: {verdict}"
+    );
 }
 
 /// Ingests versions and flushes them to the bucket.
-async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mut VersionSigner) {
+async fn fill(
+    store: &dyn Store,
+    bucket: &Bucket,
+    space: &Constitution,
+    signer: &mut VersionSigner,
+) {
     let lease = host::host_space(store, space).await;
     let mut host = Host::open(store, &lease, space.id()).await;
     let body = "x".repeat(BODY_BYTES);
     for message in 0..MESSAGES {
         let versions = (0..PER_MESSAGE).map(|number| {
             let name = format!("{message}x{number}");
-            pen.write(&Draft::first(&name, &body)).canonical()
+            signer.write(&Draft::first(&name, &body)).canonical()
         });
         let versions: Vec<Vec<u8>> = versions.collect();
         let message = write_sync(&key(90).did(), |out| {
@@ -133,10 +139,4 @@ fn verify() -> Duration {
         (0..THREADS).for_each(|_| drop(scope.spawn(verify_all)));
     });
     start.elapsed()
-}
-
-/// This process's CPU time.
-fn cpu() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::try_from(time).unwrap()
 }

@@ -1,4 +1,4 @@
-//! A single-threaded host for one space, on a real store.
+//! A single-threaded host for one space, on a real store, and helpers that the benchmarks share.
 
 use std::time::Duration;
 
@@ -10,18 +10,30 @@ use minca_record::json;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::Message;
+use rustix::time::{ClockId, clock_gettime};
 use store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SpaceBatch, Store};
 
 use testkit::signer::key;
 
 pub const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Acquires the store's only shard and hosts the space.
-pub async fn host_space(store: &dyn Store, constitution: &Constitution) -> Lease {
+/// This process's CPU time. `/proc` would lag by several milliseconds.
+pub fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap()
+}
+
+/// Acquires the store's only shard.
+pub async fn acquire_lease(store: &dyn Store) -> Lease {
     let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), HOUR).await;
     let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
         panic!("the lease is already held");
     };
+    lease
+}
+
+/// Acquires the store's only shard and hosts the space.
+pub async fn host_space(store: &dyn Store, constitution: &Constitution) -> Lease {
+    let lease = acquire_lease(store).await;
     let new = NewSpace {
         space: constitution.id(),
         constitution: constitution.canonical(),

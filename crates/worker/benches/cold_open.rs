@@ -86,7 +86,7 @@ async fn main() {
             let ratio = median.as_secs_f64() / case.target.as_secs_f64();
             let verdict = if ratio <= 1.0 { "met" } else { "MISSED" };
             println!(
-                "  {name}: {median:.2?}, {ratio:.2} of the bar, {:?}: {verdict}",
+                "  {name}: {median:.2?}, {ratio:.2} of the {:?} target: {verdict}",
                 case.target
             );
         }
@@ -109,11 +109,11 @@ async fn open(store: &dyn Store, lease: &Lease, space: &Constitution) -> Duratio
 
 /// The messages that populate the space.
 fn messages(case: &Case, space: &Constitution) -> Vec<Vec<u8>> {
-    let mut pen = VersionSigner::new(key(1), space);
+    let mut signer = VersionSigner::new(key(1), space);
     let mut seen = Vec::new();
     let mut versions = Vec::with_capacity(case.records + case.members as usize);
     for number in 0..case.members {
-        let change = pen.assign(&key(100 + number).did(), "guest", true, &seen);
+        let change = signer.assign(&key(100 + number).did(), "guest", true, &seen);
         seen = vec![version_id(&change)];
         versions.push(change);
     }
@@ -123,13 +123,13 @@ fn messages(case: &Case, space: &Constitution) -> Vec<Vec<u8>> {
             second: number as u64 % 3_600,
             ..Draft::first(&name, "some words")
         };
-        versions.push(pen.write(&draft));
+        versions.push(signer.write(&draft));
     }
     let written: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
     written
         .chunks(PER_MESSAGE)
         .map(|chunk| {
-            write_sync(&pen.did, |out| {
+            write_sync(&signer.did, |out| {
                 write_versions(out, None, chunk.iter().map(Vec::as_slice));
             })
         })

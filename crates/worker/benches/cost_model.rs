@@ -33,21 +33,21 @@ async fn main() {
     let store = SqliteStore::open(folder.path()).await.unwrap();
     let space = space(&[&key(1)], &[]);
     let lease = host::host_space(&store, &space).await;
-    let mut pen = VersionSigner::new(key(1), &space);
+    let mut signer = VersionSigner::new(key(1), &space);
     let mut host = Host::open(&store, &lease, space.id()).await;
     let mut measured = Vec::new();
     for length in [10, 20_000] {
         let body = "x".repeat(length);
         let versions: Vec<Object> = (0..PER_WANT)
-            .map(|n| pen.write(&Draft::first(&format!("r{length}n{n}"), &body)))
+            .map(|n| signer.write(&Draft::first(&format!("r{length}n{n}"), &body)))
             .collect();
         let written: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
-        let message = write_sync(&pen.did, |out| {
+        let message = write_sync(&signer.did, |out| {
             write_versions(out, None, written.iter().map(Vec::as_slice));
         });
         host.receive(&message).await;
         let ids: Vec<ContentId> = versions.iter().map(version_id).collect();
-        let want = write_sync(&pen.did, |out| write_want(out, RequestId::from(1), &ids));
+        let want = write_sync(&signer.did, |out| write_want(out, RequestId::from(1), &ids));
         host.outbox.clear();
         let started = Instant::now();
         for _ in 0..ROUNDS {
@@ -63,17 +63,18 @@ async fn main() {
     let bytes_per_micro = (large_bytes - small_bytes) / (large_micros - small_micros);
     let per_version = (small_micros - small_bytes / bytes_per_micro) / PER_WANT as f64;
     println!(
-        "a version served: {per_version:.1} \u{b5}s, and one more for {bytes_per_micro:.0} bytes"
+        "serving: {per_version:.1} \u{b5}s per version, plus 1 \u{b5}s per {bytes_per_micro:.0} bytes"
     );
 
     for batch in 0..20 {
         let versions: Vec<Vec<u8>> = (0..PER_WANT)
             .map(|n| {
-                pen.write(&Draft::first(&format!("b{batch}n{n}"), "one"))
+                signer
+                    .write(&Draft::first(&format!("b{batch}n{n}"), "one"))
                     .canonical()
             })
             .collect();
-        let message = write_sync(&pen.did, |out| {
+        let message = write_sync(&signer.did, |out| {
             write_versions(out, None, versions.iter().map(Vec::as_slice));
         });
         host.receive(&message).await;
@@ -87,5 +88,5 @@ async fn main() {
         read += items.unwrap()[0].len();
     }
     let items_per_micro = read as f64 / (started.elapsed().as_secs_f64() * 1e6);
-    println!("items read: {items_per_micro:.1} in a \u{b5}s");
+    println!("reading: {items_per_micro:.1} items per \u{b5}s");
 }
