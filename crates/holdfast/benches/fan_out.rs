@@ -12,8 +12,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use clock::UnixTime;
-use holdfast::load::schedule::Schedule;
-use holdfast::load::signing::{Kind, ScriptPlan};
+use holdfast::commands::load::schedule::Schedule;
+use holdfast::commands::load::signing::{Kind, ScriptPlan};
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::raw::{RawSocket, SocketEvent};
@@ -21,9 +21,10 @@ use minca_record::content_id::ContentId;
 use minca_sync::envelope::Envelope;
 use minca_sync::frame::Frame;
 use minca_sync::message::Message;
-use support::{cpu_time, devices};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+
+use support::{cpu_time, devices};
 
 const PEERS: usize = 1_000;
 const TARGET: Duration = Duration::from_millis(100);

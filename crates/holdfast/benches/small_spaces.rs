@@ -10,7 +10,7 @@ mod support;
 
 use std::time::Duration;
 
-use support::small::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
+use support::small_spaces::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
 use support::{devices, resident_kib, verdict};
 
 const SPACES: usize = 5_000;

@@ -1,33 +1,17 @@
-//! The library behind the `holdfast` binary: configuration, start-up of the server roles, telemetry
-//! and the operator's commands.
+//! The library behind the `holdfast` binary.
+//!
+//! Each module depends only on those listed after it:
+//!
+//! - [`commands`]: one module per subcommand, with its arguments and output.
+//! - [`roles`]: starts and stops the front-end and the worker of one process.
+//! - [`admin`]: the token, address and client of the admin API.
+//! - [`storage`]: opens the database, the bucket and the host key, and checks that they match.
+//! - [`telemetry`]: logs, traces and the metrics port.
+//! - [`config`]: the settings.
 
 pub mod admin;
-pub mod admin_access;
-pub mod admin_client;
-pub mod bucket_check;
-pub mod bucket_pause;
-mod bucket_writer;
-pub mod carry;
+pub mod commands;
 pub mod config;
-pub mod data_folder;
-pub mod database;
-pub mod doctor;
-pub mod explain;
-pub mod export;
-pub mod health;
-pub mod host_key;
-pub mod import;
-pub mod load;
-pub mod metrics_server;
-pub mod open_bucket;
-pub mod ownership;
-pub mod plural;
-pub mod pretty_json;
-mod private_file;
-pub mod replay;
-pub mod restore;
 pub mod roles;
+pub mod storage;
 pub mod telemetry;
-pub mod verify;
-
-pub use api::space_file;

@@ -1,21 +1,20 @@
 //! The `holdfast` binary: runs the selected command and prints its result.
 
 mod cli;
-mod serve;
-mod try_out;
 
 use std::io::Write;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use api::admin::CarriedView;
 use clap::{ArgMatches, FromArgMatches};
-use holdfast::admin::{self, CarriedView};
-use holdfast::config::{Config, Environment, Loaded, Resources, raise_descriptor_limit};
-use holdfast::plural::count;
-use holdfast::{
-    bucket_check, bucket_pause, carry, database, doctor, explain, export, host_key, import, load,
-    replay, restore, verify,
+use holdfast::commands::bucket::{check, pause};
+use holdfast::commands::output::{count, print_output};
+use holdfast::commands::{
+    admin, carry, doctor, explain, export, import, load, replay, serve, try_out, verify,
 };
+use holdfast::config::{Config, Environment, Loaded, Resources, raise_descriptor_limit};
+use holdfast::storage::{database, host_key, recovery};
 use tokio::signal::unix::{SignalKind, signal};
 
 use cli::{BucketCommand, CarryCommand, Cli, Command, ConfigCommand, MigrateArgs};
@@ -52,13 +51,13 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             Ok(ExitCode::from(u8::from(!is_healthy?)))
         }
         Command::Health(args) => {
-            print_output(&runtime.block_on(holdfast::health::run(&args))?)?;
+            print_output(&runtime.block_on(holdfast::commands::health::run(&args))?)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Carry(command) => runtime.block_on(carry_command(command, innermost)),
         Command::Admin(args) => {
             let config = settings(innermost)?.config;
-            runtime.block_on(admin::commands::run(&args, &config, &mut std::io::stdout()))?;
+            runtime.block_on(admin::run(&args, &config, &mut std::io::stdout()))?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Config(ConfigCommand::Check(_)) => {
@@ -72,7 +71,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Command::AdminToken(_) => {
             print_output(&format!(
                 "{}\n",
-                holdfast::admin_access::token(&settings(innermost)?.config)?
+                holdfast::admin::access::token(&settings(innermost)?.config)?
             ))?;
             Ok(ExitCode::SUCCESS)
         }
@@ -142,7 +141,7 @@ fn settings(matches: &ArgMatches) -> Result<Loaded> {
 }
 
 async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
-    let restored = restore::run(&loaded.config, all).await?;
+    let restored = recovery::run(&loaded.config, all).await?;
     print_output(&format!(
         "Found {} in the bucket; {} scheduled for restore.\n",
         count(restored.listed, "space"),
@@ -259,14 +258,14 @@ async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
 async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitCode> {
     match command {
         BucketCommand::Check { json, .. } => {
-            let all_passed = bucket_check::run(config, json, &mut std::io::stdout()).await?;
+            let all_passed = check::run(config, json, &mut std::io::stdout()).await?;
             return Ok(match all_passed {
                 true => ExitCode::SUCCESS,
                 false => ExitCode::FAILURE,
             });
         }
         BucketCommand::Pause(_) => {
-            if !bucket_pause::set(config, true).await? {
+            if !pause::set(config, true).await? {
                 print_output(NOT_RUNNING)?;
             }
             print_output(
@@ -275,7 +274,7 @@ async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitC
             )?;
         }
         BucketCommand::Resume(_) => {
-            if !bucket_pause::set(config, false).await? {
+            if !pause::set(config, false).await? {
                 print_output(NOT_RUNNING)?;
             }
             print_output("Compaction, deletion and scrubbing are resumed.\n")?;
@@ -345,11 +344,4 @@ fn format_space(hosted: &CarriedView) -> String {
         count(hosted.versions, "version"),
         hosted.bytes
     )
-}
-
-/// Writes a command's result to standard output.
-fn print_output(text: &str) -> Result<()> {
-    std::io::stdout()
-        .write_all(text.as_bytes())
-        .context("cannot write to standard output")
 }

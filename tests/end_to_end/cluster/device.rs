@@ -14,7 +14,7 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 
 use super::TIMEOUT;
-use crate::kit::replica;
+use crate::support::kit::replica;
 
 /// Shorter than the real client's, to hit more of the moments around a takeover.
 const REDIAL_DELAY: Duration = Duration::from_millis(300);

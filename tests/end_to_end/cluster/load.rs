@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Parser;
-use holdfast::load::read_back::{Receipt, read_back};
-use holdfast::load::report::{Second, Total};
-use holdfast::load::{LoadArgs, prepare, runner};
+use holdfast::commands::load::read_back::{Receipt, read_back};
+use holdfast::commands::load::report::{Second, Total};
+use holdfast::commands::load::{LoadArgs, prepare, runner};
 use testkit::cluster::{Cluster, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

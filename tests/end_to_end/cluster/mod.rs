@@ -5,7 +5,6 @@ mod audit;
 mod device;
 mod load;
 mod nemesis;
-mod one_host;
 mod processes;
 mod team;
 
@@ -18,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints a line of the timeline, with a timestamp comparable to the servers' logs.
 fn log(event: impl std::fmt::Display) {
-    eprintln!("{} {event}", crate::kit::now());
+    eprintln!("{} {event}", crate::support::kit::now());
 }
 
 /// Like `eventually!`, but polls slowly enough for conditions that query a busy cluster.

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 
 use super::device::Device;
 use super::{TIMEOUT, until};
-use crate::files::content;
-use crate::kit::{body, new_account_with_space, now, texts};
+use crate::files::transfer::content;
+use crate::support::kit::{body, new_account_with_space, now, texts};
 
 /// Two chunks.
 const FILE_BYTES: usize = 270_000;

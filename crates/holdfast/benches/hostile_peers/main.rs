@@ -19,14 +19,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use attack::{ATTACKS, Attack};
-use attacker::AttackerInput;
 use clock::UnixTime;
-use holdfast::load::dialer::Dialer;
-use holdfast::load::runner::run;
-use holdfast::load::schedule::Schedule;
-use holdfast::load::signing::{Kind, ScriptPlan};
-use holdfast::load::writer::Writer;
+use holdfast::commands::load::dialer::Dialer;
+use holdfast::commands::load::runner::run;
+use holdfast::commands::load::schedule::Schedule;
+use holdfast::commands::load::signing::{Kind, ScriptPlan};
+use holdfast::commands::load::writer::Writer;
 use member::access;
 use member::client::{Connection, Options};
 use member::identity::Account;
@@ -35,6 +33,9 @@ use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
+
+use attack::{ATTACKS, Attack};
+use attacker::AttackerInput;
 use support::{devices, serve};
 
 /// The initial contents of the attacked space.

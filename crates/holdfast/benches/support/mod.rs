@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each benchmark uses a subset")]
 
 pub(crate) mod devices;
-pub(crate) mod small;
+pub(crate) mod small_spaces;
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

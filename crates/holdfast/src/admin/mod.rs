@@ -1,5 +1,4 @@
-//! The `holdfast admin` commands, and the admin API types they exchange.
+//! How commands reach the admin API of a running host. The `api` crate implements the server side.
 
-pub mod commands;
-
-pub use api::admin::*;
+pub mod access;
+pub mod client;

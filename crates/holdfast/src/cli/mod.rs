@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, Args, CommandFactory, Parser, Subcommand};
+use holdfast::commands::{admin, explain, export, import, load, replay, serve, try_out, verify};
 use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag, units};
-use holdfast::{admin, explain, export, import, load, replay, verify};
-
-use crate::{serve, try_out};
 
 /// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
 /// records without holding their keys.
@@ -75,12 +73,12 @@ pub(crate) enum Command {
     /// Check the settings, host key, database, bucket, clock and limits
     Doctor(ConfigArgs),
     /// Request a health endpoint and fail unless it reports success
-    Health(holdfast::health::HealthArgs),
+    Health(holdfast::commands::health::HealthArgs),
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Manage workers, subscriptions and suspensions; view the audit log
-    Admin(admin::commands::AdminArgs),
+    Admin(admin::AdminArgs),
     /// Add, list and remove hosted spaces
     #[command(subcommand)]
     Carry(CarryCommand),

@@ -8,7 +8,7 @@ use engine::EngineConfig;
 use front::{FrontConfig, Limits, Rate, SuspendedAddresses, Timeouts, TrustedProxy};
 use worker::WorkerConfig;
 
-use super::limits::LimitsConfig;
+use super::settings::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig};
 
 /// Bytes. Well above the amount that a front-end acknowledges at once.

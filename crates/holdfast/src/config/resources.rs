@@ -5,9 +5,9 @@ use bytesize::MIB;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::cluster::Role;
 use super::components::saturate;
 use super::load::{Loaded, Source};
+use super::settings::cluster::Role;
 use super::settings::{Config, cores};
 
 /// Memory outside all budgets: code, stacks, database caches and background jobs.

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::transport::Connector;
-use crate::metrics_server::NotReady;
+use crate::telemetry::metrics_server::NotReady;
 
 /// Covers lost notifications and expired leases.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

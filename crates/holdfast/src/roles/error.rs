@@ -6,12 +6,12 @@ use bucket::{BucketError, FlushError, ProbeError};
 use store::StoreError;
 use worker::StartError;
 
-use crate::admin_access::TokenError;
+use crate::admin::access::TokenError;
 use crate::config::{ClusterConfigError, HostingConfigError, TlsConfigError};
-use crate::database::DatabaseError;
-use crate::host_key::HostKeyError;
-use crate::open_bucket::OpenBucketError;
-use crate::ownership::OwnershipError;
+use crate::storage::bucket::OpenBucketError;
+use crate::storage::database::DatabaseError;
+use crate::storage::host_key::HostKeyError;
+use crate::storage::ownership::OwnershipError;
 
 /// Why a host did not start.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use super::directory::ShardDirectory;
 use super::services::Services;
 use super::transport::Connector;
 use crate::config::Config;
-use crate::metrics_server::ReadyCheck;
+use crate::telemetry::metrics_server::ReadyCheck;
 
 pub(super) struct FrontRole {
     front: FrontHandle,

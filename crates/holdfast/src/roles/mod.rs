@@ -20,9 +20,9 @@ use store::{Control, Holder};
 use tokio::net::TcpListener;
 use worker::Worker;
 
-use crate::admin_access::{self, AdminFiles};
+use crate::admin::access::{self, AdminFiles};
 use crate::config::Config;
-use crate::host_key::KeyOrigin;
+use crate::storage::host_key::KeyOrigin;
 use front_role::FrontRole;
 use metrics::Metrics;
 use operator::{MetricsPort, OperatorPorts};
@@ -84,7 +84,7 @@ impl Host {
 
         operator.set_unready("waiting for the bucket");
         let services = Box::pin(Services::start(config, &process, database, &metrics)).await?;
-        let token = admin_access::token(config)?;
+        let token = access::token(config)?;
         let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
         let credentials = link_credentials(config)?;
 

@@ -12,7 +12,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{HostError, listen};
 use crate::config::Config;
-use crate::metrics_server::{DeferredRoutes, MetricsServer, NotReady, ReadyCheck, serve_until};
+use crate::telemetry::metrics_server::{
+    DeferredRoutes, MetricsServer, NotReady, ReadyCheck, serve_until,
+};
 
 pub(super) struct OperatorPorts {
     registry: Registry,

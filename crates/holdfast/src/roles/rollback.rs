@@ -15,9 +15,9 @@ use store::{Holder, Shard};
 
 use super::{Host, HostError, LinkKind, MetricsPort, random};
 use crate::config::Config;
-use crate::database::Database;
-use crate::ownership::Purpose;
-use crate::restore;
+use crate::storage::database::Database;
+use crate::storage::ownership::Purpose;
+use crate::storage::recovery;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A hanging bucket must not stall the monitor.
@@ -86,7 +86,7 @@ impl ProcessState {
         database: &Database,
         bucket: Bucket,
     ) -> Result<Bucket, HostError> {
-        let recovered = Box::pin(restore::recover(config, database, &bucket)).await;
+        let recovered = Box::pin(recovery::recover(config, database, &bucket)).await;
         if let Some(restored) = recovered.map_err(HostError::Recovery)? {
             self.rollbacks.inc_by(u64::from(!self.is_restart));
             tracing::warn!(

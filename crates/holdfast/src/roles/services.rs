@@ -18,10 +18,10 @@ use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::rollback::ProcessState;
 use crate::config::Config;
-use crate::database::{Database, wait_for};
-use crate::host_key::{self, KeyOrigin};
-use crate::open_bucket::open_bucket;
-use crate::ownership;
+use crate::storage::bucket::open_bucket;
+use crate::storage::database::{Database, wait_for};
+use crate::storage::host_key::{self, KeyOrigin};
+use crate::storage::ownership;
 
 pub(super) struct Services {
     pub(super) database: Database,

@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{HostError, listen};
 use crate::config::{ClusterConfigError, Config};
-use crate::host_key;
+use crate::storage::host_key;
 
 /// How a front-end reaches the worker in its own process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

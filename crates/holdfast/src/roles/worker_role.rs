@@ -14,9 +14,9 @@ use super::HostError;
 use super::services::Services;
 use super::totals::{TotalsJob, TotalsMetrics};
 use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
-use crate::admin_access::local_address;
+use crate::admin::access::local_address;
 use crate::config::Config;
-use crate::metrics_server::{NotReady, ReadyCheck};
+use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
 
 pub(super) struct WorkerRole {
     worker: Arc<Worker>,

@@ -3,7 +3,9 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use holdfast::host_key::{ExistingData, HostKeyError, KeyOrigin, open_or_create, read_did};
+use holdfast::storage::host_key::{
+    ExistingData, HostKeyError, KeyOrigin, open_or_create, read_did,
+};
 use minca_record::derive;
 
 const SEED: [u8; 32] = [7; 32];

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast::metrics_server::{MetricsServer, NotReady};
+use holdfast::telemetry::metrics_server::{MetricsServer, NotReady};
 use instrumentation::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

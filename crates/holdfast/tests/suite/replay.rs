@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use holdfast::replay::{ReplayArgs, ReplayError, check, replay, run};
+use holdfast::commands::replay::{ReplayArgs, ReplayError, check, replay, run};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;

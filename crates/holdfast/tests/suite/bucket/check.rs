@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use bucket::Check;
-use holdfast::bucket_check::run;
+use holdfast::commands::bucket::check::run;
 use holdfast::config::Config;
 use serde_json::Value;
+use testkit::s3_server::{OWNER, READER, S3Server};
 
 use super::load;
-use testkit::s3_server::{OWNER, READER, S3Server};
 
 fn server_config(server: &S3Server, (key_id, secret): (&str, &str)) -> Config {
     let flags = [

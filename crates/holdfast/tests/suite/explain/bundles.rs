@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+use holdfast::commands::explain::{ExplainArgs, run};
 use holdfast::config::{Environment, Loaded};
-use holdfast::explain::{ExplainArgs, run};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::segment::{SegmentName, SegmentWriter};

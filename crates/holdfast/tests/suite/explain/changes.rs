@@ -1,6 +1,6 @@
 //! Explanations of every verdict on an access change.
 
-use holdfast::explain::{ChangeFacts, Explainer, Explanation, RequirementFacts, Verdict};
+use holdfast::commands::explain::{ChangeFacts, Explainer, Explanation, RequirementFacts, Verdict};
 use member::access;
 use member::randomness::SeededRandomness;
 use minca_record::content_id::ContentId;
@@ -12,7 +12,9 @@ fn change(explanation: &Explanation) -> &ChangeFacts {
     explanation.change.as_ref().unwrap()
 }
 
-fn ids<'a>(changes: impl IntoIterator<Item = &'a holdfast::explain::ChangeRef>) -> Vec<ContentId> {
+fn ids<'a>(
+    changes: impl IntoIterator<Item = &'a holdfast::commands::explain::ChangeRef>,
+) -> Vec<ContentId> {
     changes.into_iter().map(|change| change.id).collect()
 }
 

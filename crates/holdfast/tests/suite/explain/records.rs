@@ -1,6 +1,6 @@
 //! Explanations of every verdict on a version outside the access collections, by protocol step.
 
-use holdfast::explain::{BodyFacts, DefinitionFacts, Explanation, RecordFacts};
+use holdfast::commands::explain::{BodyFacts, DefinitionFacts, Explanation, RecordFacts};
 use member::access;
 use member::replica::Write;
 use minca_record::content_id::ContentId;

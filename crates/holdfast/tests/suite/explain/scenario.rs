@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clock::UnixTime;
-use holdfast::explain::{Explainer, Explanation, claimed_id, is_access, predecessor_ids};
+use holdfast::commands::explain::{Explainer, Explanation, claimed_id, is_access, predecessor_ids};
 use member::access;
 use member::identity::{Account, Device};
 use member::randomness::SeededRandomness;

@@ -1,0 +1,118 @@
+//! `holdfast admin cluster` and `holdfast admin drain`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::admin::{ClusterView, WorkerView};
+use hyper::Method;
+
+use super::render::Render;
+use super::url_encode;
+use crate::commands::carry::admin_client;
+use crate::config::Config;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The path, below `/admin`, of a worker's draining flag.
+pub(super) fn draining_path(worker: &str) -> String {
+    format!("cluster/draining/{}", url_encode(worker))
+}
+
+/// Drains a worker and waits until it holds no lease.
+pub(super) async fn drain(config: &Config, selector: &str) -> Result<WorkerView> {
+    let path = format!("/admin/{}", draining_path(selector));
+    let initial: WorkerView = admin_client(config)
+        .call(Method::PUT, &path, Vec::new())
+        .await?;
+    loop {
+        let cluster: ClusterView = admin_client(config)
+            .call(Method::GET, "/admin/cluster", Vec::new())
+            .await
+            .context("the drain continues, but its progress is unknown; repeat the command")?;
+        let Some(worker) = cluster
+            .workers
+            .iter()
+            .find(|worker| worker.id == initial.id)
+        else {
+            // The worker exited, or its heartbeat expired along with its leases.
+            return Ok(WorkerView {
+                shards: Vec::new(),
+                ..initial
+            });
+        };
+        ensure!(
+            worker.draining,
+            "the drain was undone; see `holdfast admin audit`"
+        );
+        if worker.shards.is_empty() && cluster.leader.as_ref() != Some(&worker.id) {
+            return Ok(worker.clone());
+        }
+        ensure!(
+            cluster.workers.iter().any(|other| !other.draining),
+            "no worker is left to take over the shards; start one, or repeat with --undo"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn state(worker: &WorkerView) -> &'static str {
+    match (worker.draining, worker.shards.is_empty()) {
+        (false, _) => "active",
+        (true, false) => "draining",
+        (true, true) => "drained",
+    }
+}
+
+impl Render for WorkerView {
+    fn render(&self) -> String {
+        format!("Worker {:.8} ({}) is {}.", self.id, self.name, state(self))
+    }
+}
+
+impl Render for ClusterView {
+    fn render(&self) -> String {
+        let header = "ID NAME ADDRESS VERSION STATE SHARDS SPACES CONNECTIONS COMMITTED";
+        let mut rows = vec![header.split(' ').map(str::to_owned).collect()];
+        rows.extend(self.workers.iter().map(|worker| {
+            vec![
+                format!("{:.8}", worker.id),
+                worker.name.clone(),
+                worker.address.as_deref().unwrap_or("-").to_owned(),
+                worker.version.clone(),
+                state(worker).to_owned(),
+                worker.shards.len().to_string(),
+                worker.open_spaces.to_string(),
+                worker.connections.to_string(),
+                worker.versions_committed.to_string(),
+            ]
+        }));
+        let owned: usize = self.workers.iter().map(|worker| worker.shards.len()).sum();
+        let mut text = format!(
+            "{}\nLeader: {:.8}\nShards: {owned} of {} owned by workers",
+            table(&rows),
+            self.leader.as_deref().unwrap_or("none"),
+            self.shards,
+        );
+        if self.leases.len() > owned {
+            text += &format!(", {} leased by other processes", self.leases.len() - owned);
+        }
+        if !self.unowned.is_empty() {
+            text += &format!("\nUnowned: {:?}", self.unowned);
+        }
+        text
+    }
+}
+
+/// Left-aligns rows of equal length.
+fn table(rows: &[Vec<String>]) -> String {
+    let mut text = String::new();
+    for row in rows {
+        for (column, cell) in row.iter().enumerate() {
+            let width = rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+            text += &format!("{cell:width$}  ");
+        }
+        text.truncate(text.trim_end().len());
+        text.push('\n');
+    }
+    text
+}

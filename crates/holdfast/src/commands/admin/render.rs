@@ -1,0 +1,203 @@
+//! Renders admin API responses as human-readable text.
+
+use std::fmt::Write;
+
+use api::admin::{
+    AuditView, QuotaState, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView,
+    SuspendedKind, SuspendedView, UsageView,
+};
+use api::hosting::SweepReport;
+use hosting::quota::QuotaLevel;
+use hosting::subscription::SubscriptionId;
+use indicatif::HumanBytes;
+
+use super::amounts::{format_date, format_time};
+
+/// Renders a response as one or more lines, without a trailing newline.
+pub(super) trait Render {
+    fn render(&self) -> String;
+}
+
+impl Render for SubscriptionView {
+    fn render(&self) -> String {
+        let (paid, quota) = (format_paid_until(self), format_quota(self.quota));
+        format!("{}  {}, {paid}  {quota}", self.id, self.state)
+    }
+}
+
+fn format_paid_until(subscription: &SubscriptionView) -> String {
+    match subscription.paid_until {
+        0 => "never paid".to_owned(),
+        until => format!("paid until {}", format_date(until)),
+    }
+}
+
+fn format_quota(bytes: Option<u64>) -> String {
+    match bytes {
+        Some(bytes) => format!("quota {}", HumanBytes(bytes)),
+        None => "unlimited quota".to_owned(),
+    }
+}
+
+impl Render for SubscriptionDetails {
+    fn render(&self) -> String {
+        let subscription = &self.subscription;
+        let mut out = subscription.render();
+        if subscription.has_custom_quota {
+            out += " (custom)";
+        }
+        let _ = write!(
+            out,
+            "\nCreated:      {}",
+            format_date(subscription.created_at)
+        );
+        if let Some(account) = &subscription.account {
+            let _ = write!(out, "\nAccount:      {account}");
+        }
+        if let Some(space) = &subscription.carry_space {
+            let _ = write!(out, "\nCarry space:  {space}");
+        }
+        match &self.usage {
+            Some(usage) => out += &usage_lines(usage, is_space_subscription(&subscription.id)),
+            None if is_space_subscription(&subscription.id) => {
+                out += "\nThe space's pass has not been submitted."
+            }
+            None => out += "\nNo carry space is attached.",
+        }
+        out
+    }
+}
+
+/// Whether the subscription belongs to a space that pays for itself.
+fn is_space_subscription(id: &str) -> bool {
+    matches!(SubscriptionId::parse(id), Ok(SubscriptionId::Space(_)))
+}
+
+fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
+    let (bytes, quota) = (HumanBytes(usage.bytes), format_quota(usage.quota));
+    let mut out = format!("\nUsage:        {bytes}, {quota}");
+    if !is_for_space {
+        let _ = write!(
+            out,
+            " ({} in the carry space)",
+            HumanBytes(usage.carry_space_bytes)
+        );
+    }
+    if usage.is_suspended {
+        let subject = if is_for_space { "space" } else { "account" };
+        let _ = write!(
+            out,
+            "\nThe {subject} is suspended, so this subscription hosts nothing."
+        );
+    }
+    if usage.is_full && !is_for_space {
+        out += "\nThe subscription is full: new spaces are not accepted.";
+    }
+    if QuotaLevel::classify(usage.quota, usage.bytes) > QuotaLevel::Under {
+        out +=
+            "\nFile uploads are paused, except in spaces that another subscription has quota for.";
+    }
+    for space in &usage.spaces {
+        let _ = write!(out, "\n  {}", space_line(space));
+    }
+    out
+}
+
+fn space_line(space: &SpaceUsageView) -> String {
+    let state = match space.state {
+        QuotaState::Hosted => "hosted",
+        QuotaState::Frozen => "frozen: usage is far above the quota",
+        QuotaState::QuotaReached => "waiting: the storage quota is used up",
+        QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
+    };
+    format!("{}  {}  {state}", space.space, HumanBytes(space.bytes))
+}
+
+impl Render for SpaceView {
+    fn render(&self) -> String {
+        let mut out = match self.is_hosted {
+            true => format!("{}  hosted", self.space),
+            false => format!("{}  not hosted", self.space),
+        };
+        if self.is_suspended {
+            out += "\n  Suspended by the operator.";
+        }
+        if self.added_by_operator {
+            out += "\n  Added by the operator.";
+        }
+        for reference in &self.references {
+            let relation = match reference.is_carry_space {
+                true => "Carry space of subscription",
+                false if is_space_subscription(&reference.subscription) => {
+                    "Paid for by its own subscription"
+                }
+                false => "Named by a pass of subscription",
+            };
+            let waiting = match reference.is_waiting_for_quota {
+                true => " (waiting for quota)",
+                false => "",
+            };
+            let _ = write!(out, "\n  {relation} {}{waiting}.", reference.subscription);
+        }
+        if !self.added_by_operator && self.references.is_empty() {
+            out += "\n  No subscription references it.";
+        }
+        if self.is_frozen {
+            out += "\n  Frozen: it accepts only `sys.*` records.";
+        }
+        if self.files_paused {
+            out += "\n  File uploads are paused: every referencing subscription is at its quota.";
+        }
+        if let Some(at) = self.delete_at {
+            let _ = write!(
+                out,
+                "\n  Its data will be deleted after {}.",
+                format_time(at)
+            );
+        }
+        out
+    }
+}
+
+impl Render for SuspendedView {
+    fn render(&self) -> String {
+        let kind = match self.kind {
+            SuspendedKind::Account => "account",
+            SuspendedKind::Space => "space",
+            SuspendedKind::Address => "address",
+        };
+        format!("{kind}  {}", self.id)
+    }
+}
+
+impl Render for SweepReport {
+    fn render(&self) -> String {
+        if !self.ran {
+            return "Sweep skipped: a restore or unprocessed passes are pending, or the host and \
+                 database clocks differ by more than a minute."
+                .to_owned();
+        }
+        format!(
+            "Subscriptions deleted: {}\nSubscriptions detached: {}\nUnreferenced restored \
+             spaces released: {}",
+            self.deleted_subscriptions, self.detached_subscriptions, self.released_spaces
+        )
+    }
+}
+
+impl Render for AuditView {
+    fn render(&self) -> String {
+        let mut out = format!("{}  {}", format_time(self.started_at), self.operation);
+        for part in [&self.target, &self.detail].into_iter().flatten() {
+            let _ = write!(out, " {part}");
+        }
+        match (&self.error, self.ended_at) {
+            (Some(error), _) => {
+                let _ = write!(out, "  failed: {error}");
+            }
+            (None, Some(_)) => out += "  ok",
+            (None, None) => out += "  unfinished",
+        }
+        out
+    }
+}

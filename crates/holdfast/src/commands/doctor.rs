@@ -1,0 +1,379 @@
+//! `holdfast doctor`: runs the start-up checks without starting a host, one line each.
+//!
+//! It takes no lock or lease. Its only write is the bucket probe, which deletes its object.
+
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use clap::ArgMatches;
+use tokio::runtime::Handle;
+
+use crate::admin::access;
+use crate::admin::client::AdminClient;
+use crate::config::{Config, Environment, LimitReport, Loaded, Resources};
+use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
+use crate::storage::bucket::CommandBucket;
+use crate::storage::database::Database;
+use crate::storage::ownership::{Ownership, Purpose};
+use crate::storage::{data_folder, host_key};
+
+/// Longest time that one check may take.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Less free space than this in the data folder is a warning.
+const LOW_DISK_MIB: u64 = 128;
+
+/// The result of a check that did not fail.
+enum Finding {
+    Ok(String),
+    Warn(String),
+}
+
+struct Report<'a> {
+    out: &'a mut dyn Write,
+    has_failure: bool,
+}
+
+impl Report<'_> {
+    fn line(&mut self, name: &str, result: Result<Finding>) -> io::Result<()> {
+        self.has_failure |= result.is_err();
+        let (status, text) = match result {
+            Ok(Finding::Ok(text)) => ("ok", text),
+            Ok(Finding::Warn(text)) => ("warn", text),
+            Err(error) => ("fail", member::commands::format_error(&error)),
+        };
+        writeln!(
+            self.out,
+            "{status:<4}  {name:<13}  {}",
+            text.replace(['\r', '\n'], " ")
+        )
+    }
+
+    /// Prints a check that yields a value for later checks. `None` if it failed.
+    fn line_with<T>(&mut self, name: &str, result: Result<(Finding, T)>) -> io::Result<Option<T>> {
+        match result {
+            Ok((finding, value)) => self.line(name, Ok(finding)).map(|()| Some(value)),
+            Err(error) => self.line(name, Err(error)).map(|()| None),
+        }
+    }
+
+    fn skip(&mut self, name: &str) -> io::Result<()> {
+        self.line(
+            name,
+            Ok(Finding::Warn(
+                "not checked: fix the failures above first".to_owned(),
+            )),
+        )
+    }
+}
+
+/// Checks the settings in `matches` and the environment. Returns whether no check failed.
+///
+/// # Errors
+/// `out` cannot be written.
+pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> {
+    let mut report = Report {
+        out,
+        has_failure: false,
+    };
+    let matches = matches.clone();
+    let loaded =
+        with_timeout(async move { Ok(Loaded::load(&matches, &Environment::from_process())?) });
+    let mut loaded = match loaded.await {
+        Ok(loaded) => {
+            report.line("configuration", check_configuration(&loaded))?;
+            report.line("ports", check_ports(&loaded.config).await)?;
+            check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
+            loaded
+        }
+        Err(error) => {
+            report.line("configuration", Err(error))?;
+            for name in [
+                "ports",
+                "data folder",
+                "database",
+                "bucket",
+                "consistency",
+                "key",
+                "clock",
+                "cluster",
+            ] {
+                report.skip(name)?;
+            }
+            Loaded::default()
+        }
+    };
+    for (name, limit) in loaded.fit(Resources::detect()) {
+        let finding = limit.map(|limit| match limit {
+            LimitReport::Sufficient(text) => Finding::Ok(text),
+            LimitReport::Insufficient(text) => Finding::Warn(text),
+        });
+        report.line(name, finding.map_err(Into::into))?;
+    }
+    Ok(!report.has_failure)
+}
+
+/// Runs a check on its own thread, so that the timeout also covers a blocked system call.
+async fn with_timeout<T: Send + 'static>(
+    check: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    let task = tokio::task::spawn_blocking(|| Handle::current().block_on(check));
+    tokio::time::timeout(TIMEOUT, task).await.map_err(|_| {
+        anyhow!("timed out after {TIMEOUT:?}: check the address, the firewall, and that the server or volume responds")
+    })??
+}
+
+async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()> {
+    let (folder, database, bucket) = tokio::join!(
+        with_timeout(check_data_folder(Arc::clone(&config))),
+        with_timeout(Box::pin(check_database(Arc::clone(&config)))),
+        with_timeout(Box::pin(check_bucket(Arc::clone(&config)))),
+    );
+    report.line("data folder", folder)?;
+    let database = report.line_with("database", database)?;
+    let bucket = report.line_with("bucket", bucket)?;
+    let both_work = database.is_some() && bucket.is_some();
+    let parts = Arc::new(Storage {
+        config,
+        database: database.flatten(),
+        bucket: bucket.flatten(),
+    });
+    match both_work {
+        true => report.line(
+            "consistency",
+            with_timeout(Arc::clone(&parts).consistency()).await,
+        )?,
+        false => report.skip("consistency")?,
+    }
+    report.line("key", with_timeout(Arc::clone(&parts).key(both_work)).await)?;
+    report.line("clock", with_timeout(Arc::clone(&parts).clock()).await)?;
+    report.line("cluster", with_timeout(Arc::clone(&parts).cluster()).await)?;
+    if let Some(parts) = Arc::into_inner(parts) {
+        let _ = tokio::time::timeout(TIMEOUT, parts.close()).await;
+    }
+    Ok(())
+}
+
+fn check_configuration(loaded: &Loaded) -> Result<Finding> {
+    loaded.config.hosting()?;
+    loaded.config.check_cluster()?;
+    loaded.config.tls()?;
+    if !loaded.config.admin_token_file.is_empty() {
+        access::token(&loaded.config)?;
+    }
+    Ok(match loaded.unknown_variables.as_slice() {
+        [] => Finding::Ok("valid; `holdfast config check` lists the settings".to_owned()),
+        names => Finding::Warn(format!(
+            "unknown variables are ignored: correct or unset {}",
+            names.join(", ")
+        )),
+    })
+}
+
+async fn check_ports(config: &Config) -> Result<Finding> {
+    let mut bound = Vec::new();
+    let mut addresses = vec![config.metrics_listen, config.admin_listen];
+    addresses.extend(config.role.has_front().then_some(config.listen));
+    addresses.extend(config.has_link_port().then_some(config.link.listen));
+    for address in addresses {
+        match listen(address).await {
+            Ok(listener) => bound.push(listener),
+            Err(HostError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {
+                drop(bound);
+                return Ok(match is_running(config).await {
+                    true => Finding::Ok("in use, as expected while the host runs".to_owned()),
+                    false => Finding::Warn(format!(
+                        "{address} is in use: free it before the host starts, or choose another port"
+                    )),
+                });
+            }
+            Err(error) => bail!("{error}; choose an address of this machine and a port above 1023"),
+        }
+    }
+    Ok(Finding::Ok("available".to_owned()))
+}
+
+async fn is_running(config: &Config) -> bool {
+    let call =
+        AdminClient::from_config(config).send(hyper::Method::GET, "/admin/cluster", Vec::new());
+    matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_)))
+}
+
+async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
+    if config.is_stateless() {
+        return Ok(Finding::Ok(
+            "not used: this process writes no files".to_owned(),
+        ));
+    }
+    data_folder::check(&config)?;
+    let volume = rustix::fs::statvfs(data_folder::nearest_existing(&config.data))?;
+    let free = volume.f_bavail.saturating_mul(volume.f_frsize) >> 20;
+    let state = if config.data.exists() {
+        "is writable"
+    } else {
+        "can be created"
+    };
+    let path = config.data.display();
+    let text = format!("{path} {state}, {free} MiB free");
+    match free {
+        // Some file systems report no size at all.
+        _ if volume.f_blocks == 0 => Ok(Finding::Ok(format!("{path} {state}"))),
+        _ if volume.f_bavail == 0 => {
+            bail!("the volume of {path} is full: free some space, or enlarge it")
+        }
+        ..LOW_DISK_MIB => Ok(Finding::Warn(format!(
+            "{text}: free some space, or enlarge the volume"
+        ))),
+        _ => Ok(Finding::Ok(text)),
+    }
+}
+
+async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
+    if !config.uses_postgres() && !config.data.join(store::DATABASE_FILE).try_exists()? {
+        return Ok((
+            Finding::Ok("SQLite; the first start creates it".to_owned()),
+            None,
+        ));
+    }
+    let database = Database::open_unlocked(&config).await?;
+    database.store().hosted_spaces(None, 1).await?;
+    let text = format!(
+        "{} is reachable and its schema is supported",
+        config.store_kind()
+    );
+    Ok((Finding::Ok(text), Some(database)))
+}
+
+async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBucket>)> {
+    if config.remote_bucket()?.is_none() {
+        let folder = config.bucket_folder();
+        data_folder::check_writable(&folder)?;
+        if !folder.exists() {
+            return Ok((
+                Finding::Ok(format!(
+                    "the first start creates the folder {}",
+                    folder.display()
+                )),
+                None,
+            ));
+        }
+    }
+    let opened = CommandBucket::open(&config).await?;
+    if let Err(error) = opened.bucket.probe().await {
+        opened.close().await;
+        return Err(error.into());
+    }
+    Ok((
+        Finding::Ok("put, get, list, multipart upload and delete work".to_owned()),
+        Some(opened),
+    ))
+}
+
+/// The database and the bucket, each if it exists and works.
+struct Storage {
+    config: Arc<Config>,
+    database: Option<Database>,
+    bucket: Option<CommandBucket>,
+}
+
+impl Storage {
+    async fn ownership(&self) -> Result<Ownership, HostError> {
+        let bucket = self.bucket.as_ref().map(|opened| &opened.bucket);
+        Ownership::read(self.database.as_ref(), bucket).await
+    }
+
+    async fn consistency(self: Arc<Self>) -> Result<Finding> {
+        self.ownership()
+            .await?
+            .check(&self.config, Purpose::Serve)?;
+        if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
+            let status = opened
+                .bucket
+                .checkpoint_status(&**database.recovery())
+                .await?;
+            // `database` may be a snapshot from before a running host's latest checkpoint.
+            let current = Database::open_unlocked(&self.config).await?;
+            let watermark = current.recovery().watermark().await;
+            current.close().await;
+            if status.with_watermark(watermark?).needs_recovery() {
+                bail!(
+                    "the database is older than the bucket: start the host, which recovers from the bucket"
+                );
+            }
+        }
+        Ok(Finding::Ok("the database and the bucket belong together; `holdfast verify` compares their contents".to_owned()))
+    }
+
+    async fn key(self: Arc<Self>, storage_works: bool) -> Result<Finding> {
+        // The consistency check reports this error.
+        let existing = self.ownership().await.unwrap_or_default().existing_data();
+        let file = self.config.host_key_file();
+        if self.config.is_stateless() {
+            host_key::read_did(&file)?;
+        }
+        let (key, path) = (host_key::open(&file, &existing)?, file.display());
+        Ok(match (key, host_key::exposure_warning(&file)) {
+            (_, Some(warning)) => Finding::Warn(warning),
+            (Some(_), None) => Finding::Ok(format!("{path} is valid")),
+            (None, None) if storage_works => {
+                Finding::Ok(format!("new host; the first start creates {path}"))
+            }
+            (None, None) => Finding::Warn(format!(
+                "{path} is missing: unless this is a new host, restore it from your backup"
+            )),
+        })
+    }
+
+    async fn clock(self: Arc<Self>) -> Result<Finding> {
+        let now = clock::unix_seconds();
+        let Some(database) = &self.database else {
+            return Ok(Finding::Ok("no database to compare with".to_owned()));
+        };
+        match store::check_clock(&**database.store(), now)
+            .await?
+            .problem()
+        {
+            None => Ok(Finding::Ok("agrees with the database".to_owned())),
+            Some(skew @ store::ClockProblem::Skew(_)) => bail!(skew),
+            Some(problem) => Ok(Finding::Warn(problem.to_string())),
+        }
+    }
+
+    /// A front-end must reach every worker. Workers do not connect to each other.
+    async fn cluster(self: Arc<Self>) -> Result<Finding> {
+        let Some(database) = self
+            .database
+            .as_ref()
+            .filter(|database| database.is_shared())
+        else {
+            return Ok(Finding::Ok("no shared database to check".to_owned()));
+        };
+        let workers = database.store().cluster_snapshot().await?.workers;
+        if workers.is_empty() && !self.config.role.has_worker() {
+            return Ok(Finding::Warn(
+                "no worker is running: start one, or devices cannot sync".to_owned(),
+            ));
+        }
+        let mut text = format!("running workers: {}", workers.len());
+        if self.config.role.has_front() && !workers.is_empty() {
+            let credentials = link_credentials(&self.config)?;
+            let links = workers
+                .iter()
+                .map(|worker| connect_to_worker(&worker.info, &credentials));
+            futures::future::try_join_all(links).await?;
+            text += ", all reachable from here";
+        }
+        Ok(Finding::Ok(text))
+    }
+
+    async fn close(self) {
+        if let Some(bucket) = self.bucket {
+            bucket.close().await;
+        }
+        if let Some(database) = self.database {
+            database.close().await;
+        }
+    }
+}

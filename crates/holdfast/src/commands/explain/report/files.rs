@@ -1,0 +1,289 @@
+//! Reports a space's stored and pending files, with the reason each file is still pending.
+
+use std::fmt;
+
+use bucket::FILE_PART_BYTES;
+use engine::rows::IngestMode;
+use minca_record::content_id::ContentId;
+use minca_record::files::FileRef;
+
+use crate::commands::explain::source::SpaceFiles;
+
+/// The state of a space's files on a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileFacts {
+    /// Bytes of stored files, including their chunk lists.
+    pub bytes: u64,
+    /// Files that versions name but the host lacks, most recently wanted first.
+    pub pending: Vec<PendingFile>,
+    /// Whether `pending` was truncated.
+    pub is_pending_truncated: bool,
+    /// Versions that do not stand, so their files are not fetched.
+    pub withheld: Vec<ContentId>,
+    /// Whether `withheld` was truncated.
+    pub is_withheld_truncated: bool,
+    /// The time of the report, in Unix seconds.
+    pub now: u64,
+}
+
+/// A file that the host has not fetched yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingFile {
+    /// The file's id and declared size.
+    pub named: FileRef,
+    /// When the file became pending, in Unix seconds.
+    pub since: u64,
+    /// The number of parts already in the bucket.
+    pub parts: u64,
+    /// The reason why the file is pending.
+    pub reason: PendingReason,
+}
+
+/// Why a file has not been fetched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PendingReason {
+    /// The space is frozen.
+    Frozen,
+    /// Every subscription that references the space has used up its quota.
+    QuotaReached,
+    /// The space is hosted only as a carry space.
+    CarrySpaceOnly,
+    /// The file would exceed the per-space limit on file bytes.
+    FileLimit {
+        /// The limit in bytes.
+        max_bytes: u64,
+    },
+    /// The file is larger than the remaining quota of the space's subscriptions.
+    ExceedsQuota {
+        /// The remaining quota in bytes.
+        remaining: u64,
+    },
+    /// No device has sent the file, or the upload to the bucket failed. The database does not
+    /// record which.
+    NotReceived,
+    /// Some parts have not been received or uploaded.
+    Incomplete {
+        /// The number of parts in the bucket.
+        stored: u64,
+        /// The total number of parts.
+        total: u64,
+    },
+}
+
+/// Failed uploads are recorded only in the host's log.
+const BUCKET_HINT: &str = ", or for the bucket if the log shows failed uploads";
+
+impl FileFacts {
+    /// Builds the report, listing at most `max_listed` pending files and withheld versions each.
+    /// `max_bytes` is the per-space limit on file bytes.
+    pub fn new(
+        state: SpaceFiles,
+        max_listed: usize,
+        max_bytes: Option<u64>,
+        now: u64,
+    ) -> FileFacts {
+        let (files, mode, mut withheld) = (state.to_fetch, state.ingest_mode, state.withheld);
+        let bytes = files.stored_bytes;
+        let is_pending_truncated = files.files.len() > max_listed;
+        let is_withheld_truncated = withheld.len() > max_listed;
+        withheld.truncate(max_listed);
+        let pending = files.files.into_iter().take(max_listed).map(|file| {
+            let parts = file.stored_parts.len() as u64;
+            let total = file.named.size.div_ceil(FILE_PART_BYTES);
+            let is_over =
+                |max_bytes: &u64| bytes.saturating_add(file.remaining_bytes()) > *max_bytes;
+            let remaining = state
+                .remaining_quota
+                .filter(|remaining| file.remaining_bytes() > *remaining);
+            let reason = match (mode, max_bytes.filter(is_over), parts) {
+                (IngestMode::Frozen, ..) => PendingReason::Frozen,
+                (IngestMode::NoNewFiles, _, 0) => PendingReason::QuotaReached,
+                (IngestMode::SystemOnly { .. }, ..) => PendingReason::CarrySpaceOnly,
+                (_, Some(max_bytes), _) => PendingReason::FileLimit { max_bytes },
+                (_, None, 0) if let Some(remaining) = remaining => {
+                    PendingReason::ExceedsQuota { remaining }
+                }
+                (_, None, 0) => PendingReason::NotReceived,
+                (_, None, stored) => PendingReason::Incomplete { stored, total },
+            };
+            PendingFile {
+                named: file.named,
+                since: file.wanted_since,
+                parts,
+                reason,
+            }
+        });
+        FileFacts {
+            bytes,
+            pending: pending.collect(),
+            is_pending_truncated,
+            withheld,
+            is_withheld_truncated,
+            now,
+        }
+    }
+}
+
+impl PendingFile {
+    /// Formats how long the file has been pending, such as "for 5 min".
+    pub fn format_age(&self, now: u64) -> String {
+        let seconds = now.saturating_sub(self.since);
+        match seconds {
+            0..120 => format!("for {seconds} s"),
+            120..7_200 => format!("for {} min", seconds / 60),
+            7_200..172_800 => format!("for {} hours", seconds / 3_600),
+            _ => format!("for {} days", seconds / 86_400),
+        }
+    }
+}
+
+impl PendingReason {
+    /// The reason code used in JSON output.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            PendingReason::Frozen => "frozen",
+            PendingReason::QuotaReached => "quota-reached",
+            PendingReason::CarrySpaceOnly => "carry-space-only",
+            PendingReason::FileLimit { .. } => "file-limit",
+            PendingReason::ExceedsQuota { .. } => "exceeds-quota",
+            PendingReason::NotReceived => "not-received",
+            PendingReason::Incomplete { .. } => "incomplete",
+        }
+    }
+}
+
+impl fmt::Display for PendingReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PendingReason::Frozen => write!(
+                f,
+                "blocked: the space is frozen because its subscriptions are far above their \
+                 quotas"
+            ),
+            PendingReason::QuotaReached => write!(
+                f,
+                "blocked: the space's subscriptions have used up their quotas"
+            ),
+            PendingReason::CarrySpaceOnly => write!(
+                f,
+                "blocked: the space is hosted only as a carry space, which stores only `sys.*` \
+                 versions"
+            ),
+            PendingReason::FileLimit { max_bytes } => write!(
+                f,
+                "blocked: the space is limited to {max_bytes} bytes of files \
+                 (`files.quota-per-space`)"
+            ),
+            PendingReason::ExceedsQuota { remaining } => write!(
+                f,
+                "blocked: the file exceeds the remaining quota of {remaining} bytes"
+            ),
+            PendingReason::NotReceived => {
+                write!(f, "waiting for a device that has it{BUCKET_HINT}")
+            }
+            PendingReason::Incomplete { stored, total } => write!(
+                f,
+                "{stored} of {total} parts stored; waiting for a device that has the \
+                 rest{BUCKET_HINT}"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::rows::{PendingFile, PendingFiles};
+    use minca_record::files::FileId;
+
+    fn pending_file(size: u64, parts: Vec<u32>) -> PendingFile {
+        let id = FileId::from_bytes([7; 32]);
+        PendingFile {
+            named: FileRef { id, size },
+            wanted_since: 1_000,
+            stored_parts: parts,
+        }
+    }
+
+    fn space_files(files: Vec<PendingFile>, mode: IngestMode) -> SpaceFiles {
+        let to_fetch = PendingFiles {
+            files,
+            stored_bytes: 1_000,
+        };
+        SpaceFiles {
+            to_fetch,
+            withheld: Vec::new(),
+            ingest_mode: mode,
+            remaining_quota: None,
+        }
+    }
+
+    #[test]
+    fn pending_files_report_their_reason_and_age() {
+        let files = vec![
+            pending_file(10, vec![]),
+            pending_file(11 << 20, vec![0, 2]),
+            pending_file(100 << 20, vec![]),
+            pending_file(1, vec![]),
+        ];
+        let facts = FileFacts::new(
+            space_files(files, IngestMode::All),
+            3,
+            Some(50 << 20),
+            4_000,
+        );
+        let reasons: Vec<PendingReason> = facts.pending.iter().map(|file| file.reason).collect();
+        let max_bytes = 50 << 20;
+        assert_eq!(
+            reasons,
+            [
+                PendingReason::NotReceived,
+                PendingReason::Incomplete {
+                    stored: 2,
+                    total: 3
+                },
+                PendingReason::FileLimit { max_bytes }
+            ]
+        );
+        assert!(facts.is_pending_truncated);
+        assert_eq!(facts.pending[0].format_age(facts.now), "for 50 min");
+    }
+
+    #[test]
+    fn a_file_larger_than_the_remaining_quota_is_reported_as_blocked() {
+        let files = SpaceFiles {
+            remaining_quota: Some(100 + 32),
+            ..space_files(
+                vec![pending_file(100, vec![]), pending_file(101, vec![])],
+                IngestMode::All,
+            )
+        };
+        let facts = FileFacts::new(files, 9, None, 4_000);
+        let reasons: Vec<PendingReason> = facts.pending.iter().map(|file| file.reason).collect();
+        assert_eq!(
+            reasons,
+            [
+                PendingReason::NotReceived,
+                PendingReason::ExceedsQuota { remaining: 132 }
+            ]
+        );
+    }
+
+    #[test]
+    fn files_are_blocked_if_the_ingest_mode_excludes_them() {
+        let system = IngestMode::SystemOnly {
+            max_bytes: 1,
+            used_bytes: 0,
+        };
+        let expected = [
+            (IngestMode::Frozen, PendingReason::Frozen),
+            (IngestMode::NoNewFiles, PendingReason::QuotaReached),
+            (system, PendingReason::CarrySpaceOnly),
+        ];
+        for (mode, reason) in expected {
+            let files = vec![pending_file(10, vec![]), pending_file(100, vec![])];
+            let facts = FileFacts::new(space_files(files, mode), 9, Some(50), 4_000);
+            assert!(facts.pending.iter().all(|file| file.reason == reason));
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! The results of `holdfast explain`, independent of the output format.
+
+pub(super) mod explanation;
+pub(super) mod files;
+pub(super) mod ruling;
+pub(super) mod stall;

@@ -1,0 +1,141 @@
+//! `holdfast export`: writes spaces to an archive that another host can import.
+
+use std::fs::OpenOptions;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use bucket::{ArchiveWriter, ExportStats, FileExportStats};
+use clock::unix_seconds;
+use minca_record::content_id::ContentId;
+use store::{PostgresReader, SpaceReader, SqliteReader};
+
+use crate::config::{Config, ConfigArgs};
+use crate::storage::bucket::CommandBucket;
+
+/// Only the owner may read or write the archive.
+const FILE_MODE: u32 = 0o600;
+
+/// Arguments of `holdfast export`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ExportArgs {
+    /// Ids of the hosted spaces to export
+    #[arg(value_name = "SPACE", required = true)]
+    pub spaces: Vec<String>,
+
+    /// Archive to create, which must not exist, or `-` for standard output
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+
+    /// The settings.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+}
+
+impl ExportArgs {
+    /// Whether the archive goes to standard output, which must then carry nothing else.
+    pub fn is_to_stdout(&self) -> bool {
+        self.to.as_os_str() == "-"
+    }
+}
+
+/// A summary of one exported space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Exported {
+    /// The space's id.
+    pub space: ContentId,
+    /// The versions written.
+    pub versions: ExportStats,
+    /// The files written.
+    pub files: FileExportStats,
+}
+
+/// Exports the spaces to a file or to `stdout`, and returns a summary of each.
+///
+/// # Errors
+/// A space is not hosted or still needs a restore, or the database, the bucket or the output
+/// failed. A partly written archive is recognizably incomplete.
+pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Result<Vec<Exported>> {
+    let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
+    let mut spaces: Vec<ContentId> = spaces
+        .collect::<Result<_, _>>()
+        .context("invalid space id")?;
+    spaces.sort_unstable();
+    spaces.dedup();
+    // Validate first, so that most mistakes leave no file behind.
+    for space in &spaces {
+        let hosted = open_reader(config).await?.space_status(space).await?;
+        match hosted {
+            None => bail!("space {space} is not hosted here"),
+            Some(hosted) if hosted.needs_restore => {
+                bail!(
+                    "space {space} has not been restored from the bucket yet; run the host and \
+                     retry when the restore has finished"
+                )
+            }
+            Some(_) => {}
+        }
+    }
+    if args.is_to_stdout() {
+        let (exported, _) = write_archive(&spaces, config, BufWriter::new(stdout)).await?;
+        return Ok(exported);
+    }
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(FILE_MODE)
+        .open(&args.to)
+        .with_context(|| args.to.display().to_string())?;
+    let (exported, out) = write_archive(&spaces, config, BufWriter::new(file)).await?;
+    let file = out.into_inner()?;
+    file.sync_all()?;
+    Ok(exported)
+}
+
+async fn write_archive<W: Write>(
+    spaces: &[ContentId],
+    config: &Config,
+    out: W,
+) -> Result<(Vec<Exported>, W)> {
+    let mut archive = ArchiveWriter::new(out, unix_seconds());
+    let mut exported = Vec::with_capacity(spaces.len());
+    for space in spaces {
+        // Reopened for each space, so that no database snapshot is held for the whole export.
+        let mut reader = open_reader(config).await?;
+        let hosted = reader.space_status(space).await?;
+        let hosted =
+            hosted.with_context(|| format!("space {space} was removed during the export"))?;
+        let mut writer = [0; 16];
+        getrandom::fill(&mut writer)?;
+        let versions = reader.all_versions(space).await?;
+        let versions = archive.add_space(&hosted.row, writer, versions).await?;
+        // The bucket is opened only if the space has files.
+        let files = match archive.has_file_references() {
+            true => {
+                let opened = CommandBucket::open(config).await?;
+                let added = archive.add_files(&opened.bucket, space, writer).await;
+                opened.close().await;
+                added?
+            }
+            false => FileExportStats::default(),
+        };
+        exported.push(Exported {
+            space: *space,
+            versions,
+            files,
+        });
+    }
+    Ok((exported, archive.finish()?))
+}
+
+/// Opens a reader on the configured database without locking it.
+async fn open_reader(config: &Config) -> Result<Box<dyn SpaceReader>> {
+    Ok(match config.postgres()? {
+        Some(options) => Box::new(PostgresReader::open(&options).await?),
+        None => {
+            let reader = SqliteReader::open(&config.data).await;
+            Box::new(reader.with_context(|| config.data.display().to_string())?)
+        }
+    })
+}

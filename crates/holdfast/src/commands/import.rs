@@ -1,0 +1,120 @@
+//! `holdfast import`: hosts the spaces of an archive that `holdfast export` wrote.
+//!
+//! The versions are uploaded to the bucket and restored from there, so each one is validated.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use api::admin::{CarriedView, CarryRequest};
+use bucket::{ArchiveReader, Bucket, ImportStats};
+use clock::unix_seconds;
+use hyper::Method;
+use minca_record::content_id::ContentId;
+
+use super::carry::{admin_client, has_owner, open_for_change, wait_for_owner};
+use crate::admin::client::CallError;
+use crate::config::{Config, ConfigArgs};
+use crate::storage::bucket::{CommandBucket, open_bucket};
+use crate::storage::database::Database;
+
+/// The arguments of `holdfast import`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ImportArgs {
+    /// Archive created by `holdfast export`
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+
+    /// The settings.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+}
+
+/// The result of an import.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Imported {
+    /// The amount uploaded for each space.
+    pub spaces: Vec<(ContentId, ImportStats)>,
+    /// Whether a running host is restoring the spaces now.
+    pub is_running: bool,
+}
+
+/// An archive that passed its integrity check.
+type CheckedArchive = ArchiveReader<BufReader<File>>;
+
+/// Hosts the archive's spaces and merges their versions with any that are already stored.
+/// An interrupted import can be repeated.
+///
+/// # Errors
+/// The input is invalid, or the admin API, the database or the bucket failed.
+pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
+    let in_file = || file.display().to_string();
+    let opened = File::open(file).with_context(in_file)?;
+    if !opened.metadata().with_context(in_file)?.is_file() {
+        bail!(
+            "{}: expected a regular file, because the archive is read twice",
+            in_file()
+        );
+    }
+    let mut archive = ArchiveReader::open(BufReader::new(opened)).with_context(in_file)?;
+    let running = admin_client(config)
+        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
+        .await;
+    match running {
+        Ok(_) => {
+            let command_bucket = CommandBucket::open(config).await?;
+            let uploaded = upload(&mut archive, &command_bucket.bucket).await;
+            command_bucket.close().await;
+            let spaces = uploaded?;
+            for archived in archive.spaces() {
+                let space = archived.constitution.to_object_with_id().canonical();
+                let request = CarryRequest {
+                    space: String::from_utf8(space)?,
+                    read_key: None,
+                };
+                let body = serde_json::to_vec(&request)?;
+                let response = admin_client(config).send(Method::POST, "/admin/import", body);
+                response.await?;
+            }
+            let is_running = true;
+            Ok(Imported { spaces, is_running })
+        }
+        Err(CallError::NoHost(_)) => {
+            let database = open_for_change(config).await?;
+            let imported = import_directly(config, &database, &mut archive).await;
+            database.close().await;
+            imported
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Imports without the admin API. Each space's current or next owner restores it.
+async fn import_directly(
+    config: &Config,
+    database: &Database,
+    archive: &mut CheckedArchive,
+) -> Result<Imported> {
+    let spaces = upload(archive, &open_bucket(config).await?).await?;
+    let (store, mut is_running) = (database.store().control(), false);
+    for archived in archive.spaces() {
+        let space = archived.to_new_space();
+        let is_scheduled = store.import_space(&space, unix_seconds()).await?;
+        if !is_scheduled && has_owner(database, space.space).await? {
+            bail!(store::ControlError::Restoring);
+        }
+        is_running |= wait_for_owner(database, space.space).await?;
+    }
+    Ok(Imported { spaces, is_running })
+}
+
+async fn upload(
+    archive: &mut CheckedArchive,
+    bucket: &Bucket,
+) -> Result<Vec<(ContentId, ImportStats)>> {
+    let mut writer = [0; 16];
+    getrandom::fill(&mut writer)?;
+    let uploaded = archive.import(bucket, writer, unix_seconds()).await?;
+    Ok(uploaded.into_iter().collect())
+}

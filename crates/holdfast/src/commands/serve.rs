@@ -1,0 +1,125 @@
+//! `holdfast serve`: start-up output, signals and the exit code.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use crate::config::{Config, ConfigArgs, Environment, LimitReport, Loaded, Resources};
+use crate::roles::{Failure, Host, LinkKind};
+use crate::telemetry;
+use anyhow::Result;
+use clap::{ArgMatches, Args};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::output::print_output;
+
+#[derive(Args)]
+pub struct ServeArgs {
+    /// For tests: the transport between this process's own front-end and worker
+    #[arg(long, hide = true, value_enum, default_value_t)]
+    local_link: LinkKind,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// Runs the host until a signal arrives, then shuts it down gracefully.
+pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
+    let mut loaded = Loaded::load(matches, &Environment::from_process())?;
+    let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
+    for (_, report) in loaded.fit(Resources::detect()) {
+        match report? {
+            LimitReport::Sufficient(text) => tracing::info!("{text}"),
+            LimitReport::Insufficient(text) => tracing::warn!("{text}"),
+        }
+    }
+    for variable in &loaded.unknown_variables {
+        tracing::warn!(
+            variable,
+            "ignoring an environment variable that is not a setting"
+        );
+    }
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut host = tokio::select! {
+        started = Host::start(&loaded.config, args.local_link) => started?,
+        // Start-up waits for the database without a limit.
+        _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
+        _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+    };
+    print_output(&banner(&host, &loaded.config))?;
+    loop {
+        let failure = tokio::select! {
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+            failure = host.failure() => failure,
+        };
+        if let Failure::Fatal(reason) = failure {
+            tracing::error!(error = reason, "the host cannot continue");
+            break;
+        }
+        host = tokio::select! {
+            restarted = Box::pin(host.restart(&loaded.config)) => restarted?,
+            // The next start resumes the recovery.
+            _ = terminate.recv() => return Ok(ExitCode::FAILURE),
+            _ = interrupt.recv() => return Ok(ExitCode::FAILURE),
+        };
+    }
+    tracing::info!("stopping");
+    let has_failed = host.fatal_error().is_some();
+    if !host.stop().await {
+        tracing::error!(
+            "stopped before the final flush finished; unflushed versions remain in the database"
+        );
+        return Ok(ExitCode::FAILURE);
+    }
+    tracing::info!("stopped; all versions are flushed or handed over to other workers");
+    Ok(if has_failed {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
+}
+
+/// The bound addresses, for the operator and for scripts.
+fn banner(host: &Host, config: &Config) -> String {
+    let mut text = String::new();
+    if host.is_new() {
+        text += "Created a new host key. Back up the host key file.\n";
+    }
+    if host.has_front() {
+        let scheme = if config.tls.is_enabled() { "wss" } else { "ws" };
+        text += &format!(
+            "Serving on {scheme}://{}/peer#{}\n",
+            host.listening(),
+            host.did()
+        );
+    }
+    if let Some((bound, advertised)) = host.link_addresses() {
+        text += &format!(
+            "Worker {} on {bound}, advertised as {advertised}\n",
+            host.id()
+        );
+    }
+    text += &format!("Admin API on http://{}\n", host.admin_listening());
+    text += &format!("Metrics on http://{}/metrics\n", host.metrics_listening());
+    if host.has_front() {
+        text += &format!("{}\n", hosting_notice(config, host.listening()));
+    }
+    text
+}
+
+/// Tells the operator whether apps can subscribe, and at which address.
+fn hosting_notice(config: &Config, address: SocketAddr) -> String {
+    let scheme = if config.tls.is_enabled() {
+        "https"
+    } else {
+        "http"
+    };
+    if config.hosting.is_free_for_all() {
+        let address = crate::admin::access::local_address(address);
+        format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
+    } else if config.hosting.enabled {
+        "Hosting is on. In the app, enter this host's public https URL.".to_owned()
+    } else {
+        "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
+    }
+}

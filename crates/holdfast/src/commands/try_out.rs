@@ -1,0 +1,208 @@
+//! `holdfast try`: syncs two simulated devices through a host and prints each step.
+//!
+//! Uses the host that is running with this configuration, or else starts one in a temporary folder.
+
+use std::cell::RefCell;
+use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use crate::admin::client::{AdminClient, CallError};
+use crate::config::{Config, ConfigArgs, Environment, Loaded};
+use crate::roles::{Host, LinkKind};
+use crate::storage::bucket::CommandBucket;
+use crate::storage::host_key;
+use anyhow::{Context, Result, anyhow};
+use api::admin::{CarriedView, CarryRequest};
+use clap::{Args, Parser};
+use hyper::Method;
+use member::demo::{BucketObject, DemoOptions, run_demo};
+use member::demo_output::DemoPrinter;
+use member::hosts::api::HostClient;
+use member::hosts::trial::Trial;
+use member::identity::Account;
+use member::space::Space;
+use minca_record::content_id::ContentId;
+use minca_record::hex;
+use minca_record::url::NodeUrl;
+
+/// Base timeout of a step. Each record adds 10 ms, because a device sends records one at a time and
+/// a host reads a sustained 200 messages per second from a socket.
+const STEP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Arguments of `holdfast try`.
+#[derive(Args)]
+pub struct TryArgs {
+    /// Number of records that the first device writes
+    #[arg(long, value_name = "COUNT", default_value_t = 200)]
+    records: u16,
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
+}
+
+/// Runs the test and prints its progress.
+pub async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
+    match AdminClient::from_config(&loaded.config)
+        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
+        .await
+    {
+        // The certificate is for a public name, which the settings do not contain.
+        Ok(_) if loaded.config.tls.is_enabled() => anyhow::bail!(
+            "the running host uses TLS, which this command does not support: test it with \
+             `holdfast load --url wss://NAME/peer --rate 10`"
+        ),
+        Ok(_) => {
+            print_progress(&format!(
+                "Using the host running on {}.\n",
+                loaded.config.listen
+            ))?;
+            let address = crate::admin::access::local_address(loaded.config.listen);
+            with_host(&loaded.config, address, args.records).await
+        }
+        Err(CallError::NoHost(_)) => {
+            print_progress(
+                "No host is running with this configuration; starting a temporary one.\n",
+            )?;
+            with_temporary_host(&loaded.config.data, args.records).await
+        }
+        Err(error) => Err(error).context("cannot use the running host"),
+    }
+}
+
+async fn with_temporary_host(data: &Path, records: u16) -> Result<ExitCode> {
+    let folder = tempfile::tempdir()
+        .or_else(|_| tempfile::tempdir_in(data))
+        .context("cannot create a temporary folder; set TMPDIR or `data` to a writable folder")?;
+    let config = temporary_config(folder.path())?;
+    let host = Host::start(&config, LinkKind::Channel).await?;
+    let outcome = with_host(&config, host.listening(), records).await;
+    host.stop().await;
+    outcome
+}
+
+/// The configuration of a temporary host in `folder`, on free ports.
+fn temporary_config(folder: &Path) -> Result<Config> {
+    #[derive(Parser)]
+    struct TemporaryHostArgs {
+        #[command(flatten)]
+        _config: ConfigArgs,
+    }
+    let data = folder
+        .to_str()
+        .ok_or_else(|| anyhow!("the temporary folder's path is not valid UTF-8"))?;
+    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string();
+    let flags = [
+        "try",
+        "--data",
+        data,
+        "--listen",
+        &any_port,
+        "--metrics-listen",
+        &any_port,
+    ];
+    let matches =
+        <TemporaryHostArgs as clap::CommandFactory>::command().try_get_matches_from(flags)?;
+    Ok(Loaded::load(&matches, &Environment::default())?.config)
+}
+
+async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Result<ExitCode> {
+    let did = host_key::read_did(&config.host_key_file())?;
+    let url = NodeUrl::parse(&format!("ws://{listening}/peer#{did}"))
+        .with_context(|| format!("cannot build a peer URL from the listen address {listening}"))?;
+    let client = || AdminClient::from_config(config);
+    let hosted = RefCell::new(None);
+    let mut out = std::io::stdout();
+    let mut printer = DemoPrinter::new(&mut out);
+    let mut print_result = Ok(());
+    let hosted_ref = &hosted;
+    let host_space = async |account: &Account, space: &Space| {
+        let trial = match config.hosting.is_free_for_all() {
+            true => Some(subscribe(listening, &url, account, space).await?),
+            false => {
+                // A canonical form is always UTF-8.
+                let space = space.constitution_json().canonical();
+                let request = serde_json::to_vec(&CarryRequest {
+                    space: String::from_utf8_lossy(&space).into_owned(),
+                    read_key: None,
+                })?;
+                let _: CarriedView = client()
+                    .call(Method::POST, "/admin/spaces", request)
+                    .await?;
+                None
+            }
+        };
+        *hosted_ref.borrow_mut() = Some((space.id(), trial));
+        Ok(())
+    };
+    let list_bucket = async || {
+        client()
+            .send(Method::POST, "/admin/flush", Vec::new())
+            .await?;
+        let space = hosted_ref.borrow().as_ref().map(|(space, _)| *space);
+        match space {
+            Some(space) => list_segments(config, &space).await,
+            None => Ok(Vec::new()),
+        }
+    };
+    let options = DemoOptions {
+        records: records.into(),
+        step_timeout: STEP_TIMEOUT + Duration::from_millis(u64::from(records) * 10),
+        ..DemoOptions::default()
+    };
+    let report = run_demo(&url, options, host_space, list_bucket, &mut |progress| {
+        if print_result.is_ok() {
+            print_result = printer.print_progress(progress);
+        }
+    })
+    .await;
+    // Stop hosting the test space.
+    match hosted.into_inner() {
+        None => {}
+        Some((_, Some(trial))) => trial.end().await?,
+        Some((space, None)) => {
+            let path = format!("/admin/spaces/{space}");
+            client().send(Method::DELETE, &path, Vec::new()).await?;
+        }
+    }
+    let report = report?;
+    print_result?;
+    printer.print_summary(&report)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn subscribe(
+    listening: SocketAddr,
+    url: &NodeUrl,
+    account: &Account,
+    space: &Space,
+) -> Result<Trial> {
+    let client = HostClient::new(&format!("http://{listening}"));
+    let description = client.describe().await?;
+    Trial::start(
+        client,
+        &description,
+        url,
+        account,
+        std::slice::from_ref(space),
+        STEP_TIMEOUT,
+    )
+    .await
+}
+
+/// Lists a space's segments in the bucket, with keys relative to the space's prefix.
+async fn list_segments(config: &Config, space: &ContentId) -> Result<Vec<BucketObject>> {
+    let opened = CommandBucket::open(config).await?;
+    let listed = opened.bucket.list_segments(space).await;
+    opened.close().await;
+    let segments = listed?.into_iter().map(|segment| BucketObject {
+        key: format!("{}/{}", hex::encode(&segment.writer), segment.name),
+        bytes: segment.bytes,
+    });
+    Ok(segments.collect())
+}
+
+fn print_progress(text: &str) -> Result<()> {
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
+}

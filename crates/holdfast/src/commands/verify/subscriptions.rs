@@ -1,0 +1,62 @@
+//! Checks that the bucket has every subscription that the database records as backed up.
+
+use anyhow::{Result, ensure};
+use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
+
+use super::{PAGE_SIZE, Report};
+use crate::config::Config;
+use crate::storage::database::Database;
+use crate::storage::host_key::{self, HOST_DID_FACT};
+
+/// Counts missing, outdated and unreadable backups in `report`, and rewrites them if
+/// `should_repair`.
+pub(super) async fn verify(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+    should_repair: bool,
+    report: &mut Report,
+) -> Result<()> {
+    let store = &**database.hosting();
+    let mut page = store.subscriptions(None, PAGE_SIZE).await?;
+    if page.is_empty() {
+        return Ok(());
+    }
+    // With another key, every backup would look damaged and be replaced by an unreadable one.
+    let key_file = config.host_key_file();
+    let did = host_key::read_did(&key_file)?.to_string();
+    let recorded = database.store().host_property(HOST_DID_FACT).await?;
+    ensure!(
+        recorded.is_none_or(|recorded| recorded == did),
+        "{} is another host's key; check `host-key`",
+        key_file.display()
+    );
+    let secret = host_key::read_bucket_secret(&key_file)?;
+    while let Some(last) = page.last().map(|row| row.id) {
+        for row in &page {
+            // The host has yet to write this backup.
+            if !store
+                .is_subscription_backed_up(&row.id, row.revision)
+                .await?
+            {
+                continue;
+            }
+            let latest = match bucket.subscription_backup(&row.id, &secret).await? {
+                SubscriptionBackup::Present(backup) => Some(backup.revision),
+                SubscriptionBackup::Deleted(revision) => Some(revision),
+                SubscriptionBackup::Missing | SubscriptionBackup::Unreadable(_) => None,
+            };
+            if latest >= Some(row.revision) {
+                continue;
+            }
+            let mut nonce = [0; 12];
+            getrandom::fill(&mut nonce)?;
+            match should_repair && back_up_subscription(store, bucket, &secret, nonce, row).await? {
+                true => report.repaired_subscription_backups += 1,
+                false => report.missing_subscription_backups += 1,
+            }
+        }
+        page = store.subscriptions(Some(&last), PAGE_SIZE).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,295 @@
+//! The table `[hosting]`: subscriptions and their terms (part 08).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hosting::description::{NameTooLongError, check_name};
+use hosting::policy::{MissingAllowlistError, Policy};
+use minca_record::did::Did;
+use serde::Serialize;
+
+use super::Config;
+use crate::config::units;
+
+/// Subscription terms and the rate limits of the hosting API.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct HostingConfig {
+    /// Serve the hosting API, through which accounts subscribe and have their spaces hosted
+    /// [default: true if `listen` is a loopback address or `hosting.local-only` is set, and
+    /// `proxy.addresses` is empty]
+    #[arg(
+        id = "hosting.enabled",
+        long = "hosting-enabled",
+        value_name = "BOOL",
+        default_value = "false",
+        action = clap::ArgAction::Set,
+        hide_default_value = true
+    )]
+    pub enabled: bool,
+
+    /// The host's display name in apps, at most 80 characters
+    #[arg(
+        id = "hosting.name",
+        long = "hosting-name",
+        value_name = "NAME",
+        default_value = "Holdfast"
+    )]
+    pub name: String,
+
+    /// The price that apps show before subscribing, such as "$4 a month" [default: none]
+    #[arg(
+        id = "hosting.price",
+        long = "hosting-price",
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub price: String,
+
+    /// URL of the terms of service [default: none]
+    #[arg(
+        id = "hosting.terms",
+        long = "hosting-terms",
+        value_name = "URL",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub terms: String,
+
+    /// Treat every subscription as paid. Requires `hosting.accounts` if other machines can reach
+    /// the host [default: true if `hosting.enabled` is unset and defaults to true]
+    #[arg(
+        id = "hosting.free",
+        long = "hosting-free",
+        value_name = "BOOL",
+        default_value = "false",
+        action = clap::ArgAction::Set,
+        hide_default_value = true
+    )]
+    pub free: bool,
+
+    /// DIDs of the only accounts that may subscribe, separated by commas [default: any account]
+    #[arg(
+        id = "hosting.accounts",
+        long = "hosting-accounts",
+        value_name = "DIDS",
+        value_delimiter = ','
+    )]
+    pub accounts: Vec<String>,
+
+    /// Declare that only this machine can reach `listen`, as in a container whose port is published
+    /// on 127.0.0.1. Hosting then defaults to free for any account. This does not restrict access
+    #[arg(
+        id = "hosting.local-only",
+        long = "hosting-local-only",
+        value_name = "BOOL",
+        default_value = "false",
+        action = clap::ArgAction::Set
+    )]
+    pub local_only: bool,
+
+    /// How long a subscription stays in service after its paid period ends
+    #[arg(
+        id = "hosting.grace-period",
+        long = "hosting-grace-period",
+        value_name = "DURATION",
+        default_value = "30d",
+        value_parser = units::seconds(1..=3_650 * units::DAY)
+    )]
+    pub grace_period: Duration,
+
+    /// Rate limit on hosting API requests per client address. Further ones get HTTP 429
+    #[arg(
+        id = "hosting.requests-per-minute",
+        long = "hosting-requests-per-minute",
+        value_name = "COUNT",
+        default_value = "6000",
+        value_parser = units::positive()
+    )]
+    pub requests_per_minute: u32,
+
+    /// Rate limit on failed requests and unsigned writes per client address. Above it, all requests
+    /// except valid status reads get HTTP 429
+    #[arg(
+        id = "hosting.failures-per-minute",
+        long = "hosting-failures-per-minute",
+        value_name = "COUNT",
+        default_value = "120",
+        value_parser = units::positive()
+    )]
+    pub failures_per_minute: u32,
+
+    /// Rate limit on requests with a missing or invalid signature per client address. Above it, all
+    /// requests except valid status reads get HTTP 429
+    #[arg(
+        id = "hosting.bad-signatures-per-minute",
+        long = "hosting-bad-signatures-per-minute",
+        value_name = "COUNT",
+        default_value = "20",
+        value_parser = units::positive()
+    )]
+    pub bad_signatures_per_minute: u32,
+
+    /// Rate limit on attaching and detaching a subscription's carry space. Further requests get
+    /// HTTP 429
+    #[arg(
+        id = "hosting.carry-calls-per-hour",
+        long = "hosting-carry-calls-per-hour",
+        value_name = "COUNT",
+        default_value = "30",
+        value_parser = units::positive()
+    )]
+    pub carry_calls_per_hour: u32,
+
+    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429
+    #[arg(
+        id = "hosting.new-subscriptions-per-day",
+        long = "hosting-new-subscriptions-per-day",
+        value_name = "COUNT",
+        default_value = "30",
+        value_parser = units::positive()
+    )]
+    pub new_subscriptions_per_day: u32,
+}
+
+impl HostingConfig {
+    /// The settings of the hosting API.
+    pub fn api(&self) -> api::hosting::Settings {
+        api::hosting::Settings {
+            name: self.name.clone(),
+            price: self.price.clone(),
+            terms: self.terms.clone(),
+            requests_per_minute: self.requests_per_minute,
+            failures_per_minute: self.failures_per_minute,
+            bad_signatures_per_minute: self.bad_signatures_per_minute,
+            carry_calls_per_hour: self.carry_calls_per_hour,
+            new_subscriptions_per_day: self.new_subscriptions_per_day,
+        }
+    }
+
+    /// Whether any account can subscribe without paying. Allowed only on a local host.
+    pub fn is_free_for_all(&self) -> bool {
+        self.enabled && self.free && self.accounts.is_empty()
+    }
+}
+
+/// The hosting settings are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum HostingConfigError {
+    /// The name is too long.
+    #[error("`hosting.name`: {0}")]
+    Name(#[from] NameTooLongError),
+    /// The account at this position, counted from 1, is malformed.
+    #[error("`hosting.accounts`: entry {0} is not a P-256 DID (did:key:zDn…)")]
+    Account(usize),
+    /// Anyone on the network could host spaces for free.
+    #[error(
+        "`hosting.free`: {0}. Set `hosting.accounts`, or listen on a loopback address without a proxy"
+    )]
+    Open(MissingAllowlistError),
+}
+
+impl Config {
+    /// The subscription policy; `None` if hosting is disabled.
+    ///
+    /// # Errors
+    /// The name or an account is invalid, or free hosting would be open to the network.
+    pub fn hosting(&self) -> Result<Option<Policy>, HostingConfigError> {
+        let hosting = &self.hosting;
+        if !hosting.enabled {
+            return Ok(None);
+        }
+        check_name(&hosting.name)?;
+        let accounts = hosting.accounts.iter().enumerate();
+        let accounts = accounts.map(|(index, text)| {
+            Did::parse(text).map_err(|_| HostingConfigError::Account(index + 1))
+        });
+        let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
+        let named_accounts = Some(accounts).filter(|accounts| !accounts.is_empty());
+        let policy = match hosting.free {
+            true => Policy::free(named_accounts),
+            false => Policy {
+                allowlist: named_accounts,
+                grace_seconds: hosting.grace_period.as_secs(),
+                ..Policy::paid()
+            },
+        };
+        policy
+            .check(self.is_reachable_remotely())
+            .map_err(HostingConfigError::Open)?;
+        Ok(Some(policy))
+    }
+
+    /// Turns free hosting on for a host that only this machine can reach. An operator who sets
+    /// `hosting.enabled` gets a free host only by setting `hosting.free` too.
+    pub(crate) fn apply_hosting_defaults(&mut self, is_unset: impl Fn(&str) -> bool) {
+        if is_unset("hosting.enabled") && !self.is_reachable_remotely() {
+            self.hosting.enabled = true;
+            self.hosting.free |= is_unset("hosting.free");
+        }
+    }
+
+    /// Whether the settings let other machines reach the host.
+    fn is_reachable_remotely(&self) -> bool {
+        let is_local = self.hosting.local_only || self.listen.ip().to_canonical().is_loopback();
+        !is_local || !self.proxy.addresses.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ACCOUNT: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+
+    fn hosting(change: impl Fn(&mut Config)) -> Result<Option<Policy>, String> {
+        let mut config = crate::config::load::defaults();
+        config.hosting.enabled = true;
+        change(&mut config);
+        config.hosting().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_policy_is_paid_by_default_and_absent_if_hosting_is_disabled() {
+        assert_eq!(hosting(|config| config.hosting.enabled = false), Ok(None));
+        assert_eq!(hosting(|_| {}), Ok(Some(Policy::paid())));
+    }
+
+    #[test]
+    fn a_remotely_reachable_free_host_needs_an_account_list() {
+        let free = |listen: &str, proxy: Option<&str>, accounts: &[&str]| {
+            hosting(|config| {
+                config.hosting.free = true;
+                config.listen = listen.parse().unwrap();
+                let proxy = proxy.map(|address| address.parse().unwrap());
+                config.proxy.addresses = proxy.into_iter().collect();
+                config.hosting.accounts = accounts.iter().map(|&did| did.to_owned()).collect();
+            })
+        };
+        let here = "127.0.0.1:4440";
+        for loopback in [here, "[::1]:4440", "[::ffff:127.0.0.1]:4440"] {
+            assert!(free(loopback, None, &[]).is_ok(), "{loopback}");
+        }
+        for (listen, proxy) in [
+            ("0.0.0.0:4440", None),
+            ("[::]:4440", None),
+            ("192.0.2.1:4440", None),
+            (here, Some("127.0.0.1")),
+        ] {
+            let error = free(listen, proxy, &[]).unwrap_err();
+            assert!(error.starts_with("`hosting.free`: "), "{error}");
+            let policy = free(listen, proxy, &[ACCOUNT]).unwrap().unwrap();
+            assert!(policy.allows_account(&ACCOUNT.parse().unwrap()));
+        }
+    }
+
+    #[test]
+    fn errors_locate_the_invalid_value_without_quoting_it() {
+        let accounts = [ACCOUNT.to_owned(), "did:key:secret".to_owned()];
+        let error = hosting(|config| config.hosting.accounts = accounts.to_vec()).unwrap_err();
+        assert!(error.contains("entry 2") && !error.contains("secret"));
+        let error = hosting(|config| config.hosting.name = "n".repeat(81)).unwrap_err();
+        assert!(error.ends_with("at most 80 characters, got 81"), "{error}");
+    }
+}

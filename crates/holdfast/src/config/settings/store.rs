@@ -1,0 +1,80 @@
+//! The table `[store]`: the database.
+
+use std::path::Path;
+
+use serde::Serialize;
+use store::postgres::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
+
+use super::Config;
+use crate::config::secret::SecretString;
+use crate::config::units;
+
+/// Default of `store.connections` for a front-end.
+pub(crate) const FRONT_CONNECTIONS: u32 = 8;
+
+/// The connection to Postgres. Without a URL, the host uses SQLite.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct StoreConfig {
+    /// Postgres URL: postgres://user@host:port/database. It may contain a password only if set as
+    /// HOLDFAST_STORE_URL [default: SQLite in the data folder]
+    #[arg(
+        id = "store.url",
+        long = "store-url",
+        value_name = "URL",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) url: SecretString,
+
+    /// File with the Postgres URL, which may contain a password. Replaces `store.url` [default:
+    /// none]
+    #[arg(
+        id = "store.url-file",
+        long = "store-url-file",
+        value_name = "FILE",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) url_file: String,
+
+    /// Maximum connections to Postgres: 4 to 1000, three of them reserved for coordination. All
+    /// processes together must stay below `max_connections`. The default for the role `front` is 8
+    #[arg(
+        id = "store.connections",
+        long = "store-connections",
+        value_name = "COUNT",
+        default_value = "12",
+        value_parser = units::count(RESERVED_CONNECTIONS + 1..=1_000)
+    )]
+    pub connections: u32,
+}
+
+/// The database settings are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreConfigError {
+    /// The URL is given twice.
+    #[error("`store.url` and `store.url-file` are both set: remove one of them")]
+    Both,
+    /// The URL is unreadable or malformed.
+    #[error(transparent)]
+    Url(#[from] OpenError),
+}
+
+impl Config {
+    /// The Postgres connection options; `None` for SQLite.
+    ///
+    /// # Errors
+    /// The URL is given twice, unreadable or malformed.
+    pub fn postgres(&self) -> Result<Option<PostgresOptions>, StoreConfigError> {
+        let (url, file) = (&self.store.url, self.store.url_file.as_str());
+        let connections = self.store.connections;
+        let lease = self.lease_ttl;
+        Ok(Some(match (url.is_empty(), file.is_empty()) {
+            (true, true) => return Ok(None),
+            (false, false) => return Err(StoreConfigError::Both),
+            (false, true) => PostgresOptions::new(url.expose(), connections, lease)?,
+            (true, false) => PostgresOptions::from_file(Path::new(file), connections, lease)?,
+        }))
+    }
+}

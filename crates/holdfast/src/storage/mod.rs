@@ -1,0 +1,12 @@
+//! A host's persistent state: the data folder, the database, the bucket and the host key.
+//!
+//! Both `serve` and the offline commands open it through these modules.
+
+pub mod bucket;
+mod bucket_writer;
+pub mod data_folder;
+pub mod database;
+pub mod host_key;
+pub mod ownership;
+pub(crate) mod private_file;
+pub mod recovery;

@@ -1,3 +1,0 @@
-//! The cluster as its devices and operator see it.
-
-mod processes;

@@ -1,0 +1,276 @@
+//! The tests. nextest runs tests in modules of this name one at a time.
+
+mod one_host;
+mod prometheus;
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use member::client::{Connection, ConnectionError, Options};
+use member::randomness::SystemRandomness;
+use member::replica::Replica;
+use minca_record::hex;
+use sqlx::AssertSqlSafe;
+use testkit::cluster::{Cluster, NodeId, Role, SHARDS, intruder};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::audit::Audit;
+use super::device::Device;
+use super::load::{Load, SPACES, assert_readable};
+use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
+use super::team::{Team, subscribe};
+use super::{TIMEOUT, log, until};
+use crate::support::kit::{body, now, replica};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
+
+const TEAMS: usize = 4;
+
+fn variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().expect(name))
+}
+
+/// Starts two front-ends and three workers, and defines a fourth worker.
+async fn start(cluster: &mut Cluster) -> ([NodeId; 2], [NodeId; 4]) {
+    let fronts = [Role::Front; 2].map(|role| cluster.define(role));
+    let workers = [Role::Worker; 4].map(|role| cluster.define(role));
+    cluster
+        .start_all(&[&fronts[..], &workers[..3]].concat())
+        .await;
+    cluster.until_balanced().await;
+    log("cluster started");
+    (fronts, workers)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_faults_break_no_invariant() {
+    let seed = variable("CHAOS_SEED", 1);
+    let faults = variable("CHAOS_FAULTS", MIN_FAULTS).max(MIN_FAULTS);
+    log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=20s"]);
+    let audit = Audit::install(&mut cluster);
+    let (fronts, workers) = start(&mut cluster).await;
+    let (rounds, mut tasks) = (watch::Sender::new(()), JoinSet::new());
+    for team in join_all((0..TEAMS).map(|_| Team::create(&cluster, fronts))).await {
+        tasks.spawn(team.run(rounds.subscribe()));
+    }
+    let mut load = Load::start(&cluster, &fronts, 150 + 5 * faults).await;
+
+    let mut nemesis = Nemesis::new(seed, fronts, workers);
+    for _ in 0..faults.div_ceil(FAULTS_PER_ROUND) {
+        rounds.send_replace(());
+        nemesis.run_round(&mut cluster, &audit).await;
+        load.until_progress(SPACES / 2).await;
+        assert!(tasks.try_join_next().is_none(), "a team failed");
+    }
+    nemesis.assert_coverage(faults);
+    drop(rounds);
+
+    let mut teams = tasks.join_all().await;
+    load.until_progress(SPACES).await;
+    let (total, mut receipts) = load.finish().await;
+    for team in &mut teams {
+        audit.assert_durable(team.acknowledged()).await;
+        Box::pin(team.assert_converges()).await;
+        Box::pin(team.assert_served()).await;
+    }
+    flush(&cluster, fronts[0]).await;
+    audit.check_terms().await.unwrap();
+
+    // The checks above mean little unless the faults hit a working cluster.
+    let written = receipts.iter().filter(|it| !it.ids().is_empty()).count();
+    let terms = audit
+        .count("(SELECT DISTINCT shard, term FROM audit.writes) t")
+        .await;
+    let cycles: usize = teams.iter().map(|team| team.cycles()).sum();
+    log(format_args!(
+        "{terms} terms with writes; {cycles} removals, key changes and files"
+    ));
+    assert_eq!(written, SPACES);
+    assert!(terms > 2 * i64::from(SHARDS));
+    assert!(total.connections.redials > SPACES as u64);
+
+    // SIGKILL, so that the restore depends on the flush above and not on a clean shutdown.
+    for node in fronts.into_iter().chain(workers) {
+        cluster.kill(node);
+    }
+    let subscriptions = audit.count("subscriptions").await;
+    cluster.erase_database();
+    log(cluster.run(workers[0], "restore").await);
+    cluster
+        .start_all(&[&fronts[..], &workers[..2]].concat())
+        .await;
+    // Spaces are served while their restore is still running.
+    for team in &mut teams {
+        team.assert_removals_hold().await;
+    }
+    let unrestored = async || audit.count("spaces WHERE to_restore IS NOT NULL").await;
+    while let before @ 1.. = unrestored().await {
+        until("the restore makes progress", async || {
+            unrestored().await < before
+        })
+        .await;
+    }
+    log("restored");
+    for team in &mut teams {
+        Box::pin(team.assert_served()).await;
+    }
+    assert_readable(&mut receipts).await;
+    assert_eq!(audit.count("subscriptions").await, subscriptions);
+    cluster.assert_healthy();
+}
+
+/// Flushes every worker through one node's admin API, which answers 503 until they are done.
+async fn flush(cluster: &Cluster, node: NodeId) {
+    let token = cluster.run(node, "admin-token").await;
+    let request = format!(
+        "POST /admin/flush HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\nConnection: close\r\n\r\n",
+        token.trim()
+    );
+    until("the flush completes", async || {
+        let response =
+            member::raw::http(cluster[node].admin_address(), request.as_bytes(), TIMEOUT).await;
+        let status = response.unwrap().status;
+        log(format_args!("flush: {status}"));
+        status == 204
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_checker_fails_with_fencing_disabled() {
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=120s"]);
+    let audit = Audit::install(&mut cluster);
+    let node = cluster.add(Role::All).await;
+
+    Box::pin(write_during_takeover(&cluster, node, &audit)).await;
+    audit.check_terms().await.unwrap();
+
+    cluster.stop(node).await;
+    cluster.postgres().run_sql(
+        "UPDATE leases SET holder = NULL;
+         CREATE OR REPLACE FUNCTION lease_is_current(lease leases, holder bytea, term bigint)
+         RETURNS boolean LANGUAGE sql AS 'SELECT true'",
+    );
+    cluster.start(node).await;
+    Box::pin(write_during_takeover(&cluster, node, &audit)).await;
+    let violation = format!("{} wrote versions", cluster[node].process_name());
+    until("the checker reports the stale write", async || {
+        let checked = audit.check_terms().await;
+        checked.is_err_and(|all| all.iter().any(|it| it.starts_with(&violation)))
+    })
+    .await;
+}
+
+/// Takes a shard over, by the store's protocol, while a commit of its owner waits at the fence.
+async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
+    const SHARD_LOCKS: i32 = i32::from_be_bytes(*b"shrd");
+    let (account, space) = subscribe(&cluster[node]).await;
+    let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
+    let url = cluster[node].url();
+    let mut connection = Connection::open(&url, &mut device, Options::default())
+        .await
+        .unwrap();
+    connection
+        .sync_until_level(&mut device, TIMEOUT)
+        .await
+        .unwrap();
+    // Leaves no background write that could reach the fence first.
+    flush(cluster, node).await;
+
+    let shard = format!(
+        "(SELECT shard FROM spaces WHERE id = '\\x{}')",
+        hex::encode(space.id().digest())
+    );
+    let mut takeover = audit.pool().acquire().await.unwrap();
+    let mut execute = async |sql: String| {
+        sqlx::raw_sql(AssertSqlSafe(sql))
+            .execute(&mut *takeover)
+            .await
+            .unwrap();
+    };
+    execute(format!(
+        "BEGIN; SELECT pg_advisory_xact_lock({SHARD_LOCKS}, {shard})"
+    ))
+    .await;
+    let version = device.create("app.note", body("stale"), now()).unwrap();
+    connection.push(&mut device, &version).await.unwrap();
+    let waiters = format!("pg_locks WHERE classid = {SHARD_LOCKS} AND NOT granted");
+    until("the commit reaches the fence", async || {
+        audit.count(&waiters).await > 0
+    })
+    .await;
+    execute(format!(
+        "UPDATE leases SET term = term + 1, holder = 'a rival worker..' WHERE shard = {shard}; COMMIT"
+    ))
+    .await;
+
+    let host = connection.node();
+    let is_stored = |it: &Replica| it.store().is_stored_by(&version.id(), &host);
+    let outcome = connection.drive(&mut device, TIMEOUT, is_stored).await;
+    assert!(!matches!(outcome, Err(ConnectionError::TimedOut { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_refuses_no_handshake_and_loses_no_write() {
+    // No lease can expire during the test, so every shard must be handed over.
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=120s"]);
+    let audit = Audit::install(&mut cluster);
+    let (fronts, workers) = start(&mut cluster).await;
+    let mut load = Load::start(&cluster, &fronts, 150).await;
+    for &node in fronts.iter().chain(&workers[..3]) {
+        load.until_progress(SPACES).await;
+        log(format_args!("restarting {}", cluster[node].process_name()));
+        cluster.stop(node).await;
+        cluster.start(node).await;
+    }
+    cluster.until_balanced().await;
+    load.until_progress(SPACES).await;
+
+    let (total, _) = load.finish().await;
+    assert_eq!(total.connections.refused_handshakes, 0, "{total}");
+    assert_eq!(total.connections.failed_connects, 0, "{total}");
+    // Each device lost its front-end and its worker.
+    assert!(total.connections.redials >= 2 * SPACES as u64, "{total}");
+    audit.check_terms().await.unwrap();
+    cluster.assert_healthy();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_without_credentials_gets_nothing_from_the_link() {
+    const TLS_ALERT: u8 = 21;
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let [front, worker] = [Role::Front, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&[front, worker]).await;
+    let address = cluster[worker].link_address();
+
+    let (mut plain, mut response) = (TcpStream::connect(address).await.unwrap(), Vec::new());
+    plain
+        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        .await
+        .unwrap();
+    let _ = plain.read_to_end(&mut response).await;
+    assert!(
+        matches!(response[..], [] | [TLS_ALERT, _, _, 0, 2, _, _]),
+        "{response:?}"
+    );
+
+    for has_certificate in [false, true] {
+        // An accepted caller would read the server's HTTP/2 settings.
+        let read = intruder::connect(address, has_certificate)
+            .await
+            .read_u8()
+            .await;
+        let error = read.unwrap_err().to_string();
+        assert!(error.contains("received fatal alert"), "{error}");
+    }
+
+    // The same port serves a front-end that has the credentials.
+    let (account, space) = subscribe(&cluster[front]).await;
+    let mut device = Device::new(&account, &space, &[cluster[front].url()], 0);
+    device.sync(&[], &BTreeSet::new()).await;
+    cluster.assert_healthy();
+}

@@ -1,0 +1,217 @@
+//! Tests of the `holdfast admin` commands and the admin API.
+
+mod fixture;
+mod openapi;
+mod processes;
+mod schema;
+
+use std::path::PathBuf;
+use std::slice;
+
+use member::raw::http;
+use serde_json::{Value, json};
+use store::NewSpace;
+
+use crate::support::kit::{Kit, WAIT};
+use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, subscribed_host};
+
+/// Runs `holdfast admin` commands against one host.
+pub struct Operator {
+    folder: PathBuf,
+}
+
+impl Operator {
+    pub fn new(kit: &Kit) -> Operator {
+        Operator {
+            folder: kit.config().data,
+        }
+    }
+
+    /// Returns the command's stdout, or its stderr if it fails.
+    pub async fn run(&self, command: &[&str]) -> Result<String, String> {
+        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+        program.arg("admin").args(command);
+        program.arg("--data").arg(&self.folder);
+        let output = program.output().await.unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        match output.status.success() {
+            true => Ok(text(output.stdout)),
+            false => Err(text(output.stderr)),
+        }
+    }
+
+    /// Runs the command with `--json` and parses each line of its output.
+    async fn run_json(&self, command: &[&str]) -> Vec<Value> {
+        let command = [command, &["--json"]].concat();
+        let output = self.run(&command).await.unwrap();
+        let lines = output.lines().map(serde_json::from_str);
+        lines.collect::<Result<_, _>>().unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
+    let SubscribedHost { kit, waiting, .. } = subscribed_host().await;
+    let operator = Operator::new(&kit);
+    let output = operator.run(&["subscriptions"]).await.unwrap();
+    let paid = "  active, paid until 2096-10-02  quota 0 B\n";
+    assert_eq!(output, format!("{SUBSCRIPTION}{paid}"));
+
+    let changed = ["quota", SUBSCRIPTION, "20GB"];
+    let changed = operator.run_json(&changed).await.remove(0);
+    assert_eq!(changed["quota"], json!(20_000_000_000_u64));
+    // The waiting space is hosted immediately.
+    let waiting_id = waiting.space.to_string();
+    let space_info = operator.run_json(&["space", &waiting_id]).await.remove(0);
+    assert_eq!(space_info["is_hosted"], true);
+    let changed = ["paid-until", SUBSCRIPTION, "2100-01-31"];
+    operator.run(&changed).await.unwrap();
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
+    let shown = shown.unwrap();
+    for expected in [
+        "active, paid until 2100-01-31",
+        "quota 18.63 GiB (custom)",
+        "Created:      2026-01-01",
+    ] {
+        assert!(shown.contains(expected), "{shown}");
+    }
+    // Concurrent updates do not overwrite each other.
+    for gigabytes in 1..=5 {
+        let (quota, day) = (format!("{gigabytes}GB"), format!("2100-02-0{gigabytes}"));
+        let (quota, day) = (
+            ["quota", SUBSCRIPTION, &quota],
+            ["paid-until", SUBSCRIPTION, &day],
+        );
+        let (one, other) = tokio::join!(operator.run(&quota), operator.run(&day));
+        one.unwrap();
+        other.unwrap();
+        let shown = operator
+            .run_json(&["subscription", SUBSCRIPTION])
+            .await
+            .remove(0);
+        let shown = &shown["subscription"];
+        assert_eq!(shown["quota"], json!(gigabytes * 1_000_000_000_u64));
+        assert_eq!(
+            shown["paid_until"],
+            json!(4_105_123_199 + gigabytes * 86_400)
+        );
+    }
+    let changed = ["quota", SUBSCRIPTION, "default"];
+    let changed = operator.run_json(&changed).await.remove(0);
+    assert_eq!(changed["quota"], json!(10_u64 << 30));
+    assert_eq!(changed["has_custom_quota"], false);
+
+    let other = kit.host().did().to_string();
+    let refused = operator.run(&["quota", &other, "1GB"]).await;
+    let refused = refused.unwrap_err();
+    assert!(refused.contains("subscription not found"), "{refused}");
+    let calls = operator.run_json(&["audit", "--last", "2"]).await;
+    assert_eq!(calls.len(), 2);
+    for (call, (target, detail, error)) in calls.iter().zip([
+        (
+            other.as_str(),
+            "1000000000",
+            json!("subscription not found"),
+        ),
+        (SUBSCRIPTION, "default", Value::Null),
+    ]) {
+        assert_eq!(call["operation"], "quota");
+        assert_eq!(
+            (&call["target"], &call["detail"]),
+            (&json!(target), &json!(detail))
+        );
+        assert!(
+            call["ended_at"].is_u64() && call["error"] == error,
+            "{call}"
+        );
+    }
+    // The first payment creates the subscription.
+    let paid = ["paid-until", &other, "2100-01-31"];
+    operator.run(&paid).await.unwrap();
+    let created = operator.run(&["subscription", &other]).await.unwrap();
+    assert!(
+        created.contains("active, paid until 2100-01-31"),
+        "{created}"
+    );
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
+    let SubscribedHost {
+        kit,
+        carry_space,
+        carried,
+        waiting,
+    } = subscribed_host().await;
+    let operator = Operator::new(&kit);
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
+    let shown = shown.unwrap();
+    for expected in [
+        format!("Account:      {ACCOUNT}\n"),
+        format!("Carry space:  {}\n", carry_space.space),
+        format!("{}  0 B  frozen", carried.space),
+        format!(
+            "{}  0 B  waiting: the storage quota is used up",
+            waiting.space
+        ),
+    ] {
+        assert!(shown.contains(&expected), "{shown}");
+    }
+    let space = async |space: &NewSpace| {
+        let id = space.space.to_string();
+        operator.run_json(&["space", &id]).await.remove(0)
+    };
+    let references = |is_carry_space, is_waiting| {
+        let references = json!({
+            "subscription": SUBSCRIPTION, "is_carry_space": is_carry_space, "is_waiting_for_quota": is_waiting,
+        });
+        json!([references])
+    };
+    for (subject, is_hosted, expected_references) in [
+        (&carry_space, true, references(true, false)),
+        (&carried, true, references(false, false)),
+        (&waiting, false, references(false, true)),
+    ] {
+        let space_info = space(subject).await;
+        assert_eq!(
+            (&space_info["is_hosted"], &space_info["references"]),
+            (&json!(is_hosted), &expected_references)
+        );
+    }
+
+    // The account is suspended through its subscription, which has a different DID.
+    let account = json!({ "kind": "account", "id": ACCOUNT });
+    let suspended = operator.run_json(&["suspend", SUBSCRIPTION]).await;
+    assert_eq!(suspended, slice::from_ref(&account));
+    assert_eq!(space(&carried).await["is_hosted"], false);
+    let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
+    assert!(shown.unwrap().contains("The account is suspended"));
+    assert_eq!(operator.run_json(&["resume", ACCOUNT]).await, [account]);
+    assert_eq!(space(&carried).await["is_hosted"], true);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspended_address_is_rejected_until_it_is_resumed() {
+    let SubscribedHost { mut kit, .. } = subscribed_host().await;
+    let health = async |kit: &Kit| {
+        let request = b"GET /health HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
+        let response = http(kit.host().listening(), request, WAIT).await;
+        response.unwrap().status
+    };
+    let address = json!({ "kind": "address", "id": "127.0.0.1" });
+    for command in ["suspend", "suspend"] {
+        let result = Operator::new(&kit).run_json(&[command, "127.0.0.1"]).await;
+        assert_eq!(result, slice::from_ref(&address));
+        assert_eq!(health(&kit).await, 429);
+    }
+    kit.restart().await;
+    assert_eq!(health(&kit).await, 429);
+    let operator = Operator::new(&kit);
+    assert_eq!(operator.run_json(&["suspended"]).await, [address]);
+    operator.run(&["resume", "127.0.0.1"]).await.unwrap();
+    assert_eq!(health(&kit).await, 200);
+    assert_eq!(operator.run_json(&["suspended"]).await, [Value::Null; 0]);
+    kit.finish().await;
+}

@@ -1,0 +1,88 @@
+//! `holdfast doctor` on new, running, stopped and broken hosts.
+
+use std::path::Path;
+use std::process::Command;
+
+use testkit::postgres_server::Server;
+
+use crate::deployment::postgres::migrate_with_shards;
+use crate::support::kit::Kit;
+use crate::support::process::{holdfast, run_command};
+
+/// Asserts that every check printed one line and that exactly `failing` failed.
+#[track_caller]
+fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
+    let text = run_command(holdfast(data, "doctor").args(flags), failing.is_empty());
+    let failed = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
+    assert_eq!(failed.collect::<Vec<_>>(), failing, "{text}");
+    assert_eq!(text.lines().count(), 12, "{text}");
+    text
+}
+
+/// All paths below `folder`, with the checksums of files.
+fn snapshot(folder: &Path) -> String {
+    let script = "find . -print -type f -exec cksum {} + | sort";
+    run_command(
+        Command::new("sh").args(["-c", script]).current_dir(folder),
+        true,
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
+    let new = tempfile::tempdir().unwrap();
+    doctor(&new.path().join("data"), &[], &[]);
+    assert_eq!(snapshot(new.path()), ".\n");
+
+    let mut kit = Kit::start().await;
+    let data = kit.config().data;
+    let text = doctor(
+        &data,
+        &[&format!("--listen={}", kit.host().listening())],
+        &[],
+    );
+    assert!(text.contains("while the host runs"), "{text}");
+    kit.stop().await;
+    let before = snapshot(&data);
+    doctor(&data, &[], &[]);
+    assert_eq!(snapshot(&data), before);
+
+    std::fs::remove_file(data.join("host.key")).unwrap();
+    doctor(&data, &[], &["key"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn it_reports_every_fault_and_does_not_migrate_postgres() {
+    let server = Server::start();
+    let data = tempfile::tempdir().unwrap();
+    let store = format!("--store-url={}", server.url());
+    let flags = [
+        &store,
+        "--hosting-accounts=x",
+        "--bucket-folder=/dev/null/bucket",
+        "--host-key=/dev/null",
+    ];
+    doctor(
+        data.path(),
+        &flags,
+        &["configuration", "database", "bucket", "key"],
+    );
+    doctor(data.path(), &["--store-url="], &["configuration"]);
+    assert!(doctor(data.path(), &[&store], &["database"]).contains("holdfast migrate"));
+    migrate_with_shards(&server, 1).await;
+    doctor(data.path(), &[&store], &[]);
+}
+
+#[test]
+fn a_check_that_blocks_times_out() {
+    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+        return;
+    }
+    let data = tempfile::tempdir().unwrap();
+    let pipe = data.path().join("pipe");
+    run_command(Command::new("mkfifo").arg(&pipe), true);
+    let flag = format!("--store-url-file={}", pipe.display());
+    assert!(doctor(data.path(), &[&flag], &["database"]).contains("timed out"));
+}

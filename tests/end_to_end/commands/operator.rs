@@ -1,0 +1,221 @@
+//! Operator commands against a running and a stopped host.
+
+use std::path::Path;
+use std::process::Output;
+
+use member::raw::http;
+use minca_record::constitution::Visibility;
+
+use crate::support::kit::{Kit, WAIT, new_account_with_space};
+
+/// Runs the binary with `folder` as its data folder.
+async fn holdfast(folder: &Path, command: &[&str]) -> Output {
+    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    program.args(command).arg("--data").arg(folder);
+    program.output().await.unwrap()
+}
+
+fn output_text(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
+    let mut kit = Kit::start().await;
+    let folder = kit.config().data;
+    let (_, space) = new_account_with_space(Visibility::Private);
+    let id = space.id().to_string();
+    kit.register_secret(id.clone());
+    let file = folder.join("space.json");
+    std::fs::write(&file, space.constitution_json().canonical()).unwrap();
+    let file = file.to_str().unwrap();
+
+    let added = holdfast(&folder, &["carry", "add", file]).await;
+    assert!(
+        added.status.success() && output_text(&added).contains(&id),
+        "{}",
+        output_text(&added)
+    );
+    assert_eq!(
+        kit.host()
+            .control()
+            .hosted_spaces(None, 10)
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    let again = holdfast(&folder, &["carry", "add", file]).await;
+    assert!(
+        again.status.success(),
+        "adding a space is idempotent: {}",
+        output_text(&again)
+    );
+    kit.stop().await;
+
+    let listed = holdfast(&folder, &["carry", "list"]).await;
+    assert!(
+        output_text(&listed).contains(&id),
+        "{}",
+        output_text(&listed)
+    );
+    let removed = holdfast(&folder, &["carry", "remove", &id]).await;
+    assert!(removed.status.success(), "{}", output_text(&removed));
+    let removed_again = holdfast(&folder, &["carry", "remove", &id]).await;
+    assert!(!removed_again.status.success());
+    kit.restart().await;
+    assert_eq!(
+        kit.host()
+            .control()
+            .hosted_spaces(None, 10)
+            .await
+            .unwrap()
+            .len(),
+        0
+    );
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_admin_api_requires_the_token() {
+    let kit = Kit::start().await;
+    let address = kit.host().admin_listening();
+    let token = std::fs::read_to_string(kit.config().data.join("admin.token")).unwrap();
+    let wrong = "A".repeat(token.len());
+    for (credential, expected) in [(None, 401), (Some(&wrong), 401), (Some(&token), 200)] {
+        let credential = credential
+            .map(|token| format!("Authorization: Bearer {token}\r\n"))
+            .unwrap_or_default();
+        let request = format!(
+            "GET /admin/spaces HTTP/1.1\r\nHost: {address}\r\n{credential}Connection: close\r\n\r\n"
+        );
+        let response = http(address, request.as_bytes(), WAIT).await.unwrap();
+        assert_eq!(response.status, expected);
+        assert_eq!(response.header("access-control-allow-origin"), None);
+    }
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_space_file_is_rejected_with_a_reason() {
+    let mut kit = Kit::start().await;
+    let folder = kit.config().data;
+    let file = folder.join("space.json");
+    let (_, space) = new_account_with_space(Visibility::Public);
+    kit.register_secret(space.id().to_string());
+    let mut changed = space.constitution_json();
+    changed.as_object_mut().unwrap().insert("name", "another");
+    for (bytes, expected) in [
+        (b"no json".to_vec(), "not valid JSON"),
+        (b"{}".to_vec(), "constitution is invalid"),
+        (changed.canonical(), "constitution is invalid"),
+    ] {
+        std::fs::write(&file, bytes).unwrap();
+        let added = holdfast(&folder, &["carry", "add", file.to_str().unwrap()]).await;
+        assert!(!added.status.success());
+        assert!(
+            output_text(&added).contains(expected),
+            "{}",
+            output_text(&added)
+        );
+    }
+    std::fs::write(&file, space.constitution_json().canonical()).unwrap();
+    let key = kit.host().did().to_string();
+    let added = holdfast(
+        &folder,
+        &["carry", "add", file.to_str().unwrap(), "--read-key", &key],
+    )
+    .await;
+    assert!(
+        output_text(&added).contains("public"),
+        "{}",
+        output_text(&added)
+    );
+    assert_eq!(
+        kit.host()
+            .control()
+            .hosted_spaces(None, 10)
+            .await
+            .unwrap()
+            .len(),
+        0
+    );
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_pause_persists_across_restarts() {
+    let mut kit = Kit::start().await;
+    let folder = kit.config().data;
+    let paused = async |kit: &Kit| {
+        kit.metrics()
+            .await
+            .contains("\nminca_host_maintenance_paused 1")
+    };
+    let run_bucket = async |verb: &str| {
+        let output = holdfast(&folder, &["bucket", verb]).await;
+        assert!(output.status.success(), "{}", output_text(&output));
+    };
+    assert!(!paused(&kit).await);
+    run_bucket("pause").await;
+    assert!(paused(&kit).await);
+    kit.stop().await;
+    kit.restart().await;
+    assert!(paused(&kit).await);
+    run_bucket("resume").await;
+    assert!(!paused(&kit).await);
+    kit.stop().await;
+
+    // A pause requested while the host is stopped applies at the next start.
+    let output = holdfast(&folder, &["bucket", "pause"]).await;
+    assert!(output.status.success(), "{}", output_text(&output));
+    kit.restart().await;
+    assert!(paused(&kit).await);
+    kit.finish().await;
+}
+
+#[tokio::test]
+async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let host = crate::support::process::RunningHost::start(folder, &[]);
+    assert!(
+        holdfast(folder, &["bucket", "pause"])
+            .await
+            .status
+            .success()
+    );
+    for (file, content, expected) in [
+        ("admin.token", "wrong", "rejected the token"),
+        ("admin.address", "", "missing or invalid"),
+        ("admin.address", "127.0.0.1:1", "connection was refused"),
+    ] {
+        std::fs::write(folder.join(file), content).unwrap();
+        for command in ["bucket pause", "bucket resume", "carry list", "try"] {
+            let output = holdfast(folder, &Vec::from_iter(command.split(' '))).await;
+            assert!(!output.status.success(), "{command}");
+            assert!(
+                output_text(&output).contains(expected),
+                "{}",
+                output_text(&output)
+            );
+        }
+    }
+    let store = store::SqliteReader::open(folder)
+        .await
+        .unwrap()
+        .into_store();
+    assert!(
+        store::ControlStore::pause_state(&store)
+            .await
+            .unwrap()
+            .is_paused
+    );
+    host.kill();
+    assert!(
+        holdfast(folder, &["bucket", "resume"])
+            .await
+            .status
+            .success()
+    );
+}

@@ -1,0 +1,469 @@
+//! `holdfast verify` passes on intact data, and detects, reports and repairs each kind of damage.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use holdfast::commands::verify::{self, Report, VerifyArgs};
+use holdfast::config::Config;
+use holdfast::roles::{Host, LinkKind};
+use member::access;
+use member::client::{Connection, Options};
+use member::identity::Account;
+use member::randomness::SystemRandomness;
+use member::replica::{Replica, Write};
+use member::space::Space;
+use minca_record::constitution::Visibility;
+use minca_record::json::{self, Object};
+use minca_record::url::NodeUrl;
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _, PgConnection};
+use store::postgres::{PostgresOptions, migrate};
+use tempfile::TempDir;
+use testkit::postgres_server::Server;
+
+use crate::support::kit::{
+    Kit, WAIT, body, config_from_flags, new_account_with_space, now, replica, texts,
+};
+
+/// A host with a space that contains every kind of version.
+pub struct PopulatedHost {
+    pub kit: Kit,
+    pub account: Account,
+    pub space: Space,
+    pub device: Replica,
+}
+
+/// Connects the device, syncs it with the host, and disconnects.
+pub async fn sync(kit: &Kit, device: &mut Replica) {
+    let mut connection = kit.connect(device).await;
+    connection.sync_until_level(device, WAIT).await.unwrap();
+    connection.close(device).await;
+}
+
+/// Starts a host, populates it with [`populate`], and stops it.
+async fn populate_and_stop(visibility: Visibility, notes: usize) -> PopulatedHost {
+    let mut populated = populate(Kit::start().await, visibility, notes).await;
+    populated.kit.stop().await;
+    populated
+}
+
+/// Defines a collection and writes notes, some of them retained. After a flush, edits or deletes
+/// some notes and removes a member who has also written. The host keeps running.
+pub async fn populate(mut kit: Kit, visibility: Visibility, notes: usize) -> PopulatedHost {
+    let (account, space) = new_account_with_space(visibility);
+    kit.carry(&space).await;
+    let bob = Account::new(&mut SystemRandomness).unwrap();
+    let mut device = kit.device(&account, &space, true);
+    let mut guest = kit.device(&bob, &space, false);
+
+    let define = Object::from([("name", "app.note")]);
+    device
+        .write(access::define_collection(define), now())
+        .unwrap();
+    let assign = access::assign(&bob.did().to_string(), "editor");
+    device.write(assign, now()).unwrap();
+    let mut keys = Vec::new();
+    for number in 0..notes {
+        let text = format!("note {number}");
+        let write = Write {
+            collection: "app.note".to_owned(),
+            key: None,
+            body: Some(body(&text)),
+            links: Vec::new(),
+            files: Vec::new(),
+            retain: number % 5 == 0,
+            seen: None,
+        };
+        let note = device.write(write, now()).unwrap();
+        keys.push(note.key().to_owned());
+    }
+    sync(&kit, &mut device).await;
+    sync(&kit, &mut guest).await;
+    for number in 0..10 {
+        let text = format!("guest's {number}");
+        guest.create("app.note", body(&text), now()).unwrap();
+    }
+    sync(&kit, &mut guest).await;
+    kit.host().control().flush().await.unwrap();
+
+    for (number, key) in keys.iter().enumerate() {
+        match number % 4 {
+            0 => drop(device.edit(key, body("edited"), now()).unwrap()),
+            1 => drop(device.delete(key, now()).unwrap()),
+            _ => {}
+        }
+    }
+    // Without a cutoff, all of the member's versions are withdrawn.
+    let remove = access::remove(&bob.did().to_string(), Object::new());
+    device.write(remove, now()).unwrap();
+    sync(&kit, &mut device).await;
+    PopulatedHost {
+        kit,
+        account,
+        space,
+        device,
+    }
+}
+
+/// Runs `holdfast verify` in this process and returns its report.
+pub async fn verify(config: &Config, flags: &[&str]) -> Report {
+    #[derive(clap::Parser)]
+    struct Flags {
+        #[command(flatten)]
+        verify: VerifyArgs,
+    }
+    let flags = ["verify"].iter().chain(flags);
+    let args = <Flags as clap::Parser>::parse_from(flags).verify;
+    verify::run(&args, config, &mut Vec::new()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_intact_space_has_no_differences() {
+    for visibility in [Visibility::Private, Visibility::Public] {
+        let populated = populate_and_stop(visibility, 300).await;
+        let report = verify(&populated.kit.config(), &[]).await;
+        let text = report.render(false).unwrap();
+        assert!(
+            report.is_consistent() && report.inconsistent_spaces.is_empty(),
+            "{text}"
+        );
+        assert!(report.versions > 450 && report.segments > 1, "{text}");
+        assert_eq!(report.orphaned_segments, 0);
+        let id = populated.space.id().to_string();
+        let one = verify(&populated.kit.config(), &[&id]).await;
+        assert_eq!(one.versions, report.versions);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_exit_code_reports_whether_there_are_differences() {
+    let mut populated = populate_and_stop(Visibility::Public, 10).await;
+    let data = populated.kit.config().data;
+    let run = async || {
+        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+        program.args(["verify", "--json", "--data"]).arg(&data);
+        program.output().await.unwrap()
+    };
+    let good = run().await;
+    assert!(good.status.success());
+    let text = json::from_slice(&good.stdout, json::MAX_MESSAGE_DEPTH).unwrap();
+    let text = text.into_object().unwrap();
+    assert_eq!(text.get("spaces"), Some(&1_u32.into()));
+    assert_eq!(text.get("inconsistent_spaces"), Some(&Vec::new().into()));
+
+    flip_bit(&segments(&data)[0]);
+    let bad = run().await;
+    assert!(!bad.status.success() && bad.stderr.is_empty());
+    let text = String::from_utf8(bad.stdout).unwrap();
+    assert!(text.contains("\"segment\""), "{text}");
+
+    populated.kit.restart().await;
+    let running = run().await;
+    assert!(!running.status.success() && running.stdout.is_empty());
+    let text = String::from_utf8(running.stderr).unwrap();
+    assert!(text.contains("stop the host first"), "{text}");
+    populated.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_on_postgres_is_verified_online_and_repaired_offline() {
+    let server = Server::start();
+    let url = server.url();
+    let options = PostgresOptions::new(&url, 2, WAIT).unwrap();
+    migrate(&options, Some(4)).await.unwrap();
+    let kit = Kit::start_with(&["--store-url", &url]).await;
+    let mut populated = populate(kit, Visibility::Private, 40).await;
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = populated.kit.bucket();
+    let config = config_from_flags(&[
+        "--data",
+        folder.path().to_str().unwrap(),
+        "--store-url",
+        &url,
+        "--bucket-folder",
+        bucket.to_str().unwrap(),
+    ]);
+    let online = verify(&config, &[]).await;
+    let text = online.render(false).unwrap();
+    assert!(online.is_consistent() && online.versions > 70, "{text}");
+
+    populated.kit.stop().await;
+    let mut database = PgConnection::connect(&url).await.unwrap();
+    let sql = "UPDATE versions SET envelope = decode('7b7d', 'hex') WHERE body IS NOT NULL";
+    sqlx::query(sql).execute(&mut database).await.unwrap();
+    let repaired = verify(&config, &["--repair"]).await;
+    assert_findings(&repaired, &[("damaged", "bucket"), ("totals", "bucket")]);
+    assert!(
+        repaired.is_consistent(),
+        "{}",
+        repaired.render(false).unwrap()
+    );
+    assert_serves_all(&populated, &populated.kit.config()).await;
+    assert!(verify(&config, &[]).await.inconsistent_spaces.is_empty());
+}
+
+/// Copies the host's data folder, and returns the copy with a configuration for it.
+fn copy_data(populated: &PopulatedHost) -> (TempDir, Config) {
+    let folder = tempfile::tempdir().unwrap();
+    let from = populated.kit.config().data.join(".");
+    let mut command = Command::new("cp");
+    command.arg("-a").arg(from).arg(folder.path());
+    assert!(command.status().unwrap().success());
+    let data = folder.path().to_str().unwrap();
+    let ports = ["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
+    let config = config_from_flags(&[&["--data", data], &ports[..]].concat());
+    (folder, config)
+}
+
+/// Runs SQL directly on the SQLite file, with foreign keys disabled.
+pub async fn tamper(folder: &Path, sql: &str) {
+    let options = SqliteConnectOptions::new()
+        .filename(folder.join("holdfast.sqlite"))
+        .foreign_keys(false);
+    let mut connection = options.connect().await.unwrap();
+    let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
+    let result = result.execute(&mut connection).await.unwrap();
+    assert!(result.rows_affected() > 0, "nothing was changed by {sql}");
+    connection.close().await.unwrap();
+}
+
+fn segments(folder: &Path) -> Vec<PathBuf> {
+    let (mut folders, mut found) = (vec![folder.join("bucket")], Vec::new());
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            match path.is_dir() {
+                true => folders.push(path),
+                false if path.extension().is_some_and(|it| it == "seg") => found.push(path),
+                false => {}
+            }
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Flips one bit in the middle of a file.
+pub fn flip_bit(file: &Path) {
+    let mut bytes = std::fs::read(file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
+/// Starts a host with `config` and asserts that it serves everything that the device has.
+async fn assert_serves_all(populated: &PopulatedHost, config: &Config) {
+    let host = Host::start(config, LinkKind::Channel).await.unwrap();
+    let url = format!("ws://{}/peer#{}", host.listening(), host.did());
+    let url = NodeUrl::parse(&url).unwrap();
+    let other = populated.account.new_device(&mut SystemRandomness).unwrap();
+    let mut other = replica(&populated.space, other);
+    let connection = Connection::open(&url, &mut other, Options::default()).await;
+    let mut connection = connection.unwrap();
+    connection.sync_until_level(&mut other, WAIT).await.unwrap();
+    // A device may be admitted before the restore has finished.
+    let expected = (texts(&populated.device), populated.device.store().len());
+    let has_all = |other: &Replica| (texts(other), other.store().len()) == expected;
+    connection.drive(&mut other, WAIT, has_all).await.unwrap();
+    connection.close(&mut other).await;
+    assert!(host.stop().await);
+}
+
+/// Asserts that the report contains exactly the `expected` pairs of damage kind and repair source.
+fn assert_findings(report: &Report, expected: &[(&str, &str)]) {
+    let text = report.render(false).unwrap();
+    assert_eq!(report.inconsistent_spaces.len(), 1, "{text}");
+    let counts = &report.inconsistent_spaces[0].counts;
+    let found = counts
+        .iter()
+        .flat_map(|(kind, sources)| sources.keys().map(|source| (*kind, *source)));
+    assert_eq!(found.collect::<Vec<_>>(), expected, "{text}");
+    assert!(!report.is_consistent() || report.inconsistent_spaces[0].repair.is_some());
+}
+
+/// Asserts that the damage is detected and repaired, and that none remains after the host has run.
+async fn assert_detected_and_repaired(
+    populated: &PopulatedHost,
+    config: &Config,
+    expected: &[(&str, &str)],
+) {
+    assert_findings(&verify(config, &[]).await, expected);
+    let repaired = verify(config, &["--repair"]).await;
+    assert_findings(&repaired, expected);
+    assert!(
+        repaired.is_consistent(),
+        "{}",
+        repaired.render(false).unwrap()
+    );
+    assert_serves_all(populated, config).await;
+    let after = verify(config, &[]).await;
+    let text = after.render(true).unwrap();
+    assert!(
+        after.is_consistent() && after.inconsistent_spaces.is_empty(),
+        "{text}"
+    );
+}
+
+/// Selects a current note that is whole in both the database and the bucket.
+const A_NOTE: &str = "(SELECT min(no) FROM versions JOIN collections c USING (space, collection)
+    WHERE c.name = 'app.note' AND seq = 0 AND body IS NOT NULL AND retain = 0)";
+
+/// An SQL assignment that corrupts a column without changing its length.
+fn corrupt_column(column: &str) -> String {
+    format!("{column} = CAST(replace(CAST({column} AS TEXT), 'a', 'b') AS BLOB)")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn database_damage_is_detected_and_repaired_from_the_bucket() {
+    let populated = populate_and_stop(Visibility::Private, 40).await;
+    let damaged = ("damaged", "bucket");
+    let sum = ("sum", "bucket");
+    let cases: [(String, &[(&str, &str)]); 12] = [
+        (
+            format!(
+                "UPDATE versions SET {} WHERE no = {A_NOTE}",
+                corrupt_column("envelope")
+            ),
+            &[damaged],
+        ),
+        (
+            format!(
+                "UPDATE versions SET {} WHERE no = {A_NOTE}",
+                corrupt_column("body")
+            ),
+            &[damaged],
+        ),
+        (
+            format!("UPDATE notes SET {}", corrupt_column("bytes")),
+            &[damaged],
+        ),
+        (
+            format!("UPDATE versions SET seq = 7 WHERE no = {A_NOTE}"),
+            &[("row", "bucket")],
+        ),
+        (
+            format!(
+                "DELETE FROM records WHERE current = {A_NOTE};
+                 DELETE FROM versions WHERE no = {A_NOTE}"
+            ),
+            &[("not-in-store", "bucket"), sum, ("totals", "bucket")],
+        ),
+        (
+            "UPDATE records SET current = first WHERE first IS NOT NULL".to_owned(),
+            &[("head", "bucket")],
+        ),
+        (
+            "UPDATE collections SET items = items + 1".to_owned(),
+            &[sum],
+        ),
+        (
+            "UPDATE collections SET shallow = zeroblob(40)".to_owned(),
+            &[sum],
+        ),
+        ("UPDATE runs SET shallow = zeroblob(40)".to_owned(), &[sum]),
+        ("UPDATE runs SET sum = zeroblob(32)".to_owned(), &[sum]),
+        (
+            "UPDATE spaces SET bytes = bytes + 1".to_owned(),
+            &[("totals", "bucket")],
+        ),
+        (
+            "UPDATE spaces SET versions = versions - 1".to_owned(),
+            &[("totals", "bucket")],
+        ),
+    ];
+    for (sql, expected) in cases {
+        let (folder, config) = copy_data(&populated);
+        tamper(folder.path(), &sql).await;
+        assert_detected_and_repaired(&populated, &config, expected).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bucket_damage_is_detected_and_repaired_from_the_database() {
+    let populated = populate_and_stop(Visibility::Private, 40).await;
+    let segment = [("not-in-bucket", "store"), ("segment", "store")];
+    for is_deleted in [false, true] {
+        let (folder, config) = copy_data(&populated);
+        let all = segments(folder.path());
+        match is_deleted {
+            true => std::fs::remove_file(&all[0]).unwrap(),
+            false => flip_bit(&all[0]),
+        }
+        assert_detected_and_repaired(&populated, &config, &segment).await;
+    }
+    let (folder, config) = copy_data(&populated);
+    tamper(folder.path(), "DELETE FROM segments WHERE counter = 1").await;
+    assert_detected_and_repaired(&populated, &config, &segment[..1]).await;
+
+    let (folder, config) = copy_data(&populated);
+    std::fs::remove_dir_all(folder.path().join("bucket/host/carried")).unwrap();
+    assert_detected_and_repaired(&populated, &config, &[("missing-metadata", "store")]).await;
+
+    // The whole bucket is lost and replaced by an empty one.
+    let (folder, config) = copy_data(&populated);
+    std::fs::remove_dir_all(folder.path().join("bucket")).unwrap();
+    std::fs::create_dir(folder.path().join("bucket")).unwrap();
+    let lost = [("missing-metadata", "store"), segment[0], segment[1]];
+    assert_detected_and_repaired(&populated, &config, &lost).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_to_both_copies_is_reported_and_left_untouched() {
+    let populated = populate_and_stop(Visibility::Private, 40).await;
+    let (folder, config) = copy_data(&populated);
+    let sql = format!(
+        "UPDATE versions SET {} WHERE no = {A_NOTE}",
+        corrupt_column("body")
+    );
+    tamper(folder.path(), &sql).await;
+    for segment in segments(folder.path()) {
+        flip_bit(&segment);
+    }
+    let expected = [
+        ("damaged", "devices"),
+        ("not-in-bucket", "store"),
+        ("segment", "devices"),
+        ("segment", "store"),
+    ];
+    assert_findings(&verify(&config, &[]).await, &expected);
+    let repaired = verify(&config, &["--repair"]).await;
+    assert!(!repaired.is_consistent());
+    // Versions that are intact in the database are back in the bucket. The rest is unchanged.
+    let remaining = verify(&config, &[]).await;
+    assert_findings(
+        &remaining,
+        &[("damaged", "devices"), ("segment", "devices")],
+    );
+    let view = &remaining.inconsistent_spaces[0];
+    assert_eq!(view.counts["damaged"]["devices"], 1);
+    let damaged = view.differences.iter().find(|it| it.kind == "damaged");
+    assert_eq!(damaged.unwrap().reason, Some("body-mismatch"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
+    let mut kit = Kit::start().await;
+    let folder = tempfile::tempdir().unwrap();
+    let device = folder.path().join("device");
+    let url = format!("http://{}", kit.host().listening());
+    for command in [&["init"][..], &["found", "Notes"], &["host", "use", &url]] {
+        crate::hosting::accounts::member(&device, command).await;
+    }
+    kit.stop().await;
+    let config = kit.config();
+    assert!(verify(&config, &[]).await.is_consistent());
+
+    std::fs::remove_dir_all(kit.bucket()).unwrap();
+    assert_eq!(verify(&config, &[]).await.missing_subscription_backups, 1);
+    let repaired = verify(&config, &["--repair"]).await;
+    assert_eq!(repaired.repaired_subscription_backups, 1);
+    assert!(verify(&config, &[]).await.is_consistent());
+
+    for suffix in ["", "-wal", "-shm"] {
+        let _ = std::fs::remove_file(config.data.join(format!("holdfast.sqlite{suffix}")));
+    }
+    let restored = holdfast::storage::recovery::run(&config, false)
+        .await
+        .unwrap();
+    assert_eq!(restored.subscriptions, 1);
+}

@@ -1,0 +1,290 @@
+//! The binary under the restrictions of a container. Tests that lack a privilege skip themselves.
+#![cfg(target_os = "linux")]
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use futures::future::join_all;
+use member::raw::{BINARY, RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
+use minca_record::constitution::Visibility;
+use minca_record::signing::SigningKey;
+use minca_sync::handshake::Nonce;
+use testkit::eventually;
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::support::kit::{WAIT, new_account_with_space, scrape_metrics};
+use crate::support::process::{LOG, Process, RunningHost, holdfast, run_command};
+
+/// A shell script that runs in `folder`, with the binary as `$0`.
+fn shell(folder: &Path, script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command
+        .current_dir(folder)
+        .args(["-ec", script, env!("CARGO_BIN_EXE_holdfast")]);
+    command
+}
+
+fn log(folder: &Path) -> String {
+    fs::read_to_string(folder.join(LOG)).unwrap()
+}
+
+/// `holdfast load`, which succeeds only if every version is stored.
+fn load(host: &RunningHost, flags: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    command.args(format!("load --duration 1s --grace 120s {flags}").split(' '));
+    command.arg(format!(
+        "--url=ws://{}/peer#{}",
+        host.listening,
+        host.url.pin().unwrap()
+    ));
+    command
+}
+
+/// Runs the binary as `uid` with fsGroup 2000, no passwd entry and no HOME. Only the `data` and
+/// `bucket` volumes are writable.
+fn pod(root: &Path, uid: u32, command: &str) -> Command {
+    let script = format!(
+        r#"for path in . data bucket; do mount --bind $PWD/$path $PWD/$path; done
+        mount --bind "$0" $PWD/holdfast
+        for path in /tmp /var/tmp; do mount --rbind $path $path; done
+        for path in $PWD /tmp /var/tmp /; do mount -o remount,bind,ro $path; done
+        cd $PWD
+        exec setpriv --reuid {uid} --regid {uid} --groups 2000 env -i HOLDFAST_PORT=tcp://10.0.0.1:80 \
+            ./holdfast {command} --data data --bucket-folder bucket "$@""#
+    );
+    let mut pod = Command::new("unshare");
+    pod.current_dir(root)
+        .args(["-m", "sh", "-ec", &script, env!("CARGO_BIN_EXE_holdfast")]);
+    pod
+}
+
+#[test]
+fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let run = |script: &str| run_command(&mut shell(root, script), true);
+    if !shell(root, "unshare -m setpriv --reuid 54321 true")
+        .status()
+        .unwrap()
+        .success()
+    {
+        eprintln!("skipped: needs permission to create a mount namespace and change uid");
+        return;
+    }
+    run(
+        "chmod 755 .; touch holdfast; mkdir -m 777 data bucket; mkdir -m 700 data/lost+found bucket/lost+found",
+    );
+    run_command(&mut pod(root, 54321, "try --records 2"), true);
+    let host = Process::spawn(pod(root, 54321, "serve"), root, &[]).until_serving();
+    run_command(&mut load(&host, "--bulk-rate 1000"), true);
+    host.kill();
+
+    let text = run_command(&mut pod(root, 54322, "serve"), false);
+    assert!(
+        text.contains("uid 54322") && text.contains("fsGroup"),
+        "{text}"
+    );
+    // As the kubelet does for fsGroup.
+    run("chgrp -R 2000 data bucket; chmod -R g+rwX data bucket; chmod 2775 data bucket");
+    Process::spawn(pod(root, 54322, "serve"), root, &[])
+        .until_serving()
+        .kill();
+    run_command(&mut pod(root, 54322, "verify"), true);
+
+    run(
+        "mkdir -p secret/..2030; mv data/host.key secret/..2030; cd secret; chmod 755 . ..2030
+        ln -s ..2030 ..data; ln -s ..data/host.key host.key; chown 0:2000 host.key",
+    );
+    for (mode, status) in [(400, "fail"), (440, "ok  "), (640, "ok  "), (644, "warn")] {
+        run(&format!("chmod {mode} secret/host.key"));
+        let text = run_command(
+            &mut pod(root, 54322, "doctor --host-key secret/host.key"),
+            status != "fail",
+        );
+        assert!(text.contains(&format!("{status}  key")), "{text}");
+    }
+    Process::spawn(
+        pod(root, 54322, "serve --host-key secret/host.key"),
+        root,
+        &[],
+    )
+    .until_serving()
+    .kill();
+    assert!(log(root).contains("defaultMode"));
+}
+
+/// Connects from one of 200 loopback addresses.
+async fn connect(to: SocketAddr, client: usize) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket
+        .bind(([127, 0, 1, (client % 200) as u8], 0).into())
+        .unwrap();
+    socket.connect(to).await.unwrap()
+}
+
+async fn status(address: SocketAddr, path: &str) -> u16 {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
+    member::raw::http(address, request.as_bytes(), WAIT)
+        .await
+        .unwrap()
+        .status
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_cannot_exhaust_descriptors() {
+    let data = tempfile::tempdir().unwrap();
+    let data = data.path();
+    let serve = shell(
+        data,
+        r#"exec prlimit --nofile=64:256 "$0" serve --data . "$@""#,
+    );
+    let flags = [
+        "--limits-handshake-timeout=600s",
+        "--limits-header-timeout=600s",
+        "--limits-ping-interval=600s",
+    ];
+    let host = Process::spawn(serve, data, &flags).until_serving();
+    assert!(log(data).contains("256 open file descriptors; `limits.sockets` is 103 "));
+
+    let (mut sockets, mut idle) = (Vec::new(), Vec::new());
+    for client in 0..256 {
+        match RawSocket::open_on(
+            connect(host.listening, client).await,
+            &UpgradeRequest::for_space("x"),
+            WAIT,
+        )
+        .await
+        {
+            Ok(socket) => sockets.push(socket),
+            Err(RawOpenError::Rejected(answer)) => assert_eq!(answer.status, 503),
+            Err(error) => panic!("{error}"),
+        }
+    }
+    assert_eq!(sockets.len(), 103);
+    for client in 0..160 {
+        idle.push(connect(host.listening, client).await);
+        idle.push(connect(host.metrics_listening, client).await);
+    }
+    assert_eq!(status(host.listening, "/health").await, 503);
+    assert_eq!(status(host.metrics_listening, "/live").await, 200);
+    carry(data);
+    assert!(!log(data).contains("Too many open files"));
+
+    // If accepting fails anyway, that is logged once and the port recovers.
+    let set_limit = |soft| {
+        run_command(
+            &mut shell(
+                data,
+                &format!("prlimit --pid {} --nofile={soft}:256", host.pid()),
+            ),
+            true,
+        )
+    };
+    set_limit(3);
+    idle.push(connect(host.listening, 0).await);
+    eventually!(log(data).contains("cannot accept"));
+    drop((sockets, idle));
+    set_limit(256);
+    eventually!(status(host.listening, "/health").await == 200);
+    assert_eq!(log(data).matches("cannot accept").count(), 1);
+}
+
+/// Makes the running host carry a new public space, and returns its id.
+fn carry(data: &Path) -> String {
+    let (_, space) = new_account_with_space(Visibility::Public);
+    let file = data.join("space.json");
+    fs::write(&file, space.constitution_json().canonical()).unwrap();
+    run_command(holdfast(data, "carry add").arg(file), true);
+    space.id().to_string()
+}
+
+/// A child of this process's memory cgroup, removed on drop.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    fn with_limit(bytes: u64) -> Option<Self> {
+        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let find = |marker| {
+            own.lines()
+                .find_map(|line| Some(line.split_once(marker)?.1))
+        };
+        let (parent, limit) = match find(":memory:") {
+            Some(path) => (format!("memory{path}"), "memory.limit_in_bytes"),
+            None => (find("0::")?.to_owned(), "memory.max"),
+        };
+        let group = Self(
+            format!(
+                "/sys/fs/cgroup/{parent}/holdfast-test-{}",
+                std::process::id()
+            )
+            .into(),
+        );
+        fs::create_dir(&group.0).ok()?;
+        fs::write(group.0.join(limit), bytes.to_string()).ok()?;
+        Some(group)
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
+    let Some(cgroup) = Cgroup::with_limit(256 << 20) else {
+        eprintln!("skipped: needs permission to create a memory cgroup");
+        return;
+    };
+    let data = tempfile::tempdir().unwrap();
+    let data = data.path();
+    let script = format!(
+        r#"echo $$ > '{}/cgroup.procs'; exec "$0" serve --data . "$@""#,
+        cgroup.0.display()
+    );
+    let mut host = Process::spawn(shell(data, &script), data, &[]).until_serving();
+    let space = carry(data);
+
+    // 32 peers each send 14 MiB of a message and never finish it.
+    let frame = RawFrame::new(BINARY, vec![b' '; 15 << 20]).encode();
+    let mut peers = Vec::new();
+    for client in 1..=32 {
+        let stream = connect(host.listening, client.into()).await;
+        let mut peer = RawSocket::open_on(stream, &UpgradeRequest::for_space(&space), WAIT)
+            .await
+            .unwrap();
+        let key = SigningKey::from_scalar(&[client; 32]).unwrap();
+        peer.handshake(WAIT, |it| {
+            RawHello::new(&space, &it.node, &it.nonce, &key, &Nonce([7; 16]))
+        })
+        .await
+        .unwrap();
+        peers.push(peer);
+    }
+    // The host drops most of them.
+    join_all(
+        peers
+            .iter_mut()
+            .map(|peer| peer.send_bytes(&frame[..14 << 20])),
+    )
+    .await;
+    assert!(!host.has_exited(), "the host was killed");
+    assert!(
+        scrape_metrics(host.metrics_listening)
+            .await
+            .contains("\"message_memory\"")
+    );
+    drop(peers);
+
+    run_command(
+        &mut load(
+            &host,
+            "--bulk-rate 800 --batch 10 --body-size 50000 --connections 4",
+        ),
+        true,
+    );
+    assert!(log(data).contains("the memory limit is 256 MiB"));
+}

@@ -1,0 +1,107 @@
+//! `/live` and `/ready` while the database is not up yet, or rejects writes.
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::process::Stdio;
+
+use api::space_file;
+use minca_record::constitution::Visibility;
+use testkit::eventually;
+use testkit::postgres_server::{Server, free_port};
+
+use super::postgres::migrate_with_shards;
+use crate::support::kit::{Kit, WAIT, captured_logs, new_account_with_space};
+use crate::support::process::{Process, holdfast};
+
+/// Returns whether a GET of `path` responds with `status` and a body that contains `text`.
+pub async fn responds_with(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
+    let response = member::raw::http(address, request.as_bytes(), WAIT).await;
+    response.is_ok_and(|it| it.status == status && String::from_utf8_lossy(&it.body).contains(text))
+}
+
+#[tokio::test]
+async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only() {
+    const DOWN: &str = "socket does not exist";
+    let mut server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    server.run_sql("ALTER SYSTEM SET default_transaction_read_only = on");
+    server.stop();
+    let (folder, url) = (tempfile::tempdir().unwrap(), server.url());
+    let command = |command: &str| {
+        let mut command = holdfast(folder.path(), command);
+        command.args(["--store-url", &url]);
+        command
+    };
+    assert!(!command("migrate --wait 1s").status().unwrap().success());
+    let terminated = Process::start(folder.path(), &["--store-url", &url]);
+    eventually!(terminated.logged().contains(DOWN));
+    assert!(terminated.stop());
+
+    let mut migrate = command("migrate --wait 60s")
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut notes = BufReader::new(migrate.stderr.take().unwrap()).lines();
+    assert!(notes.next().unwrap().unwrap().contains(DOWN));
+    let metrics = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let serve = command(&format!(
+        "serve --listen 127.0.0.1:0 --metrics-listen {metrics}"
+    ));
+    let mut serve = tokio::process::Command::from(serve)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    eventually!(responds_with(metrics, "/ready", 503, DOWN).await);
+    assert!(responds_with(metrics, "/live", 200, "").await);
+    server.start_again();
+    eventually!(responds_with(metrics, "/ready", 503, "read-only").await);
+    server.run_sql("ALTER SYSTEM RESET ALL");
+    server.run_sql("SELECT pg_reload_conf()");
+    eventually!(responds_with(metrics, "/ready", 200, "").await);
+    assert!(migrate.wait().unwrap().success());
+    serve.kill().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
+    let Some((server, disk)) = Server::with_small_disk() else {
+        // Mounting needs privileges.
+        return;
+    };
+    migrate_with_shards(&server, 1).await;
+    server.run_sql(&format!(
+        "CREATE TABLESPACE small LOCATION '{}'",
+        disk.display()
+    ));
+    server.run_sql(
+        "ALTER TABLE spaces SET TABLESPACE small; ALTER TABLE host_facts SET TABLESPACE small",
+    );
+    let flags = ["--store-url", &server.url(), "--lease-ttl", "5s"];
+    let mut kit = Kit::start_with(&flags).await;
+    let metrics = kit.host().metrics_listening();
+    server.fill_small_disk();
+    let (account, space) = new_account_with_space(Visibility::Private);
+    let row = space_file::parse(&space.constitution_json().canonical(), None).unwrap();
+    kit.host().control().host_space(&row).await.unwrap_err();
+    // The worker sees one brief failure, and from then on only its own probe writes.
+    server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
+    let (url, mut device) = (kit.url(), kit.device(&account, &space, true));
+    tokio::select! {
+        _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
+        () = async { eventually!(captured_logs().contains("does not match a statement")) } => {}
+    }
+    server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");
+    eventually!(responds_with(metrics, "/ready", 503, "disk is full; free space").await);
+    assert!(responds_with(metrics, "/live", 200, "").await);
+
+    server.run_sql("ALTER TABLE runs RENAME TO misplaced");
+    eventually!(
+        captured_logs().contains("new cause error=the database is unavailable: a table is missing")
+    );
+    server.run_sql("ALTER TABLE misplaced RENAME TO runs");
+    server.free_small_disk();
+    eventually!(responds_with(metrics, "/ready", 200, "").await);
+    kit.carry(&space).await;
+    kit.finish_with_warnings().await;
+}

@@ -1,0 +1,354 @@
+//! Start-up, commands, shutdown and recovery of a host whose roles run in several processes.
+
+use std::path::Path;
+use std::process::Command;
+
+use futures::future::join_all;
+use holdfast::roles::{Host, LinkKind};
+use member::client::{Connection, Options};
+use member::identity::Account;
+use member::randomness::SystemRandomness;
+use member::replica::Replica;
+use member::space::Space;
+use minca_record::constitution::Visibility;
+use minca_record::url::NodeUrl;
+use testkit::cluster::{Cluster, NodeId, Role, Route};
+use testkit::postgres_server::Server;
+use testkit::{eventually, eventually_eq};
+
+use super::postgres::migrate_with_shards;
+use crate::support::kit::{
+    WAIT, body, config_from_flags, new_account_with_space, now, replica, texts,
+};
+use crate::support::process::{Process, holdfast, run_command};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
+
+pub struct Tenant {
+    account: Account,
+    pub space: Space,
+}
+
+impl Tenant {
+    /// Hosts a new space with a `carry add` command.
+    pub fn add(mut carry_add: Command) -> Tenant {
+        let (account, space) = new_account_with_space(Visibility::Private);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, space.constitution_json().canonical()).unwrap();
+        run_command(carry_add.arg(file.path()), true);
+        Tenant { account, space }
+    }
+
+    pub fn device(&self) -> Replica {
+        replica(
+            &self.space,
+            self.account.new_device(&mut SystemRandomness).unwrap(),
+        )
+    }
+
+    pub async fn write(&self, url: &NodeUrl, text: &str) -> Replica {
+        let mut device = self.device();
+        device.create("app.note", body(text), now()).unwrap();
+        // A handover may close the socket.
+        eventually!(sync(url, &mut device).await);
+        device
+    }
+
+    /// The texts that a new device receives, comma-separated.
+    pub async fn read(&self, url: &NodeUrl) -> String {
+        let mut device = self.device();
+        eventually!(sync(url, &mut device).await);
+        texts(&device).join(",")
+    }
+}
+
+pub async fn sync(url: &NodeUrl, device: &mut Replica) -> bool {
+    let Ok(mut connection) = Connection::open(url, device, Options::default()).await else {
+        return false;
+    };
+    let result = connection.sync_until_level(device, WAIT).await;
+    connection.close(device).await;
+    result.is_ok()
+}
+
+#[test]
+fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("data");
+    for (flags, expected) in [
+        ("--role=front", "need Postgres"),
+        ("--link-listen=127.0.0.1:4443", "need Postgres"),
+        (
+            "--store-url=postgres://db --link-advertise=0.0.0.0",
+            "not a wildcard",
+        ),
+        (
+            "--store-url=postgres://db --link-ca-file=ca.pem",
+            "set all of",
+        ),
+    ] {
+        let text = run_command(&mut holdfast(&data, &format!("serve {flags}")), false);
+        assert!(text.contains(expected), "{text}");
+    }
+    assert!(!data.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_first_starts_agree_on_one_key_and_one_bucket_on_postgres() {
+    let server = Server::start();
+    migrate_with_shards(&server, 4).await;
+    let root = tempfile::tempdir().unwrap();
+    let path =
+        |name: &str, index: usize| format!("--{name}={}/{name}{index}", root.path().display());
+    // Two processes for each combination of two keys and two buckets.
+    let configs = Vec::from_iter((0..8).map(|index| {
+        config_from_flags(&[
+            &format!("--store-url={}", server.url()),
+            &path("data", index),
+            &path("host-key", index % 2),
+            &path("bucket-folder", index / 2 % 2),
+            "--listen=127.0.0.1:0",
+            "--metrics-listen=127.0.0.1:0",
+        ])
+    }));
+    let starts = configs
+        .iter()
+        .map(|config| Host::start(config, LinkKind::Channel));
+    let mut winners = Vec::new();
+    for (index, result) in join_all(starts).await.into_iter().enumerate() {
+        match result.map_err(|error| error.to_string()) {
+            Ok(host) => {
+                winners.push((index % 4, host.did()));
+                assert!(host.stop().await);
+            }
+            Err(text) => assert!(
+                text.contains("host key") || text.contains("bucket is empty"),
+                "{text}"
+            ),
+        }
+    }
+    assert_eq!(winners, [winners[0]; 2]);
+}
+
+/// A command with a node's settings, but no data folder and no writable working directory. Where
+/// mounting is allowed, the root and temporary file systems are read-only too.
+fn stateless(cluster: &Cluster, node: NodeId, arguments: &str) -> Command {
+    let mut command = Command::new(BINARY);
+    if Command::new("unshare")
+        .args(["-m", "true"])
+        .status()
+        .is_ok_and(|it| it.success())
+    {
+        let script = r#"for path in /tmp /var/tmp; do mount --rbind $path $path; done
+            for path in /tmp /var/tmp /; do mount -o remount,bind,ro $path; done
+            exec "$0" "$@""#;
+        command = Command::new("unshare");
+        command.args(["-m", "sh", "-ec", script, BINARY]);
+    }
+    let settings = cluster.command(node, "").into_std();
+    command
+        .envs(
+            settings
+                .get_envs()
+                .filter_map(|(name, value)| Some((name, value?))),
+        )
+        .env_remove("HOLDFAST_DATA")
+        .current_dir("/proc")
+        .args(arguments.split(' '));
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let nodes = [Role::All; 2].map(|role| cluster.define(role));
+    let unused = cluster.define(Role::All);
+    let logs = tempfile::tempdir().unwrap();
+    let start = |logs: &Path| {
+        let processes =
+            nodes.map(|node| Process::spawn(stateless(&cluster, node, "serve"), logs, &[]));
+        processes.map(Process::until_serving)
+    };
+    let run = |node, arguments: &str, succeeds| {
+        run_command(&mut stateless(&cluster, node, arguments), succeeds)
+    };
+    let key = logs.path().join("missing.key");
+    let text = run(
+        unused,
+        &format!("serve --host-key={}", key.display()),
+        false,
+    );
+    assert!(
+        text.contains("holdfast key --create") && !key.exists(),
+        "{text}"
+    );
+    let hosts = start(logs.path());
+    let has_route =
+        std::net::UdpSocket::bind("0.0.0.0:0").and_then(|it| it.connect("198.51.100.1:9"));
+    if has_route.is_ok() {
+        assert!(!run(nodes[0], "admin cluster", true).contains("127.0.0.1"));
+    }
+    let tenant = Tenant::add(stateless(&cluster, nodes[0], "carry add"));
+    // Only one of the two owns the space.
+    tenant.write(&hosts[0].url, "a").await;
+    tenant.write(&hosts[1].url, "b").await;
+
+    let id = tenant.space.id().to_string();
+    let token = logs.path().join("token");
+    let remote = format!(
+        "carry list --admin-url=http://{} --admin-token-file={} --host-key=/missing",
+        cluster[nodes[1]].admin_address(),
+        token.display()
+    );
+    std::fs::write(&token, run(unused, "admin-token", true)).unwrap();
+    assert!(run(unused, &remote, true).contains(&id));
+    std::fs::write(&token, "a-token-of-another-host").unwrap();
+    assert!(run(unused, &remote, false).contains("rejected the token"));
+    assert!(run(nodes[0], "doctor", true).contains("workers: 2, all reachable"));
+    let [suspend, resume] = ["suspend", "resume"].map(|verb| format!("admin {verb} {id}"));
+    for command in ["bucket pause", "bucket resume", &suspend, "verify", &resume] {
+        run(nodes[1], command, true);
+    }
+    for command in ["restore", "verify --repair"] {
+        assert!(run(unused, command, false).contains("workers are running"));
+    }
+    for host in hosts {
+        assert!(host.stop());
+    }
+
+    cluster.erase_database();
+    run(unused, "restore", true);
+    assert!(run(unused, "carry list", true).contains(&id));
+    for host in &start(logs.path()) {
+        eventually_eq!(tenant.read(&host.url).await, "a,b");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfiguration() {
+    use crate::deployment::readiness::responds_with;
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let node = cluster.define(Role::Front);
+    for flag in ["--bucket-url=s3://missing", "--bucket-key-id=unknown"] {
+        let text = run_command(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
+        assert!(text.contains("bucket check failed"), "{text}");
+    }
+    let metrics = cluster[node].metrics_address();
+    cluster[node].proxy(Route::Bucket).reset();
+    tokio::select! {
+        () = cluster.start(node) => panic!("ready without a bucket"),
+        () = async { eventually!(responds_with(metrics, "/ready", 503, "bucket check failed").await) } => {}
+    }
+    assert!(responds_with(metrics, "/live", 200, "").await);
+    cluster[node].proxy(Route::Bucket).heal();
+    eventually!(cluster[node].is_ready().await);
+    assert!(responds_with(metrics, "/metrics", 200, "minca_host_handshakes_waiting").await);
+
+    cluster[node].proxy(Route::Postgres).blackhole();
+    eventually!(cluster[node].log().contains("the query timed out"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_worker_takes_no_shards_until_its_advertised_address_works() {
+    use crate::deployment::readiness::responds_with;
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let node = cluster.define(Role::Worker);
+    let metrics = cluster[node].metrics_address();
+    cluster[node].proxy(Route::Link).reset();
+    tokio::select! {
+        () = cluster.start(node) => panic!("ready although unreachable"),
+        () = async { eventually!(responds_with(metrics, "/ready", 503, "link.advertise").await) } => {}
+    }
+    cluster
+        .postgres()
+        .run_sql("DO 'BEGIN ASSERT NOT EXISTS (SELECT FROM workers); END'");
+    cluster[node].proxy(Route::Link).heal();
+    eventually!(cluster[node].is_ready().await);
+    cluster.until_balanced().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let front = cluster.add(Role::Front).await;
+    assert!(
+        cluster
+            .run(front, "doctor --role=front")
+            .await
+            .contains("no worker is running")
+    );
+    let worker = cluster.add(Role::Worker).await;
+    assert!(std::net::TcpStream::connect(cluster[worker].address()).is_err());
+
+    cluster[worker].proxy(Route::Link).reset();
+    let text = run_command(cluster.command(front, "doctor").as_std_mut(), false);
+    assert!(text.contains("This is a loopback address"), "{text}");
+    cluster[worker].proxy(Route::Link).heal();
+
+    // A pending backup is not a finding, and later keeps the worker in its shutdown.
+    cluster[worker].proxy(Route::Bucket).blackhole();
+    let tenant = Tenant::add(cluster.command(front, "carry add").into_std());
+    tenant.write(&cluster[front].url(), "a").await;
+    cluster.run(front, "verify").await;
+
+    cluster[front].proxy(Route::Postgres).reset();
+    eventually!(!cluster[front].is_ready().await);
+    assert_eq!(tenant.read(&cluster[front].url()).await, "a");
+    cluster[front].proxy(Route::Postgres).heal();
+    eventually!(cluster[front].is_ready().await);
+
+    run_command(
+        Command::new("kill").arg(cluster[worker].pid().to_string()),
+        true,
+    );
+    let metrics = cluster[worker].metrics_address();
+    eventually!(
+        crate::deployment::readiness::responds_with(metrics, "/ready", 503, "shutting down").await
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1s"]);
+    let nodes =
+        [Role::Front, Role::All, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&nodes).await;
+    let (front, url) = (nodes[0], cluster[nodes[0]].url());
+    let add = |cluster: &Cluster| Tenant::add(cluster.command(front, "carry add").into_std());
+    let mut tenants = Vec::from_iter((0..6).map(|_| add(&cluster)));
+    cluster.postgres().base_backup();
+    tenants.extend((0..6).map(|_| add(&cluster)));
+
+    // All workers write checkpoints while shards move and `verify` reads.
+    let writes = join_all(tenants.iter().map(|tenant| tenant.write(&url, "a")));
+    let verify = cluster.command(front, "verify").output();
+    let (_, verified, ()) = tokio::join!(writes, verify, async {
+        cluster.stop(nodes[3]).await;
+        cluster.start(nodes[3]).await;
+    });
+    assert!(verified.as_ref().unwrap().status.success(), "{verified:?}");
+    cluster.until_balanced().await;
+    let token = cluster.run(front, "admin-token").await;
+    let admin = format!("http://{}", cluster[front].admin_address());
+    let admin = holdfast::admin::client::AdminClient::at(&admin, token.trim());
+    admin
+        .send(hyper::Method::POST, "/admin/flush", Vec::new())
+        .await
+        .unwrap();
+    cluster.assert_healthy();
+
+    let mut device = tenants[0].write(&url, "b").await;
+    cluster.postgres().fail_over();
+    for node in nodes {
+        eventually!(cluster[node].log().contains("serving again"));
+    }
+    eventually!(sync(&url, &mut device).await);
+    eventually_eq!(tenants[0].read(&cluster[nodes[1]].url()).await, "a,b");
+    for tenant in &tenants[1..] {
+        eventually_eq!(tenant.read(&url).await, "a");
+    }
+    cluster.until_balanced().await;
+    cluster.run(front, "verify").await;
+    let merges = nodes.map(|node| cluster[node].log().matches("merging the bucket").count());
+    assert_eq!(merges.iter().sum::<usize>(), 1);
+}

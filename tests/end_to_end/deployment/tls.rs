@@ -1,0 +1,177 @@
+//! TLS on the binary's public port: syncing, certificate renewal and bad input.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+use testkit::eventually;
+use testkit::tls_proxy::{SelfSigned, self_signed};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::process::{LOG, RunningHost, holdfast, run_command};
+
+/// A mounted Kubernetes Secret: `current` is a symbolic link that each update swaps.
+struct Secret(TempDir);
+
+impl Secret {
+    fn new(pair: &SelfSigned) -> Secret {
+        let secret = Secret(tempfile::tempdir().unwrap());
+        secret.update(&pair.certificate.pem(), &pair.key_pem);
+        secret
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn update(&self, certificate: &str, key: &str) {
+        let version = tempfile::tempdir_in(self.0.path()).unwrap().keep();
+        std::fs::write(version.join("tls.crt"), certificate).unwrap();
+        std::fs::write(version.join("tls.key"), key).unwrap();
+        std::os::unix::fs::symlink(version, self.path("next")).unwrap();
+        std::fs::rename(self.path("next"), self.path("current")).unwrap();
+    }
+
+    fn flags(&self) -> [String; 2] {
+        [("certificate", "crt"), ("key", "key")].map(|(name, extension)| {
+            let path = self.path("current/tls").with_extension(extension);
+            format!("--tls-{name}-file={}", path.display())
+        })
+    }
+
+    fn serve(&self, flag: &str) -> RunningHost {
+        let [certificate, key] = self.flags();
+        RunningHost::start(&self.path("data"), &[&certificate, &key, flag])
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.path("data").join(LOG)).unwrap()
+    }
+}
+
+fn client(trusted: &SelfSigned) -> reqwest::Client {
+    let builder = outbound::client_builder(&[trusted.certificate.der().clone()]);
+    builder.unwrap().no_proxy().build().unwrap()
+}
+
+async fn is_healthy(client: &reqwest::Client, host: &RunningHost) -> bool {
+    let url = format!("https://localhost:{}/health", host.listening.port());
+    let Ok(response) = client.get(url).send().await else {
+        return false;
+    };
+    response.text().await.unwrap() == r#"{"ok":true}"#
+}
+
+fn member(folder: &Path, arguments: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    command.arg("member").args(arguments.split(' '));
+    command.current_dir(folder);
+    run_command(command.env("SSL_CERT_FILE", "current/tls.crt"), true)
+}
+
+#[test]
+fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
+    let secret = Secret::new(&self_signed());
+    let host = secret.serve("--log-format=json");
+    assert!(host.url.address().starts_with("wss://"));
+    let member = |arguments: &str| member(secret.0.path(), arguments);
+    let content: Vec<u8> = (0..3 << 20).flat_map(u32::to_le_bytes).collect();
+    std::fs::write(secret.path("film"), &content).unwrap();
+
+    let port = host.listening.port();
+    member("init");
+    member("found notes");
+    member(&format!("host use https://localhost:{port}"));
+    member("sync");
+    member("file put film");
+    member("card --with-account notes.card");
+    member("--folder second join notes.card");
+    member(&format!(
+        "--folder second sync --node wss://localhost:{port}/peer"
+    ));
+    let list = member("--folder second list");
+    let key = list.split_whitespace().next().unwrap();
+    member(&format!("--folder second file get {key} copy"));
+    assert!(std::fs::read(secret.path("copy")).unwrap() == content);
+    let mut command = holdfast(&secret.path("data"), "try");
+    assert!(run_command(command.args(secret.flags()), false).contains("--url wss://"));
+    assert!(host.stop());
+}
+
+#[tokio::test]
+async fn a_renewed_certificate_is_served_and_a_mismatched_one_is_not() {
+    let (old, new) = (self_signed(), self_signed());
+    let secret = Secret::new(&old);
+    let host = secret.serve("--limits-header-timeout=5m");
+    let keep_alive = client(&old);
+    assert!(is_healthy(&keep_alive, &host).await);
+
+    secret.update(&new.certificate.pem(), &old.key_pem);
+    eventually!(secret.log().contains("the key does not match"));
+    assert!(is_healthy(&client(&old), &host).await);
+
+    secret.update(&new.certificate.pem(), &new.key_pem);
+    eventually!(secret.log().contains("reloaded the TLS certificate"));
+    assert!(is_healthy(&client(&new), &host).await);
+    assert!(!is_healthy(&client(&old), &host).await);
+    assert!(is_healthy(&keep_alive, &host).await);
+}
+
+#[tokio::test]
+async fn plain_and_silent_clients_are_disconnected_and_counted() {
+    const TLS_ALERT: u8 = 21;
+    let pair = self_signed();
+    let secret = Secret::new(&pair);
+    let host = secret.serve("--limits-header-timeout=3s");
+    let connect = async || TcpStream::connect(host.listening).await.unwrap();
+    let mut silent = connect().await;
+    drop(connect().await);
+
+    let (mut plain, mut response) = (connect().await, Vec::new());
+    plain
+        .write_all(b"GET /health HTTP/1.1\r\n\r\n")
+        .await
+        .unwrap();
+    let _ = plain.read_to_end(&mut response).await;
+    assert!(matches!(response[..], [] | [TLS_ALERT, ..]), "{response:?}");
+    assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
+
+    let client = client(&pair);
+    let url = format!("http://{}/metrics", host.metrics_listening);
+    let metrics = async || client.get(&url).send().await.unwrap().text().await.unwrap();
+    eventually!(
+        metrics()
+            .await
+            .contains("minca_host_tls_handshake_failures_total 2\n")
+    );
+    assert!(is_healthy(&client, &host).await);
+}
+
+#[test]
+fn serve_and_doctor_refuse_unusable_files_before_creating_a_host() {
+    let (pair, other) = (self_signed(), self_signed());
+    let secret = Secret::new(&pair);
+    let assert_refused = |flags: &[String], expected: &str| {
+        for command in ["serve", "doctor"] {
+            let mut command = holdfast(&secret.path("data"), command);
+            command.args(["--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0"]);
+            let output = run_command(command.args(flags), false);
+            assert!(output.contains(expected), "{output}");
+            assert!(!output.contains("BEGIN"), "{output}");
+        }
+    };
+    assert_refused(&secret.flags()[..1], "or neither");
+    let (certificate, key) = (&pair.certificate.pem(), &pair.key_pem);
+    for (certificate, key, expected) in [
+        (key, key, "has no valid certificate"),
+        (certificate, certificate, "has no valid private key"),
+        (certificate, &other.key_pem, "does not match"),
+    ] {
+        secret.update(certificate, key);
+        assert_refused(&secret.flags(), expected);
+    }
+    std::fs::remove_file(secret.path("current/tls.key")).unwrap();
+    assert_refused(&secret.flags(), "cannot read");
+    assert!(!secret.path("data").exists());
+}

@@ -1,0 +1,139 @@
+//! A wrong setting never makes a host serve another database or bucket.
+
+use std::path::Path;
+
+use holdfast::roles::{Host, LinkKind};
+use minca_record::constitution::Visibility;
+use sqlx::{Connection, PgConnection};
+use testkit::postgres_server::Server;
+
+use crate::deployment::postgres::migrate_with_shards;
+use crate::support::kit::{Kit, config_from_flags, new_account_with_space};
+use crate::support::process::{holdfast, run_command};
+
+/// Starts and stops a host. Returns why it refused to start, or an empty string.
+async fn refusal(data: &Path, flags: &[&str]) -> String {
+    let common = [
+        "--data",
+        data.to_str().unwrap(),
+        "--listen=127.0.0.1:0",
+        "--metrics-listen=127.0.0.1:0",
+    ];
+    match Box::pin(Host::start(
+        &config_from_flags(&[&common, flags].concat()),
+        LinkKind::Channel,
+    ))
+    .await
+    {
+        Ok(host) => {
+            host.stop().await;
+            String::new()
+        }
+        Err(error) => error.to_string(),
+    }
+}
+
+/// A stopped host with one space, and the flags that name its key and its bucket.
+async fn used_host(flags: &[&str]) -> (Kit, String, String) {
+    let mut kit = Kit::start_with(flags).await;
+    kit.carry(&new_account_with_space(Visibility::Public).1)
+        .await;
+    kit.stop().await;
+    let key = format!("--host-key={}", kit.config().host_key_file().display());
+    let bucket = format!("--bucket-folder={}", kit.bucket().display());
+    (kit, key, bucket)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_on_postgres_never_falls_back_to_sqlite() {
+    let server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let store = format!("--store-url={}", server.url());
+    let (kit, key, bucket) = used_host(&[&store]).await;
+    let data = kit.config().data;
+    assert!(refusal(&data, &[]).await.contains("was used with Postgres"));
+    assert!(!data.join("holdfast.sqlite").exists());
+
+    // With a new data folder, only the bucket can tell.
+    let pod = tempfile::tempdir().unwrap();
+    let run = |command| run_command(holdfast(pod.path(), command).args([&key, &bucket]), false);
+    for text in [
+        refusal(pod.path(), &[&key, &bucket]).await,
+        run("restore"),
+        run("verify --repair"),
+        run("doctor"),
+    ] {
+        assert!(
+            text.contains("belongs to a Postgres database") && !text.contains("holdfast restore"),
+            "{text}"
+        );
+    }
+    assert_eq!(refusal(pod.path(), &[&key, &bucket, &store]).await, "");
+
+    // A deliberate move, as documented. It retires the old database.
+    let moved = tempfile::tempdir().unwrap();
+    std::fs::remove_file(kit.bucket().join(bucket::OWNER_KEY)).unwrap();
+    run_command(
+        holdfast(moved.path(), "restore").args([&key, &bucket]),
+        true,
+    );
+    assert_eq!(refusal(moved.path(), &[&key, &bucket]).await, "");
+    assert!(
+        refusal(&data, &[&store])
+            .await
+            .contains("belongs to a SQLite database")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_bucket_or_key_is_refused() {
+    let (kit, _, bucket) = used_host(&[]).await;
+    let (_other, other_key, other_bucket) = used_host(&[]).await;
+    let data = kit.config().data;
+    assert!(
+        refusal(&data, &[&other_bucket])
+            .await
+            .contains("belongs to")
+    );
+
+    let new = tempfile::tempdir().unwrap();
+    let text = run_command(
+        holdfast(new.path(), "restore").args([&other_key, &bucket]),
+        false,
+    );
+    assert!(text.contains("check `host-key`"), "{text}");
+
+    let empty = format!("--bucket-folder={}/empty", new.path().display());
+    assert!(
+        refusal(&data, &[&empty])
+            .await
+            .contains("the bucket is empty")
+    );
+    run_command(holdfast(&data, "verify --repair").arg(&empty), true);
+    assert_eq!(refusal(&data, &[&empty]).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_first_start_can_be_repeated_on_postgres() {
+    let server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let store = format!("--store-url={}", server.url());
+    let data = tempfile::tempdir().unwrap();
+    let record = data.path().join("bucket").join(bucket::OWNER_KEY);
+    assert_eq!(refusal(data.path(), &[&store]).await, "");
+    let complete = std::fs::read(&record).unwrap();
+    let mut database = PgConnection::connect(&server.url()).await.unwrap();
+    // The states that a crash leaves after and before the owner record is written.
+    for has_record in [true, false] {
+        std::fs::remove_file(data.path().join("store-kind")).unwrap();
+        sqlx::query("DELETE FROM host_facts WHERE name = 'host-did'")
+            .execute(&mut database)
+            .await
+            .unwrap();
+        if !has_record {
+            std::fs::remove_file(&record).unwrap();
+        }
+        assert_eq!(refusal(data.path(), &[&store]).await, "");
+        assert_eq!(std::fs::read(&record).unwrap(), complete);
+    }
+}

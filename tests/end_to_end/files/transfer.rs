@@ -1,0 +1,376 @@
+//! File upload to the host, storage in its bucket, and download by other devices (05 §16.6).
+
+use std::io::{Cursor, Read, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast::storage::recovery;
+use member::client::Connection;
+use member::files::{DiskFileStore, SealedFile};
+use member::identity::Account;
+use member::replica::Replica;
+use member::space::Space;
+use minca_record::constitution::Visibility;
+use minca_record::files::MAX_FILE_SIZE;
+use minca_record::version::Version;
+use store::{SqliteReader, Store};
+use testkit::{eventually, eventually_eq};
+
+use crate::commands::verify::{flip_bit, verify};
+use crate::durability::database_restore::delete_database;
+use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+
+/// Counts the file bytes written to the bucket.
+const STORED_FILE_BYTES: &str = "minca_host_file_bytes_total{direction=\"in\"}";
+
+/// Deterministic file content.
+pub fn content(length: usize) -> Vec<u8> {
+    (0..length).map(|at| (at / 251 + at) as u8).collect()
+}
+
+/// A host with a connected device that uploads files.
+pub struct FileFixture {
+    pub kit: Kit,
+    pub account: Account,
+    pub space: Space,
+    pub device: Replica,
+    pub connection: Connection,
+}
+
+impl FileFixture {
+    pub async fn start(flags: &[&str]) -> FileFixture {
+        FileFixture::start_on(Kit::start_with(flags).await).await
+    }
+
+    async fn start_on(mut kit: Kit) -> FileFixture {
+        let (account, space) = new_account_with_space(Visibility::Private);
+        kit.carry(&space).await;
+        let mut device = kit.device(&account, &space, true);
+        let connection = kit.connect(&mut device).await;
+        FileFixture {
+            kit,
+            account,
+            space,
+            device,
+            connection,
+        }
+    }
+
+    /// Writes a record with a file, and waits until the host has the file.
+    pub async fn upload(&mut self, mut bytes: &[u8]) -> SealedFile {
+        let written = self
+            .device
+            .write_file("app.file", "a file", &mut bytes, now());
+        let (version, file) = written.unwrap();
+        self.push(&version, &file).await;
+        file
+    }
+
+    /// Pushes a version that references a file, and waits until the host has the file.
+    async fn push(&mut self, version: &Version, file: &SealedFile) {
+        self.kit.register_secret(file.reference.id.to_string());
+        self.connection
+            .push(&mut self.device, version)
+            .await
+            .unwrap();
+        self.until_stored(file).await;
+    }
+
+    /// Reconnects the device and waits until the host has the file.
+    async fn resume_upload(&mut self, file: &SealedFile) {
+        self.connection = self.kit.connect(&mut self.device).await;
+        self.until_stored(file).await;
+    }
+
+    async fn until_stored(&mut self, file: &SealedFile) {
+        self.connection
+            .serve_until_stored(&mut self.device, file.reference, WAIT, |_| {})
+            .await
+            .unwrap();
+    }
+
+    /// Downloads and decrypts a file on a new device.
+    pub async fn download(&mut self, file: &SealedFile) -> Vec<u8> {
+        let mut other = self.kit.device(&self.account, &self.space, false);
+        let mut connection = self.kit.connect(&mut other).await;
+        connection.sync_until_level(&mut other, WAIT).await.unwrap();
+        let fetched = connection.fetch_file(&mut other, file.reference, None, WAIT, |_| {});
+        fetched.await.unwrap();
+        let mut out = Vec::new();
+        let length = member::files::content_length(file.reference.size);
+        other.read_file(file, &(0..length), &mut out).unwrap();
+        connection.close(&mut other).await;
+        out
+    }
+
+    /// The files in the bucket's folder, without their chunk lists.
+    fn bucket_files(&self) -> Vec<PathBuf> {
+        let mut folders = vec![self.kit.bucket().join("files")];
+        let mut files = Vec::new();
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(folder).into_iter().flatten() {
+                let path = entry.unwrap().path();
+                match path.is_dir() {
+                    true => folders.push(path),
+                    false if path.extension().is_none() => files.push(path),
+                    false => {}
+                }
+            }
+        }
+        files
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_of_every_size_round_trip() {
+    let mut fixture = FileFixture::start(&[]).await;
+    for length in [0, 1, 262_126, 262_127, 262_128, 5 << 20, 12 << 20] {
+        let bytes = content(length);
+        let file = fixture.upload(&bytes).await;
+        assert!(fixture.download(&file).await == bytes, "{length}");
+    }
+    assert_eq!(fixture.bucket_files().len(), 7);
+    fixture.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_is_served_after_a_restart_without_its_uploader() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let bytes = content(6 << 20);
+    let file = fixture.upload(&bytes).await;
+    fixture.kit.restart().await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_upload_is_resumed() {
+    assert_upload_resumes(FileFixture::start(&[]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_upload_is_resumed_on_garage() {
+    let (kit, _secret) = Kit::start_on_garage().await;
+    assert_upload_resumes(FileFixture::start_on(kit).await).await;
+}
+
+/// The number of complete chunks written to the bucket.
+fn stored_chunks(metrics: &str) -> usize {
+    let bytes = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(STORED_FILE_BYTES));
+    let bytes: usize = bytes.map_or(0, |bytes| bytes.trim().parse().unwrap());
+    bytes / 262_144
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_survives_database_loss_and_corruption_is_repaired() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let bytes = content(6 << 20);
+    let file = fixture.upload(&bytes).await;
+    fixture.kit.stop().await;
+    delete_database(&fixture.kit);
+    recovery::run(&fixture.kit.config(), false).await.unwrap();
+    fixture.kit.restart().await;
+    fixture.kit.until_restored(1).await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.stop().await;
+
+    let config = fixture.kit.config();
+    let intact = verify(&config, &[]).await;
+    assert!(intact.is_consistent() && intact.files == 1);
+    flip_bit(&fixture.bucket_files()[0]);
+    let report = verify(&config, &["--repair"]).await;
+    assert_eq!(report.inconsistent_spaces.len(), 1);
+    // The host deletes the corrupt object and then fetches the file again.
+    fixture.kit.restart().await;
+    let is_wanted = async || {
+        let reader = SqliteReader::open(&config.data).await;
+        let reader = reader.unwrap().into_store();
+        let space = fixture.space.id();
+        let files = reader.files_to_fetch(&space, None, 1);
+        let files = files.await.unwrap();
+        reader.close().await;
+        !files.files.is_empty()
+    };
+    eventually!(is_wanted().await);
+    fixture.resume_upload(&file).await;
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.stop().await;
+    assert!(verify(&config, &[]).await.inconsistent_spaces.is_empty());
+}
+
+async fn assert_upload_resumes(mut fixture: FileFixture) {
+    let bytes = content(16 << 20);
+    let written = fixture
+        .device
+        .write_file("app.file", "a film", &mut Cursor::new(&bytes), now());
+    let (version, file) = written.unwrap();
+    fixture
+        .connection
+        .push(&mut fixture.device, &version)
+        .await
+        .unwrap();
+    // Part of the file is in the bucket when the host restarts.
+    let node = fixture.kit.host().did();
+    while stored_chunks(&fixture.kit.metrics().await) == 0 {
+        let timeout = Duration::from_millis(20);
+        let driven = fixture
+            .connection
+            .drive(&mut fixture.device, timeout, |_| false);
+        driven.await.expect_err("the call only ends by timing out");
+    }
+    let served = fixture
+        .device
+        .sync()
+        .chunks_served(&node, &file.reference.id);
+    fixture.kit.restart().await;
+    fixture.resume_upload(&file).await;
+    let later = fixture
+        .device
+        .sync()
+        .chunks_served(&node, &file.reference.id);
+    let refetched = served + later - 65;
+    assert!(
+        refetched <= 20,
+        "{refetched} of 65 chunks were fetched again"
+    );
+    assert!(fixture.download(&file).await == bytes);
+    fixture.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_is_not_served_through_another_space() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(300_000)).await;
+    let (account, space) = new_account_with_space(Visibility::Public);
+    fixture.kit.carry(&space).await;
+    let mut stranger = fixture.kit.device(&account, &space, true);
+    let mut connection = fixture.kit.connect(&mut stranger).await;
+    // The stranger references the same file, which it cannot upload, and then requests it.
+    let write = member::replica::Write {
+        collection: "app.file".to_owned(),
+        body: Some(body("mine")),
+        files: vec![file.to_files_entry()],
+        ..Default::default()
+    };
+    let version = stranger.write(write, now()).unwrap();
+    connection.push(&mut stranger, &version).await.unwrap();
+    let fetched = connection.fetch_file(&mut stranger, file.reference, None, WAIT, |_| {});
+    assert!(fetched.await.is_err());
+    fixture.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_does_not_block_record_sync() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(40 << 20)).await;
+    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    let mut connection = fixture.kit.connect(&mut other).await;
+    connection.sync_until_level(&mut other, WAIT).await.unwrap();
+    let node = fixture.kit.host().did();
+    let timeout = Duration::from_millis(1);
+    let download = connection.fetch_file(&mut other, file.reference, None, timeout, |_| {});
+    download
+        .await
+        .expect_err("the download outlasts the timeout");
+    let note = other.create("app.note", body("meanwhile"), now()).unwrap();
+    connection.push(&mut other, &note).await.unwrap();
+    let is_stored = |other: &Replica| other.store().is_stored_by(&note.id(), &node);
+    connection.drive(&mut other, WAIT, is_stored).await.unwrap();
+    assert!(
+        other.sync().is_fetching(&node, &file.reference.id),
+        "the download finished before the acknowledgement"
+    );
+    fixture.kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreferenced_file_is_deleted_from_the_bucket() {
+    let mut fixture = FileFixture::start(&[]).await;
+    let file = fixture.upload(&content(300_000)).await;
+    fixture.upload(&content(6 << 20)).await;
+    assert_eq!(fixture.bucket_files().len(), 2);
+    let records = fixture.device.records(None);
+    let record = records
+        .iter()
+        .find(|record| fixture.device.attached_files(&record.id).contains(&file));
+    let key = record.unwrap().key.clone();
+    let edit = fixture
+        .device
+        .edit(&key, body("without a file"), now())
+        .unwrap();
+    fixture
+        .connection
+        .push(&mut fixture.device, &edit)
+        .await
+        .unwrap();
+    let host = fixture.kit.host().did();
+    let is_stored = |device: &Replica| device.store().is_stored_by(&edit.id(), &host);
+    let stored = fixture
+        .connection
+        .drive(&mut fixture.device, WAIT, is_stored);
+    stored.await.unwrap();
+    let twelve_hours_later = "UPDATE files SET since = since - 43200;
+        UPDATE spaces SET files_to_delete_since = files_to_delete_since - 43200";
+    crate::hosting::expiry::restart_after_sql(&mut fixture.kit, twelve_hours_later).await;
+    eventually_eq!(fixture.bucket_files().len(), 1);
+    fixture.kit.finish().await;
+}
+
+/// The maximum file size is 2 GiB, as stored.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_file_round_trips() {
+    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+        return;
+    }
+    // Effectively disables the read rate limits.
+    let flags = [
+        "--limits-read-bytes-per-second=4GB",
+        "--limits-read-messages-per-second=1000000",
+    ];
+    let mut fixture = FileFixture::start(&flags).await;
+    let folder = tempfile::tempdir().unwrap();
+    let store_files_in = |device: &mut Replica, name: &str| {
+        let files = DiskFileStore::open(folder.path().join(name)).unwrap();
+        device.sync_mut().set_file_store(Box::new(files));
+    };
+    store_files_in(&mut fixture.device, "one");
+    let length = member::files::content_length(MAX_FILE_SIZE);
+    let mut zeros = std::io::repeat(0).take(length);
+    let written = fixture
+        .device
+        .write_file("app.file", "a film", &mut zeros, now());
+    let (version, file) = written.unwrap();
+    assert_eq!(file.reference.size, MAX_FILE_SIZE);
+    // Encrypting the file took longer than the host's idle timeout.
+    fixture.connection = fixture.kit.connect(&mut fixture.device).await;
+    fixture.push(&version, &file).await;
+
+    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    store_files_in(&mut other, "other");
+    let mut connection = fixture.kit.connect(&mut other).await;
+    connection.sync_until_level(&mut other, WAIT).await.unwrap();
+    let long_timeout = Duration::from_secs(1_200);
+    let fetched = connection.fetch_file(&mut other, file.reference, None, long_timeout, |_| {});
+    fetched.await.unwrap();
+    let mut zeros = ZeroCounter(0);
+    other.read_file(&file, &(0..length), &mut zeros).unwrap();
+    assert_eq!(zeros.0, length);
+    fixture.kit.finish().await;
+}
+
+/// Counts the bytes written to it and asserts that they are all zero.
+struct ZeroCounter(u64);
+
+impl Write for ZeroCounter {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        assert!(bytes.iter().all(|byte| *byte == 0));
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,298 @@
+//! Hosting an account's spaces with `holdfast member host use`.
+
+use std::path::Path;
+
+use api::hosting::SweepReport;
+use clap::Parser;
+use holdfast::admin::client::AdminClient;
+use holdfast::roles::LinkKind;
+use holdfast::storage::recovery;
+use hosting::constants::PASSES;
+use hyper::Method;
+use member::client::{Connection, Options};
+use member::commands::{MemberArgs, run};
+use member::entry::Purpose;
+use member::folder::MemberFolder;
+use member::hosts::account_spaces;
+use member::hosts::api::HostClient;
+use member::hosts::passes::close_carry_space;
+use member::hosts::registry::list_hosts;
+use member::replica::Replica;
+use minca_record::json::Object;
+
+use crate::durability::database_restore::delete_database;
+use crate::support::kit::{Kit, WAIT, now};
+
+#[derive(Parser)]
+struct Cli {
+    #[command(flatten)]
+    member: MemberArgs,
+}
+
+pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> {
+    let start = ["member", "--folder", folder.to_str().unwrap()];
+    let line = start.iter().chain(line);
+    let mut out = Vec::new();
+    run(Cli::try_parse_from(line)?.member, &mut out).await?;
+    Ok(String::from_utf8(out)?)
+}
+
+pub async fn member(folder: &Path, line: &[&str]) -> String {
+    let result = try_member(folder, line).await;
+    result.unwrap_or_else(|error| panic!("{line:?}: {error:#}"))
+}
+
+/// Registers the device's DIDs, space ids and read keys as strings that must not be logged.
+pub fn register_secrets(kit: &mut Kit, folder: &Path) {
+    let folder = MemberFolder::open(folder).unwrap();
+    kit.register_secret(folder.account().did().to_string());
+    kit.register_secret(folder.device().did().to_string());
+    for entry in folder.spaces().unwrap() {
+        kit.register_secret(entry.space.id().to_string());
+        let read_key = entry.space.read_key().unwrap();
+        kit.register_secret(read_key.did().to_string());
+    }
+}
+
+async fn sync_two_devices(link: LinkKind) {
+    let mut kit = Kit::start_with_link(link, &[]).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
+    let card = card.to_str().unwrap();
+
+    member(&first, &["init"]).await;
+    member(&first, &["found", "Notes"]).await;
+    member(&first, &["write", "app.note", "\"from the first\""]).await;
+    member(&first, &["card", card, "--with-account"]).await;
+    member(&first, &["host", "use", &url]).await;
+
+    member(&second, &["join", card]).await;
+    member(&second, &["host", "use", &url]).await;
+    assert!(member(&second, &["list"]).await.contains("from the first"));
+    member(&second, &["write", "app.note", "\"from the second\""]).await;
+    // A space that only the second device knows is hosted too.
+    member(&second, &["found", "Films"]).await;
+    member(&second, &["host", "use", &url]).await;
+
+    member(&first, &["sync"]).await;
+    assert!(member(&first, &["list"]).await.contains("from the second"));
+    let status = member(&first, &["host", "status"]).await;
+    assert!(status.contains("spaces   3"), "{status}");
+    for folder in [&first, &second] {
+        register_secrets(&mut kit, folder);
+    }
+
+    member(&first, &["host", "leave", &url]).await;
+    let notes = MemberFolder::open(&first).unwrap().spaces().unwrap();
+    let mut notes = notes
+        .iter()
+        .filter(|entry| entry.purpose == Purpose::Records);
+    let notes = notes.next().unwrap().space.id().to_string();
+    let refused = try_member(&second, &["sync", "--space", &notes]).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("1 of 1 hosts"), "{refused}");
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn devices_never_online_together_sync_over_a_channel_link() {
+    sync_two_devices(LinkKind::Channel).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn devices_never_online_together_sync_over_a_grpc_link() {
+    sync_two_devices(LinkKind::Grpc).await;
+}
+
+/// Requests a sweep, retrying until the host runs it or [`WAIT`] elapses.
+pub async fn sweep(kit: &Kit) -> SweepReport {
+    let deadline = tokio::time::Instant::now() + WAIT;
+    loop {
+        let client = AdminClient::new(&kit.config().data);
+        let report = client.call(Method::POST, "/admin/sweep", Vec::new()).await;
+        let report: SweepReport = report.unwrap();
+        if report.ran || tokio::time::Instant::now() > deadline {
+            return report;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
+    let card = card.to_str().unwrap();
+    member(&first, &["init"]).await;
+    member(&first, &["found", "Notes"]).await;
+    member(&first, &["write", "app.note", "\"kept\""]).await;
+    member(&first, &["card", card, "--with-account"]).await;
+    member(&first, &["host", "use", &url]).await;
+    let film = temporary.path().join("film");
+    std::fs::write(&film, vec![7; 300_000]).unwrap();
+    let put = ["file", "put", film.to_str().unwrap(), "--json"];
+    let put: serde_json::Value = serde_json::from_str(&member(&first, &put).await).unwrap();
+    register_secrets(&mut kit, &first);
+    kit.stop().await;
+
+    delete_database(&kit);
+    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    // The registry, the carry space and the notes.
+    assert_eq!((restored.listed, restored.scheduled), (3, 3));
+    assert_eq!(
+        (restored.subscriptions, restored.restored_subscriptions),
+        (1, 1)
+    );
+    assert_eq!(restored.unreadable, 0);
+    kit.restart().await;
+
+    // All references are rebuilt before the sweep may orphan a space.
+    let report = sweep(&kit).await;
+    let nothing = SweepReport {
+        ran: true,
+        ..SweepReport::default()
+    };
+    assert_eq!(report, nothing);
+    let folder = MemberFolder::open(&first).unwrap();
+    let registry = account_spaces::registry(folder.account()).unwrap().id();
+    let registry = folder.replica(&folder.space(registry).unwrap()).unwrap();
+    let [used] = &list_hosts(&registry)[..] else {
+        panic!("expected one host");
+    };
+    let client = HostClient::new(&format!("http://{}", kit.host().listening()));
+    let response = client
+        .subscription(used.host, used.subscription_key())
+        .status()
+        .await;
+    let status = response.unwrap().status;
+    assert!(status.is_carrying);
+    assert_eq!(status.spaces, 2);
+
+    kit.until_restored(3).await;
+    let node = format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did());
+    member(&second, &["join", card]).await;
+    member(&second, &["sync", "--node", &node]).await;
+    assert!(member(&second, &["list"]).await.contains("kept"));
+    let (key, out) = (put["key"].as_str().unwrap(), temporary.path().join("out"));
+    member(&second, &["file", "get", key, out.to_str().unwrap()]).await;
+    assert_eq!(std::fs::read(&out).unwrap(), std::fs::read(&film).unwrap());
+    register_secrets(&mut kit, &second);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_a_host_with_paid_time_left_requires_a_flag() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    member(&device, &["found", "Notes"]).await;
+    member(&device, &["host", "use", &url]).await;
+    register_secrets(&mut kit, &device);
+    let status = member(&device, &["host", "status", "--json"]).await;
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    let subscription = status["subscription"].as_str().unwrap();
+    kit.register_secret(subscription);
+    let client = AdminClient::new(&kit.config().data);
+    let path = format!("/admin/subscriptions/{subscription}/paid-until");
+    let paid = br#"{"paid_until":4102444800}"#.to_vec();
+    let paid = client.call::<serde_json::Value>(Method::PUT, &path, paid);
+    paid.await.unwrap();
+
+    let refused = try_member(&device, &["host", "leave", &url]).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("paid until 2100-01-01"), "{refused}");
+    let status = member(&device, &["host", "status"]).await;
+    assert!(status.contains("spaces   2"), "{status}");
+    member(&device, &["host", "leave", &url, "--give-up-paid-time"]).await;
+    kit.finish().await;
+}
+
+/// Changes the device's first carry space and sends the result to the host.
+async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
+    let folder = MemberFolder::open(device).unwrap();
+    let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
+    let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
+    edit(&mut carry);
+    let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
+        .await
+        .unwrap();
+    let is_stored = |it: &Replica| it.store().unconfirmed(&it.device().did()).is_empty();
+    connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
+    connection.close(&mut carry).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spaces_with_unreadable_passes_survive_a_restore() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    member(&device, &["found", "Notes"]).await;
+    member(&device, &["host", "use", &url]).await;
+    edit_carry_space(&kit, &device, |carry| {
+        for pass in carry.records(Some(PASSES)) {
+            let future = Object::from([("v", 3u32)]);
+            carry
+                .write_if_changed(PASSES, &pass.key, Some(future.into()), now())
+                .unwrap();
+        }
+    })
+    .await;
+
+    kit.stop().await;
+    delete_database(&kit);
+    recovery::run(&kit.config(), false).await.unwrap();
+    kit.restart().await;
+    assert!(sweep(&kit).await.ran);
+    // The registry, the carry space and the notes.
+    assert_eq!(
+        kit.host()
+            .control()
+            .hosted_spaces(None, 9)
+            .await
+            .unwrap()
+            .len(),
+        3
+    );
+    register_secrets(&mut kit, &device);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    let use_host = async |generation| {
+        member(&device, &["host", "use", &url]).await;
+        let folder = MemberFolder::open(&device).unwrap();
+        let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), generation)
+            .unwrap()
+            .id();
+        let hosted = kit.host().control().hosted_spaces(None, 9).await.unwrap();
+        assert!(hosted.iter().any(|it| it.space == carry), "{generation}");
+    };
+    use_host(0).await;
+    // Closed without the registry knowing, as by another device.
+    edit_carry_space(&kit, &device, |carry| {
+        close_carry_space(carry, now()).unwrap();
+    })
+    .await;
+    use_host(1).await;
+    member(&device, &["host", "leave", &url]).await;
+    use_host(2).await;
+    register_secrets(&mut kit, &device);
+    kit.finish().await;
+}

@@ -1,0 +1,77 @@
+//! The subscription API of a complete host.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use holdfast::roles::{Host, HostError, LinkKind};
+use hosting::device::ParsedDescription;
+use hosting::request::Request;
+use hosting::status::SignedStatus;
+use hosting::subscription::{State, SubscriptionId};
+use member::raw::{HttpResponse, http};
+use minca_record::derive::identity_key;
+
+use crate::support::kit::{Kit, WAIT};
+
+async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpResponse {
+    let signed = signed.map(|signed| format!("Authorization: {signed}\r\n"));
+    let signed = signed.unwrap_or_default();
+    let request =
+        format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{signed}\r\n");
+    let response = http(kit.host().listening(), request.as_bytes(), WAIT).await;
+    response.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_device_discovers_the_host_and_gets_a_signed_empty_status() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let described = get(&kit, "/.well-known/minca-host", None).await;
+    let described = ParsedDescription::parse(&described.body).unwrap();
+    assert_eq!(described.did, kit.host().did());
+
+    let key = identity_key(&[7; 32]);
+    kit.register_secret(key.did().to_string());
+    let target = format!("/host/subscriptions/{}", key.did());
+    let request = Request {
+        method: "GET",
+        target: &target,
+        body: b"",
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let signed = request.authorize(&key, now.as_secs());
+    let response = get(&kit, &target, Some(&signed)).await;
+    let status = SignedStatus::parse(&response.body).unwrap();
+    let own = SubscriptionId::Account(key.did());
+    let status = status.verify(&described.did, &own).unwrap();
+    assert_eq!(status.state, State::None);
+    assert!(!status.is_carrying);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscription_routes_are_absent_when_hosting_is_disabled() {
+    let kit = Kit::start_with(&["--hosting-enabled=false"]).await;
+    for path in ["/.well-known/minca-host", "/host/subscriptions/any"] {
+        assert_eq!(get(&kit, path, None).await.status, 426);
+    }
+    kit.finish().await;
+}
+
+#[tokio::test]
+async fn a_public_free_host_refuses_to_start_and_creates_no_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let config = crate::support::kit::config_from_flags(&[
+        "--data",
+        data.to_str().unwrap(),
+        "--listen",
+        "0.0.0.0:0",
+        "--hosting-enabled",
+        "true",
+        "--hosting-free",
+        "true",
+    ]);
+    let refused = Host::start(&config, LinkKind::Channel).await.err().unwrap();
+    assert!(matches!(refused, HostError::Hosting(_)), "{refused}");
+    assert!(!data.exists());
+}

@@ -1,0 +1,161 @@
+//! A subscription's life cycle: payment, grace period, expiry, renewal and deletion.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use holdfast::admin::client::AdminClient;
+use hyper::Method;
+use serde_json::{Value, json};
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{ConnectOptions, Connection};
+
+use super::accounts::{member, register_secrets, sweep, try_member};
+use crate::support::kit::{Kit, WAIT};
+
+const DAY: i64 = 86_400;
+
+/// Sets the subscription's paid-until time to `days` from now.
+async fn pay(kit: &Kit, subscription: &str, days: i64) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let paid_until = now.as_secs().saturating_add_signed(days * DAY);
+    let client = AdminClient::new(&kit.config().data);
+    let path = format!("/admin/subscriptions/{subscription}/paid-until");
+    let body = json!({ "paid_until": paid_until }).to_string().into_bytes();
+    let paid = client.call::<Value>(Method::PUT, &path, body);
+    paid.await.unwrap();
+}
+
+async fn state(device: &Path) -> Value {
+    let output = member(device, &["host", "status", "--json"]).await;
+    let output: Value = serde_json::from_str(&output).unwrap();
+    output["state"].clone()
+}
+
+fn url(kit: &Kit) -> String {
+    format!("http://{}", kit.host().listening())
+}
+
+/// Runs `host use` after a delay. Two calls within one second would send identical requests, and
+/// the host would treat the second as a replay.
+async fn use_host(kit: &Kit, device: &Path) {
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    member(device, &["host", "use", &url(kit)]).await;
+}
+
+/// Expects `host use` to fail for lack of payment, and returns the subscription named in the error.
+async fn expect_payment_required(kit: &mut Kit, device: &Path) -> String {
+    let refused = try_member(device, &["host", "use", &url(kit)]).await;
+    let refused = refused.unwrap_err().to_string();
+    let (_, named) = refused.split_once("Pay for the subscription ").unwrap();
+    let (subscription, _) = named.split_once(' ').unwrap();
+    kit.register_secret(subscription);
+    subscription.to_owned()
+}
+
+/// Stops the host, runs a statement on its database, and restarts it.
+pub async fn restart_after_sql(kit: &mut Kit, statement: &'static str) {
+    kit.stop().await;
+    let file = kit.config().data.join("holdfast.sqlite");
+    let options = SqliteConnectOptions::new().filename(file);
+    let mut database = options.connect().await.unwrap();
+    let changed = sqlx::query(statement).execute(&mut database).await;
+    assert!(changed.unwrap().rows_affected() > 0);
+    database.close().await.unwrap();
+    kit.restart().await;
+}
+
+/// Syncs with the host at its current address, and returns the device's record list.
+async fn sync_and_list(kit: &Kit, device: &Path) -> anyhow::Result<String> {
+    let node = format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did());
+    try_member(device, &["sync", "--node", &node, "--timeout", "5"]).await?;
+    try_member(device, &["list"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unpaid_subscription_has_a_grace_period_and_can_be_renewed() {
+    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
+    let temporary = tempfile::tempdir().unwrap();
+    let [first, second, third, card] =
+        ["first", "second", "third", "card"].map(|name| temporary.path().join(name));
+    let card = card.to_str().unwrap();
+    member(&first, &["init"]).await;
+    member(&first, &["found", "Notes"]).await;
+    member(&first, &["write", "app.note", "\"paid for\""]).await;
+    member(&first, &["card", card, "--with-account"]).await;
+    let subscription = &expect_payment_required(&mut kit, &first).await;
+    register_secrets(&mut kit, &first);
+
+    pay(&kit, subscription, 30).await;
+    use_host(&kit, &first).await;
+    assert_eq!(state(&first).await, "active");
+    pay(&kit, subscription, -5).await;
+    assert_eq!(state(&first).await, "grace");
+    member(&first, &["write", "app.note", "\"in grace\""]).await;
+    member(&first, &["sync"]).await;
+    member(&second, &["join", card]).await;
+    assert!(
+        sync_and_list(&kit, &second)
+            .await
+            .unwrap()
+            .contains("in grace")
+    );
+
+    pay(&kit, subscription, -31).await;
+    let report = sweep(&kit).await;
+    assert_eq!(
+        (report.ran, report.deleted_subscriptions),
+        (true, 1),
+        "{report:?}"
+    );
+    assert!(
+        sync_and_list(&kit, &second).await.is_err(),
+        "an expired subscription is served"
+    );
+    // Renewing in time makes all data available again.
+    pay(&kit, subscription, 30).await;
+    use_host(&kit, &first).await;
+    member(&third, &["join", card]).await;
+    assert!(
+        sync_and_list(&kit, &third)
+            .await
+            .unwrap()
+            .contains("in grace")
+    );
+
+    pay(&kit, subscription, -31).await;
+    let report = sweep(&kit).await;
+    assert_eq!(
+        (report.ran, report.deleted_subscriptions),
+        (true, 1),
+        "{report:?}"
+    );
+    // After the retention period, the spaces are deleted.
+    restart_after_sql(
+        &mut kit,
+        "UPDATE spaces SET delete_at = 1 WHERE delete_at IS NOT NULL",
+    )
+    .await;
+    let started = std::time::Instant::now();
+    let deleted = "\nminca_host_deletions_total{kind=\"space\"} 3\n";
+    while !kit.metrics().await.contains(deleted) {
+        assert!(started.elapsed() < WAIT, "the spaces were not deleted");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    // The device uploads everything again. It uses a new subscription, because the host's address
+    // changed with the restart.
+    let subscription = &expect_payment_required(&mut kit, &first).await;
+    pay(&kit, subscription, 30).await;
+    use_host(&kit, &first).await;
+    let last = temporary.path().join("last");
+    member(&last, &["join", card]).await;
+    assert!(
+        sync_and_list(&kit, &last)
+            .await
+            .unwrap()
+            .contains("in grace")
+    );
+    for device in [&second, &third, &last] {
+        register_secrets(&mut kit, device);
+    }
+    kit.finish().await;
+}

@@ -1,0 +1,95 @@
+//! An account exceeds its storage quota and recovers by deleting records.
+
+use std::path::Path;
+
+use holdfast::admin::client::AdminClient;
+use hyper::Method;
+use serde_json::{Value, json};
+use testkit::eventually;
+
+use super::accounts::{member, register_secrets, try_member};
+use crate::support::kit::Kit;
+
+/// The subscription's status, as signed by the host.
+async fn status(device: &Path) -> Value {
+    let output = member(device, &["host", "status", "--json"]).await;
+    serde_json::from_str(&output).unwrap()
+}
+
+async fn set_quota(kit: &Kit, subscription: &str, bytes: u64) {
+    let client = AdminClient::new(&kit.config().data);
+    let path = format!("/admin/subscriptions/{subscription}/quota");
+    let body = json!({ "bytes": bytes }).to_string();
+    let set = client.call::<Value>(Method::PUT, &path, body.into_bytes());
+    set.await.unwrap();
+}
+
+/// Writes a record with a file, and waits `timeout` seconds for the host to fetch it.
+async fn put(device: &Path, content: &str, timeout: &str) -> anyhow::Result<String> {
+    let file = device.join("a file");
+    std::fs::write(&file, content).unwrap();
+    let put = ["file", "put", file.to_str().unwrap(), "--timeout", timeout];
+    try_member(device, &put).await
+}
+
+async fn assert_file_refused(device: &Path, content: &str) {
+    let refused = put(device, content, "2").await.unwrap_err();
+    assert!(
+        format!("{refused:#}").contains("host status"),
+        "{refused:#}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_over_quota_is_told_so_and_recovers_by_deleting() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    member(&device, &["found", "Notes"]).await;
+    let large = format!("\"{}\"", "large ".repeat(20_000));
+    let written = member(&device, &["write", "app.note", &large, "--json"]).await;
+    let written: Value = serde_json::from_str(&written).unwrap();
+    member(&device, &["write", "app.note", "\"small\""]).await;
+    member(&device, &["host", "use", &url]).await;
+    register_secrets(&mut kit, &device);
+
+    eventually!(status(&device).await["bytes"].as_u64() > Some(120_000));
+    let initial = status(&device).await;
+    let (bytes, subscription) = (&initial["bytes"], initial["subscription"].as_str().unwrap());
+    kit.register_secret(subscription);
+    let bytes = bytes.as_u64().unwrap();
+    assert_eq!(initial["full"], false);
+
+    // A file that exceeds the remaining quota is not fetched, but a smaller one is.
+    set_quota(&kit, subscription, bytes + 50_000).await;
+    assert_file_refused(&device, &"a film ".repeat(10_000)).await;
+    put(&device, "a song", "20").await.unwrap();
+
+    set_quota(&kit, subscription, bytes * 3 / 4).await;
+    let full = status(&device).await;
+    assert_eq!(full["full"], true);
+    // Hosted spaces still sync records. A new space would have to wait.
+    member(&device, &["write", "app.note", "\"while it is full\""]).await;
+    member(&device, &["sync"]).await;
+    // Files have to wait too.
+    assert_file_refused(&device, "a picture").await;
+
+    set_quota(&kit, subscription, bytes / 3).await;
+    let key = written["key"].as_str().unwrap();
+    member(&device, &["delete", key]).await;
+    member(&device, &["sync"]).await;
+    member(&device, &["write", "app.note", "\"while it is frozen\""]).await;
+    let refused = try_member(&device, &["sync", "--timeout", "2"]).await;
+    assert!(refused.is_err(), "a frozen space accepted a write");
+
+    // Usage is measured again and is now below the quota, so the skipped versions are accepted.
+    set_quota(&kit, subscription, bytes / 3).await;
+    let thawed = status(&device).await;
+    assert_eq!(thawed["full"], false);
+    member(&device, &["sync"]).await;
+    put(&device, "a picture", "20").await.unwrap();
+    kit.finish().await;
+}

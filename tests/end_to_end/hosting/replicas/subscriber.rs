@@ -1,0 +1,99 @@
+//! A subscriber that builds raw HTTP requests, so that tests can replay them at any process.
+
+use hosting::constants::SUBSCRIPTIONS_PATH;
+use hosting::request::Request;
+use hosting::status::{SignedStatus, Status};
+use hosting::subscription::SubscriptionId;
+use member::hosts::account_spaces;
+use member::hosts::passes::{KnownSpace, update_passes};
+use member::identity::Account;
+use member::raw::HttpResponse;
+use member::replica::Replica;
+use member::space::Space;
+use minca_record::json::Object;
+use minca_record::signing::SigningKey;
+use minca_record::version::Version;
+
+use super::{connect, host_did, send};
+use crate::support::kit::{WAIT, now};
+use crate::support::process::RunningHost;
+
+pub(super) struct Subscriber {
+    pub(super) account: Account,
+    pub(super) id: SubscriptionId,
+    pub(super) key: SigningKey,
+    /// The account's device in its carry space.
+    pub(super) carry: Replica,
+}
+
+impl Subscriber {
+    /// Builds a signed request that attaches the carry space.
+    pub(super) fn attach_request(&mut self) -> Vec<u8> {
+        let key = self.carry.space().current_key().unwrap().clone();
+        let invite = account_spaces::create_invite(&mut self.carry, &key, now()).unwrap();
+        let body = [
+            ("account", self.account.did().to_string()),
+            ("invite", invite),
+        ];
+        self.signed_request("PUT", "/carry", &Object::from(body).canonical())
+    }
+
+    /// Builds a signed request that detaches the carry space.
+    pub(super) fn detach_request(&self) -> Vec<u8> {
+        self.signed_request("DELETE", "/carry", b"")
+    }
+
+    fn signed_request(&self, method: &str, suffix: &str, body: &[u8]) -> Vec<u8> {
+        let target = format!("{SUBSCRIPTIONS_PATH}{}{suffix}", self.key.did());
+        let request = Request {
+            method,
+            target: &target,
+            body,
+        };
+        let signed = request.authorize(&self.key, now().seconds());
+        let length = body.len();
+        let head = format!(
+            "{method} {target} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\
+             Authorization: {signed}\r\nContent-Length: {length}\r\n\r\n"
+        );
+        [head.as_bytes(), body].concat()
+    }
+
+    /// Sends a request and returns the status in the response, with its timestamp zeroed.
+    pub(super) async fn request(&self, served: &RunningHost, call: &[u8]) -> Status {
+        self.parse_status(served, &send(served, call).await)
+    }
+
+    /// The subscription's status according to one process.
+    pub(super) async fn status(&self, served: &RunningHost) -> Status {
+        self.request(served, &self.signed_request("GET", "", b""))
+            .await
+    }
+
+    /// Verifies the signed status in a response, and returns it with its timestamp zeroed.
+    pub(super) fn parse_status(&self, served: &RunningHost, response: &HttpResponse) -> Status {
+        let text = String::from_utf8_lossy(&response.body);
+        assert_eq!(response.status, 200, "{text}");
+        let signed = SignedStatus::parse(&response.body).unwrap();
+        let status = signed.verify(&host_did(served), &self.id).unwrap();
+        Status { at: 0, ..status }
+    }
+
+    /// Writes passes for `spaces` locally, without sending them.
+    pub(super) fn write_passes(&mut self, spaces: &[Space]) -> Vec<Version> {
+        let known = spaces.iter().map(|space| KnownSpace {
+            space: space.clone(),
+            has_left: false,
+        });
+        let known: Vec<KnownSpace> = known.collect();
+        update_passes(&mut self.carry, &known, now()).unwrap()
+    }
+
+    /// Syncs the carry space with one process.
+    pub(super) async fn sync_carry_space(&mut self, served: &RunningHost) {
+        let mut connection = connect(served, &mut self.carry).await;
+        let level = connection.sync_until_level(&mut self.carry, WAIT).await;
+        level.unwrap();
+        connection.close(&mut self.carry).await;
+    }
+}

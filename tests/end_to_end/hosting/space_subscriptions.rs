@@ -1,0 +1,121 @@
+//! Spaces with their own subscription, created by `holdfast member host keep-space`.
+
+use holdfast::storage::recovery;
+use member::folder::MemberFolder;
+
+use super::accounts::{member, register_secrets, sweep, try_member};
+use crate::commands::admin::Operator;
+use crate::durability::database_restore::delete_database;
+use crate::support::kit::Kit;
+
+fn node_url(kit: &Kit) -> String {
+    format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(&flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let [first, second, third, card] =
+        ["first", "second", "third", "card"].map(|name| temporary.path().join(name));
+    let card = card.to_str().unwrap();
+    member(&first, &["init"]).await;
+    member(&first, &["found", "Notes"]).await;
+    member(&first, &["write", "app.note", "\"kept\""]).await;
+    // The host accepts the first key, and learns of this one from the access history.
+    member(&first, &["key", "change"]).await;
+    member(&first, &["card", card]).await;
+    for _ in 0..2 {
+        let output = member(&first, &["host", "keep-space", &url]).await;
+        assert!(output.contains("state    active"), "{output}");
+    }
+    member(&first, &["sync"]).await;
+
+    member(&second, &["join", card]).await;
+    member(&second, &["sync", "--node", &node_url(&kit)]).await;
+    assert!(member(&second, &["list"]).await.contains("kept"));
+
+    kit.stop().await;
+    delete_database(&kit);
+    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    assert_eq!((restored.listed, restored.scheduled), (1, 1));
+    assert_eq!(
+        (restored.restored_subscriptions, restored.unreadable),
+        (1, 0)
+    );
+    kit.restart().await;
+    let report = sweep(&kit).await;
+    assert!(report.ran);
+    assert_eq!(
+        (report.deleted_subscriptions, report.released_spaces),
+        (0, 0)
+    );
+    kit.until_restored(1).await;
+    member(&third, &["join", card]).await;
+    member(&third, &["sync", "--node", &node_url(&kit)]).await;
+    assert!(member(&third, &["list"]).await.contains("kept"));
+    for folder in [&first, &second, &third] {
+        register_secrets(&mut kit, folder);
+    }
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
+    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().join("first");
+    member(&folder, &["init"]).await;
+    member(&folder, &["found", "Notes"]).await;
+    let space = MemberFolder::open(&folder).unwrap().spaces().unwrap();
+    let space = space[0].space.id().to_string();
+    let keep = ["host", "keep-space", &url];
+    let refused = try_member(&folder, &keep).await.unwrap_err().to_string();
+    assert!(
+        refused.contains(&format!("Pay for the subscription space:{space}")),
+        "{refused}"
+    );
+
+    let operator = Operator::new(&kit);
+    operator
+        .run(&["paid-until", &space, "2096-10-01"])
+        .await
+        .unwrap();
+    let shown = operator.run(&["subscription", &space]).await.unwrap();
+    assert!(shown.contains("pass has not been submitted."), "{shown}");
+    member(&folder, &keep).await;
+    member(&folder, &["sync"]).await;
+    operator.run(&["quota", &space, "20GB"]).await.unwrap();
+    let shown = operator.run(&["subscription", &space]).await.unwrap();
+    for expected in [
+        &format!("space:{space}  active, paid until 2096-10-01  quota 18.63 GiB"),
+        &format!("{space}  "),
+        "  hosted",
+    ] {
+        assert!(shown.contains(expected), "{shown}");
+    }
+    let space_info = operator.run(&["space", &space]).await.unwrap();
+    let paid_by = format!("Paid for by its own subscription space:{space}.");
+    assert!(
+        space_info.contains("  hosted") && space_info.contains(&paid_by),
+        "{space_info}"
+    );
+
+    // A date in the past ends the subscription.
+    operator
+        .run(&["paid-until", &space, "2020-01-01"])
+        .await
+        .unwrap();
+    assert_eq!(sweep(&kit).await.deleted_subscriptions, 1);
+    let space_info = operator.run(&["space", &space]).await.unwrap();
+    assert!(
+        space_info.contains("not hosted") && space_info.contains("No subscription references it."),
+        "{space_info}"
+    );
+    try_member(&folder, &["sync"]).await.unwrap_err();
+    register_secrets(&mut kit, &folder);
+    kit.finish().await;
+}

@@ -1,0 +1,178 @@
+//! Runs `holdfast serve` as a child process that tests can signal and kill.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use minca_record::url::NodeUrl;
+
+use super::kit::is_warning_or_error;
+
+/// The name of the log file in the host's data folder.
+pub const LOG: &str = "log";
+
+/// A host process that may not be ready yet. Dropping it kills the process.
+pub struct Process {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Process {
+    /// Starts a host in `folder` with additional flags.
+    pub fn start(folder: &Path, flags: &[&str]) -> Process {
+        Process::spawn(holdfast(folder, "serve"), folder, flags)
+    }
+
+    /// Runs a prepared `serve` command, with its log in `folder`.
+    pub fn spawn(mut serve: Command, folder: &Path, flags: &[&str]) -> Process {
+        std::fs::create_dir_all(folder).unwrap();
+        let log = folder.join(LOG);
+        let log_file = File::options().create(true).append(true).open(&log);
+        let child = serve
+            .args(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"])
+            .args(crate::support::kit::link_override().map(|link| format!("--local-link={link}")))
+            .args(flags)
+            .stdout(Stdio::piped())
+            .stderr(log_file.unwrap())
+            .spawn();
+        Process {
+            child: child.unwrap(),
+            log,
+        }
+    }
+
+    /// The contents of the log file.
+    pub fn logged(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    /// Sends SIGTERM and returns whether the process exits successfully.
+    pub fn stop(mut self) -> bool {
+        signal(&self.child, "-TERM");
+        self.child.wait().unwrap().success()
+    }
+
+    /// Waits until the host prints its listening addresses.
+    pub fn until_serving(mut self) -> RunningHost {
+        let stdout = BufReader::new(self.child.stdout.take().unwrap());
+        let mut lines = stdout.lines().map(Result::unwrap);
+        let mut read_after = |prefix| {
+            let line = lines.find_map(|line| line.strip_prefix(prefix).map(str::to_owned));
+            line.expect("the host exited during start-up")
+        };
+        let (node, metrics) = (read_after("Serving on "), read_after("Metrics on "));
+        let address = |url: &str| url.split('/').nth(2).unwrap().parse().unwrap();
+        RunningHost {
+            process: self,
+            url: NodeUrl::parse(&node).unwrap(),
+            listening: address(&node),
+            metrics_listening: address(&metrics),
+        }
+    }
+}
+
+#[allow(clippy::print_stderr, reason = "the warnings explain a failure")]
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            for line in self
+                .logged()
+                .lines()
+                .filter(|line| is_warning_or_error(line))
+            {
+                eprintln!("{line}");
+            }
+        }
+    }
+}
+
+/// A host process that is accepting connections. Dropping it kills the process.
+pub struct RunningHost {
+    process: Process,
+    /// The host's WebSocket URL, with its DID pinned.
+    pub url: NodeUrl,
+    pub listening: SocketAddr,
+    pub metrics_listening: SocketAddr,
+}
+
+impl RunningHost {
+    /// Like [`Process::start`], but waits until the host is serving.
+    pub fn start(folder: &Path, flags: &[&str]) -> RunningHost {
+        Process::start(folder, flags).until_serving()
+    }
+
+    /// Sends SIGTERM and returns whether the process exits successfully.
+    pub fn stop(self) -> bool {
+        self.process.stop()
+    }
+
+    /// Sends SIGKILL.
+    pub fn kill(self) {
+        drop(self);
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.child.id()
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        self.process.child.try_wait().unwrap().is_some()
+    }
+
+    /// Returns whether the process's writable memory contains `text`.
+    pub fn memory_contains(&self, text: &str) -> bool {
+        let process = format!("/proc/{}", self.process.child.id());
+        let memory = File::open(format!("{process}/mem")).unwrap();
+        let maps = std::fs::read_to_string(format!("{process}/maps")).unwrap();
+        maps.lines().any(|line| {
+            let (range, rest) = line.split_once(' ').unwrap();
+            let (from, to) = range.split_once('-').unwrap();
+            let [from, to] = [from, to].map(|at| u64::from_str_radix(at, 16).unwrap());
+            if !rest.starts_with("rw") {
+                return false;
+            }
+            let mut bytes = vec![0; usize::try_from(to - from).unwrap()];
+            // Unreadable mappings belong to the kernel.
+            let is_read = memory.read_exact_at(&mut bytes, from).is_ok();
+            is_read && bytes.windows(text.len()).any(|it| it == text.as_bytes())
+        })
+    }
+
+    /// Sends SIGSTOP. The process keeps its sockets and locks until [`RunningHost::resume`].
+    pub fn pause(&self) {
+        signal(&self.process.child, "-STOP");
+    }
+
+    pub fn resume(&self) {
+        signal(&self.process.child, "-CONT");
+    }
+}
+
+fn signal(process: &Child, signal: &str) {
+    let id = process.id().to_string();
+    let sent = Command::new("kill").args([signal, &id]).status();
+    assert!(sent.unwrap().success());
+}
+
+/// Builds a command of the binary with `folder` as its data folder.
+pub fn holdfast(folder: &Path, command: &str) -> Command {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    program.args(command.split(' ')).arg("--data").arg(folder);
+    program.stderr(Stdio::null());
+    program
+}
+
+/// Runs a command, asserts whether it succeeds, and returns its stdout and stderr.
+#[track_caller]
+pub fn run_command(command: &mut Command, succeeds: bool) -> String {
+    let output = command.stderr(Stdio::piped()).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{text}");
+    text
+}

@@ -1,0 +1,138 @@
+//! The host enforces access changes as members join and are removed.
+
+use holdfast::roles::LinkKind;
+use member::client::{Connection, Options};
+use member::identity::Account;
+use member::randomness::{SystemRandomness, random_bytes};
+use member::replica::{Replica, Write};
+use member::{access, cutoff};
+use minca_record::constitution::Visibility;
+use minca_record::derive::invite_key;
+use minca_record::version::Version;
+
+use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now, texts};
+
+async fn push_all(connection: &mut Connection, replica: &mut Replica, versions: &[Version]) {
+    for version in versions {
+        connection.push(replica, version).await.unwrap();
+    }
+    connection.sync_until_level(replica, WAIT).await.unwrap();
+}
+
+async fn write_access_change(connection: &mut Connection, replica: &mut Replica, write: Write) {
+    let version = replica.write(write, now()).unwrap();
+    push_all(connection, replica, &[version]).await;
+}
+
+async fn write_note(connection: &mut Connection, replica: &mut Replica, text: &str) {
+    let version = replica.create("app.note", body(text), now()).unwrap();
+    push_all(connection, replica, &[version]).await;
+}
+
+/// Waits until the device has exactly these notes.
+async fn until_notes_are(connection: &mut Connection, replica: &mut Replica, notes: &[&str]) {
+    let all = |replica: &Replica| texts(replica) == notes;
+    connection.drive(replica, WAIT, all).await.unwrap();
+}
+
+/// Two members join by invite. One is removed, and is rejected after the key change. The other
+/// stays connected and continues under the new key.
+async fn join_and_remove(link: LinkKind) {
+    let mut kit = Kit::start_with_link(link, &[]).await;
+    let (account, space) = new_account_with_space(Visibility::Private);
+    kit.carry(&space).await;
+    let mut founder = kit.device(&account, &space, true);
+    let mut to_founder = kit.connect(&mut founder).await;
+    let secret = random_bytes(&mut SystemRandomness).unwrap();
+    let invite = invite_key(&secret).did().to_string();
+    let opened = access::invite(&invite, "editor", true);
+    write_access_change(&mut to_founder, &mut founder, opened).await;
+
+    let mut members = Vec::new();
+    for initiates in [true, false] {
+        let account = Account::new(&mut SystemRandomness).unwrap();
+        let mut member = kit.device(&account, &space, initiates);
+        let mut connection = kit.connect(&mut member).await;
+        connection
+            .sync_until_level(&mut member, WAIT)
+            .await
+            .unwrap();
+        let join = access::join(space.id(), &account.did(), "editor", &secret);
+        write_access_change(&mut connection, &mut member, join).await;
+        let key = member.publish_member_key(now()).unwrap().unwrap();
+        push_all(&mut connection, &mut member, &[key]).await;
+        members.push((member, connection));
+    }
+    let (mut leaver, mut to_leaver) = members.pop().unwrap();
+    let (mut remaining, mut to_remaining) = members.pop().unwrap();
+    write_note(&mut to_leaver, &mut leaver, "by one who leaves").await;
+    until_notes_are(&mut to_founder, &mut founder, &["by one who leaves"]).await;
+    until_notes_are(&mut to_remaining, &mut remaining, &["by one who leaves"]).await;
+
+    let removed = leaver.device().account().did();
+    let cutoff = cutoff::for_account(&founder, &removed);
+    let remove = access::remove(&removed.to_string(), cutoff);
+    write_access_change(&mut to_founder, &mut founder, remove).await;
+    // A write made without knowing of the removal does not stand.
+    let late = leaver.create("app.note", body("too late"), now()).unwrap();
+    to_leaver.push(&mut leaver, &late).await.unwrap();
+    assert!(founder.gatekeeper().history().is_key_due());
+    let closed = to_leaver.drive(&mut leaver, WAIT, |_| false).await;
+    let closed = closed.unwrap_err().to_string();
+    assert!(closed.contains("code 1000"), "{closed}");
+    let early = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
+    assert!(early.is_err_and(|error| error.is_admission_denied()));
+    let changed = founder.change_key(now()).unwrap();
+    push_all(&mut to_founder, &mut founder, &changed).await;
+    let again = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
+    let refused = again.err().unwrap().to_string();
+    assert!(refused.contains("4003"), "{refused}");
+
+    write_note(&mut to_founder, &mut founder, "under the new key").await;
+    let both = ["by one who leaves", "under the new key"];
+    until_notes_are(&mut to_remaining, &mut remaining, &both).await;
+    write_note(&mut to_remaining, &mut remaining, "with the new key").await;
+    let all = ["by one who leaves", "under the new key", "with the new key"];
+    until_notes_are(&mut to_founder, &mut founder, &all).await;
+    to_remaining.close(&mut remaining).await;
+    to_founder.close(&mut founder).await;
+
+    // A new device with the founder's current keys reads every version that stands, even after a
+    // restart.
+    kit.restart().await;
+    let card = founder.space().clone();
+    let mut second = kit.device(&account, &card, true);
+    let mut to_second = kit.connect(&mut second).await;
+    to_second.sync_until_level(&mut second, WAIT).await.unwrap();
+    assert_eq!(texts(&second), all);
+    to_second.close(&mut second).await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_join_and_are_removed_over_a_channel_link() {
+    Box::pin(join_and_remove(LinkKind::Channel)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_join_and_are_removed_over_a_grpc_link() {
+    Box::pin(join_and_remove(LinkKind::Grpc)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_many_key_changes_behind_admits_a_member() {
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Private);
+    kit.carry(&space).await;
+    let mut founder = kit.device(&account, &space, true);
+    // In the second round the host's key is neither the oldest nor among the newest.
+    for changes in [1, 7] {
+        for _ in 0..changes {
+            founder.change_key(now()).unwrap();
+        }
+        let mut connection = kit.connect(&mut founder).await;
+        push_all(&mut connection, &mut founder, &[]).await;
+        connection.close(&mut founder).await;
+    }
+    kit.finish().await;
+}

@@ -1,0 +1,88 @@
+//! A running host serves shallow sets (05 §5.1).
+
+use member::randomness::SystemRandomness;
+use member::raw::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
+use minca_record::constitution::Visibility;
+use minca_record::{base64url, hex};
+use minca_sync::handshake::Nonce;
+use minca_sync::item::Item;
+use minca_sync::negentropy::{SortedItems, initiate};
+use serde_json::{Value, json};
+
+use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+
+/// Sends a sync message and returns the first message that `is_answer` accepts.
+async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -> bool) -> Value {
+    let message = json!({"type": "sync", "from": "", "payload": payload}).to_string();
+    socket.send_binary(message.as_bytes()).await.unwrap();
+    loop {
+        match socket.recv(WAIT).await.unwrap().event {
+            SocketEvent::Binary(bytes) => {
+                let payload = serde_json::from_slice::<Value>(&bytes).unwrap()["payload"].take();
+                if is_answer(&payload) {
+                    return payload;
+                }
+            }
+            other => panic!("no answer: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_restart() {
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Public);
+    kit.carry(&space).await;
+    let mut writer = kit.device(&account, &space, true);
+    let first = writer.create("app.note", body("first"), now()).unwrap();
+    let mut connection = kit.connect(&mut writer).await;
+    let mut current = first.item();
+    for _ in 0..5 {
+        let edit = writer.edit(first.key(), body("edited"), now()).unwrap();
+        connection.push(&mut writer, &edit).await.unwrap();
+        connection
+            .sync_until_level(&mut writer, WAIT)
+            .await
+            .unwrap();
+        current = edit.item();
+    }
+    connection.close(&mut writer).await;
+    let items = [first.item(), current].map(|(timestamp, id)| Item { timestamp, id });
+    let items = SortedItems::from_iter(items);
+
+    let (id, agent) = (
+        space.id().to_string(),
+        account.new_device(&mut SystemRandomness).unwrap(),
+    );
+    for _ in 0..2 {
+        let upgrade = UpgradeRequest::for_space(&id);
+        let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
+            .await
+            .unwrap();
+        let entering = socket.handshake(WAIT, |it| {
+            RawHello::new(&id, &it.node, &it.nonce, agent.key(), &Nonce([7; 16]))
+        });
+        entering.await.unwrap();
+
+        let hello = json!({"v": 8, "type": "hello", "sums": {}, "shallow": true});
+        let reply = request(&mut socket, hello, |it| it["reply"] == true).await;
+        assert_eq!(
+            reply["sums"]["app.note"],
+            hex::encode(&items.total().fingerprint())
+        );
+
+        // An empty id list is answered with the host's id list.
+        let round = json!({
+            "v": 8, "type": "reconcile", "id": 1,
+            "collection": "app.note", "message": "YQAAAgA", "shallow": true,
+        });
+        let answer = request(&mut socket, round, |it| it["type"] == "reconciled").await;
+        assert_eq!(
+            answer["message"],
+            base64url::encode(&initiate(&items).unwrap())
+        );
+        drop(socket);
+        kit.restart().await;
+    }
+    kit.finish().await;
+}

@@ -1,0 +1,100 @@
+//! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
+
+use holdfast::storage::recovery;
+use member::replica::{Replica, Write};
+use minca_record::constitution::Visibility;
+use minca_record::content_id::ContentId;
+use minca_record::json::{Object, Value};
+use minca_record::version::{MAX_DEPTH, MAX_VERSION_BYTES, Version};
+use testkit::postgres_server::Server;
+
+use crate::deployment::postgres::migrate_with_shards;
+use crate::durability::database_restore::delete_database;
+use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
+    let mut kit = Kit::start().await;
+    let (writer, versions) = upload(&mut kit).await;
+    assert_served(&mut kit, &writer, &versions, false).await;
+    kit.stop().await;
+
+    delete_database(&kit);
+    recovery::run(&kit.config(), false).await.unwrap();
+    kit.restart().await;
+    kit.until_restored(1).await;
+    assert_served(&mut kit, &writer, &versions, true).await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn extreme_versions_round_trip_through_postgres() {
+    let server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let mut kit = Kit::start_with(&["--store-url", &server.url()]).await;
+    let (writer, versions) = upload(&mut kit).await;
+    kit.stop().await;
+    kit.restart().await;
+    assert_served(&mut kit, &writer, &versions, true).await;
+    kit.finish().await;
+}
+
+async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
+    let (account, space) = new_account_with_space(Visibility::Public);
+    kit.carry(&space).await;
+    let mut writer = kit.device(&account, &space, false);
+    let mut create = |name: &str, body| writer.create(name, body, now()).unwrap();
+
+    let overhead = create("app.a", body("")).canonical().len();
+    let largest = create("app.b", body(&"a".repeat(MAX_VERSION_BYTES - overhead)));
+    assert_eq!(largest.canonical().len(), 15 << 20);
+    let nested = (1..MAX_DEPTH).fold(Value::Null, |inner, _| vec![inner].into());
+    let deepest = create("app.c", nested);
+    assert_eq!(deepest.object().depth(), 120);
+
+    // Hashes, so that Postgres cannot compress the name into an index row.
+    let long: String = (0..2_000u32)
+        .map(|n| ContentId::of(&n.to_be_bytes()).to_string())
+        .collect();
+    let names = ["", "a", "a\0", "a\0b", r"a\000", r"\x", "é\n\"😀", &long];
+    let firsts = names.map(|name| create(name, body("first")));
+    let mut versions = vec![largest, deepest, with_lenient_members(&mut writer)];
+    sync(kit, &mut writer).await;
+    // A second commit has to find the collections that the first one created.
+    versions.extend(firsts.map(|first| writer.edit(first.key(), body("edited"), now()).unwrap()));
+    sync(kit, &mut writer).await;
+    kit.host().control().flush().await.unwrap();
+    (writer, versions)
+}
+
+fn with_lenient_members(writer: &mut Replica) -> Version {
+    let write = Write {
+        collection: "app.d".to_owned(),
+        body: Some(body("lenient")),
+        ..Write::default()
+    };
+    let log = Object::from([("n", Value::from(1u32)), ("prev", "not an id".into())]);
+    let draft = writer
+        .draft(write, now())
+        .unwrap()
+        .set("tags", 7u32)
+        .set("log", log);
+    let version = Version::from_json(draft.sign(writer.device().key()).into()).unwrap();
+    writer.insert_own(version.clone()).unwrap();
+    version
+}
+
+async fn assert_served(kit: &mut Kit, writer: &Replica, versions: &[Version], initiates: bool) {
+    let mut reader = kit.device(writer.device().account(), writer.space(), initiates);
+    sync(kit, &mut reader).await;
+    for version in versions {
+        let served = reader.store().current(version.key()).unwrap();
+        assert_eq!(**served, *version);
+    }
+}
+
+async fn sync(kit: &Kit, replica: &mut Replica) {
+    let mut connection = kit.connect(replica).await;
+    connection.sync_until_level(replica, WAIT).await.unwrap();
+    connection.close(replica).await;
+}
