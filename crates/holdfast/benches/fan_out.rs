@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clock::UnixTime;
 use holdfast::commands::load::schedule::Schedule;
-use holdfast::commands::load::signing::{Kind, ScriptPlan};
+use holdfast::commands::load::signing::{PushKind, ScriptPlan};
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::raw::{RawSocket, SocketEvent};
@@ -48,7 +48,7 @@ async fn main() {
     let (host, address) = devices::serve_unlimited(folder.path());
     let plan = ScriptPlan {
         space,
-        kind: Kind::Live,
+        kind: PushKind::Live,
         device: founder.new_device(&mut SystemRandomness).unwrap(),
         schedule: PUSHES,
         socket: (0, 1),

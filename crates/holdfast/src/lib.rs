@@ -12,6 +12,7 @@
 pub mod admin;
 pub mod commands;
 pub mod config;
+mod random;
 pub mod roles;
 pub mod storage;
 pub mod telemetry;

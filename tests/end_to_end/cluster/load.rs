@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use holdfast::commands::load::read_back::{Receipt, read_back};
-use holdfast::commands::load::report::{Second, Total};
+use holdfast::commands::load::report::{IntervalReport, RunReport};
 use holdfast::commands::load::{LoadArgs, prepare, runner};
 use testkit::cluster::{Cluster, NodeId};
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ struct Progress {
 pub struct Load {
     progress: watch::Receiver<Progress>,
     stop: CancellationToken,
-    task: JoinHandle<anyhow::Result<(Total, Vec<Receipt>)>>,
+    task: JoinHandle<anyhow::Result<(RunReport, Vec<Receipt>)>>,
 }
 
 impl Load {
@@ -49,7 +49,7 @@ impl Load {
             .await
             .unwrap();
         let (sender, progress) = watch::channel(Progress::default());
-        let report = move |second: Second| {
+        let report = move |second: IntervalReport| {
             sender.send_modify(|it| {
                 it.stored += second.live.unwrap().stored;
                 it.disconnected = second.disconnected;
@@ -85,7 +85,7 @@ impl Load {
     }
 
     /// Stops writing, and asserts that every version sent is acknowledged and can be read back.
-    pub async fn finish(self) -> (Total, Vec<Receipt>) {
+    pub async fn finish(self) -> (RunReport, Vec<Receipt>) {
         self.stop.cancel();
         let (total, mut receipts) = self.task.await.unwrap().unwrap();
         log(serde_json::to_string(&total).unwrap());

@@ -38,11 +38,7 @@ async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
 
     let mut kit = Kit::start().await;
     let data = kit.config().data;
-    let text = doctor(
-        &data,
-        &[&format!("--listen={}", kit.host().listening())],
-        &[],
-    );
+    let text = doctor(&data, &[&format!("--listen={}", kit.host().address())], &[]);
     assert!(text.contains("while the host runs"), "{text}");
     kit.stop().await;
     let before = snapshot(&data);

@@ -163,10 +163,10 @@ fn files_section(overview: &Object) -> &Object {
 }
 
 /// The reason why each pending file has not been fetched.
-fn waiting_reasons(files: &Object) -> Vec<&str> {
-    let waiting = files.get("waiting").and_then(Value::as_array).unwrap();
-    let waiting = waiting.iter().map(|file| file.as_object().unwrap());
-    waiting.map(|file| text(file, "reason")).collect()
+fn pending_reasons(files: &Object) -> Vec<&str> {
+    let pending = files.get("pending").and_then(Value::as_array).unwrap();
+    let pending = pending.iter().map(|file| file.as_object().unwrap());
+    pending.map(|file| text(file, "reason")).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,7 +180,7 @@ async fn pending_files_are_explained_on_postgres() {
     let (id, version) = (space.id().to_string(), version.id().to_string());
     let host_args = ["--space", &id, "--store-url", &url];
     assert_eq!(
-        waiting_reasons(files_section(&explain_json(&host_args).await)),
+        pending_reasons(files_section(&explain_json(&host_args).await)),
         ["not-received"]
     );
     let explanation = explain_json(&[&host_args[..], &["--id", &version]].concat()).await;
@@ -206,7 +206,7 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
     for (takes, expected) in all {
         tamper(&folder, &format!("UPDATE spaces SET takes = {takes}")).await;
         let explanation = explain_json(&["--space", &id, "--data", data]).await;
-        assert_eq!(waiting_reasons(files_section(&explanation)), [expected]);
+        assert_eq!(pending_reasons(files_section(&explanation)), [expected]);
     }
     // A file is not wanted if its version does not stand.
     let withhold = "INSERT INTO withheld SELECT space, no FROM versions ORDER BY no DESC LIMIT 1";

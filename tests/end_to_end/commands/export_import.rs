@@ -171,7 +171,7 @@ async fn an_unpacked_export_from_postgres_can_be_restored_as_a_bucket() {
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success() && text.contains(&ids[1]), "{text}");
     unpack(&output.stdout, &target.bucket());
-    let restored = recovery::run(&target.config(), false).await.unwrap();
+    let restored = recovery::restore(&target.config(), false).await.unwrap();
     assert_eq!((restored.listed, restored.scheduled), (2, 2));
     target.restart().await;
     target.until_restored(2).await;

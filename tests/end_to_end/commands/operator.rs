@@ -79,7 +79,7 @@ async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_api_requires_the_token() {
     let kit = Kit::start().await;
-    let address = kit.host().admin_listening();
+    let address = kit.host().admin_address();
     let token = std::fs::read_to_string(kit.config().data.join("admin.token")).unwrap();
     let wrong = "A".repeat(token.len());
     for (credential, expected) in [(None, 401), (Some(&wrong), 401), (Some(&token), 200)] {

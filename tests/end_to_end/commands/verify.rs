@@ -254,7 +254,7 @@ pub fn flip_bit(file: &Path) {
 /// Starts a host with `config` and asserts that it serves everything that the device has.
 async fn assert_serves_all(populated: &PopulatedHost, config: &Config) {
     let host = Host::start(config, LinkKind::Channel).await.unwrap();
-    let url = format!("ws://{}/peer#{}", host.listening(), host.did());
+    let url = format!("ws://{}/peer#{}", host.address(), host.did());
     let url = NodeUrl::parse(&url).unwrap();
     let other = populated.account.new_device(&mut SystemRandomness).unwrap();
     let mut other = replica(&populated.space, other);
@@ -445,7 +445,7 @@ async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
     let mut kit = Kit::start().await;
     let folder = tempfile::tempdir().unwrap();
     let device = folder.path().join("device");
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     for command in [&["init"][..], &["found", "Notes"], &["host", "use", &url]] {
         crate::hosting::accounts::member(&device, command).await;
     }
@@ -462,7 +462,7 @@ async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
     for suffix in ["", "-wal", "-shm"] {
         let _ = std::fs::remove_file(config.data.join(format!("holdfast.sqlite{suffix}")));
     }
-    let restored = holdfast::storage::recovery::run(&config, false)
+    let restored = holdfast::storage::recovery::restore(&config, false)
         .await
         .unwrap();
     assert_eq!(restored.subscriptions, 1);

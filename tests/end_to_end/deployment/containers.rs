@@ -36,7 +36,7 @@ fn load(host: &RunningHost, flags: &str) -> Command {
     command.args(format!("load --duration 1s --grace 120s {flags}").split(' '));
     command.arg(format!(
         "--url=ws://{}/peer#{}",
-        host.listening,
+        host.address,
         host.url.pin().unwrap()
     ));
     command
@@ -151,7 +151,7 @@ async fn clients_cannot_exhaust_descriptors() {
     let (mut sockets, mut idle) = (Vec::new(), Vec::new());
     for client in 0..256 {
         match RawSocket::open_on(
-            connect(host.listening, client).await,
+            connect(host.address, client).await,
             &UpgradeRequest::for_space("x"),
             WAIT,
         )
@@ -164,11 +164,11 @@ async fn clients_cannot_exhaust_descriptors() {
     }
     assert_eq!(sockets.len(), 103);
     for client in 0..160 {
-        idle.push(connect(host.listening, client).await);
-        idle.push(connect(host.metrics_listening, client).await);
+        idle.push(connect(host.address, client).await);
+        idle.push(connect(host.metrics_address, client).await);
     }
-    assert_eq!(status(host.listening, "/health").await, 503);
-    assert_eq!(status(host.metrics_listening, "/live").await, 200);
+    assert_eq!(status(host.address, "/health").await, 503);
+    assert_eq!(status(host.metrics_address, "/live").await, 200);
     carry(data);
     assert!(!log(data).contains("Too many open files"));
 
@@ -183,11 +183,11 @@ async fn clients_cannot_exhaust_descriptors() {
         )
     };
     set_limit(3);
-    idle.push(connect(host.listening, 0).await);
+    idle.push(connect(host.address, 0).await);
     eventually!(log(data).contains("cannot accept"));
     drop((sockets, idle));
     set_limit(256);
-    eventually!(status(host.listening, "/health").await == 200);
+    eventually!(status(host.address, "/health").await == 200);
     assert_eq!(log(data).matches("cannot accept").count(), 1);
 }
 
@@ -252,7 +252,7 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     let frame = RawFrame::new(BINARY, vec![b' '; 15 << 20]).encode();
     let mut peers = Vec::new();
     for client in 1..=32 {
-        let stream = connect(host.listening, client.into()).await;
+        let stream = connect(host.address, client.into()).await;
         let mut peer = RawSocket::open_on(stream, &UpgradeRequest::for_space(&space), WAIT)
             .await
             .unwrap();
@@ -273,7 +273,7 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     .await;
     assert!(!host.has_exited(), "the host was killed");
     assert!(
-        scrape_metrics(host.metrics_listening)
+        scrape_metrics(host.metrics_address)
             .await
             .contains("\"message_memory\"")
     );

@@ -24,7 +24,7 @@ async fn member_and_bucket_trust_the_cas_named_by_the_environment() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let host = RunningHost::start(&folder.join("data"), &[]);
-    let (port, certificate) = tls_proxy(host.listening).await;
+    let (port, certificate) = tls_proxy(host.address).await;
     std::fs::create_dir(folder.join("cas")).unwrap();
     std::fs::write(folder.join("cas/host.pem"), certificate.pem()).unwrap();
     run(folder, "member init", &[]).await.unwrap();
@@ -66,7 +66,7 @@ async fn local_calls_ignore_http_proxy_and_an_unusable_ca_file() {
         ("HTTP_PROXY", "http://127.0.0.1:1"),
         ("SSL_CERT_FILE", "missing"),
     ];
-    let subscribe = format!("member host use http://{}", host.listening);
+    let subscribe = format!("member host use http://{}", host.address);
     for command in ["carry list --data data", "member init", &subscribe] {
         run(folder.path(), command, &variables).await.unwrap();
     }

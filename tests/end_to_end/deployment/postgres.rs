@@ -139,7 +139,7 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
         panic!("expected a lease, got {taken:?}");
     };
     kit.restart().await;
-    assert!(responds_with(kit.host().metrics_listening(), "/ready", 200, "").await);
+    assert!(responds_with(kit.host().metrics_address(), "/ready", 200, "").await);
     assert!(
         kit.metrics()
             .await
@@ -162,6 +162,6 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let host = crate::support::process::RunningHost::start(own.path(), &flags);
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", output_text(&output));
-    let metrics = crate::support::kit::scrape_metrics(host.metrics_listening).await;
+    let metrics = crate::support::kit::scrape_metrics(host.metrics_address).await;
     assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
 }

@@ -79,7 +79,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     );
     let flags = ["--store-url", &server.url(), "--lease-ttl", "5s"];
     let mut kit = Kit::start_with(&flags).await;
-    let metrics = kit.host().metrics_listening();
+    let metrics = kit.host().metrics_address();
     server.fill_small_disk();
     let (account, space) = new_account_with_space(Visibility::Private);
     let row = space_file::parse(&space.constitution_json().canonical(), None).unwrap();

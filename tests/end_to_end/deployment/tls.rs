@@ -56,7 +56,7 @@ fn client(trusted: &SelfSigned) -> reqwest::Client {
 }
 
 async fn is_healthy(client: &reqwest::Client, host: &RunningHost) -> bool {
-    let url = format!("https://localhost:{}/health", host.listening.port());
+    let url = format!("https://localhost:{}/health", host.address.port());
     let Ok(response) = client.get(url).send().await else {
         return false;
     };
@@ -79,7 +79,7 @@ fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
     let content: Vec<u8> = (0..3 << 20).flat_map(u32::to_le_bytes).collect();
     std::fs::write(secret.path("film"), &content).unwrap();
 
-    let port = host.listening.port();
+    let port = host.address.port();
     member("init");
     member("found notes");
     member(&format!("host use https://localhost:{port}"));
@@ -124,7 +124,7 @@ async fn plain_and_silent_clients_are_disconnected_and_counted() {
     let pair = self_signed();
     let secret = Secret::new(&pair);
     let host = secret.serve("--limits-header-timeout=3s");
-    let connect = async || TcpStream::connect(host.listening).await.unwrap();
+    let connect = async || TcpStream::connect(host.address).await.unwrap();
     let mut silent = connect().await;
     drop(connect().await);
 
@@ -138,7 +138,7 @@ async fn plain_and_silent_clients_are_disconnected_and_counted() {
     assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
 
     let client = client(&pair);
-    let url = format!("http://{}/metrics", host.metrics_listening);
+    let url = format!("http://{}/metrics", host.metrics_address);
     let metrics = async || client.get(&url).send().await.unwrap().text().await.unwrap();
     eventually!(
         metrics()

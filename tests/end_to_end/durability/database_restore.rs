@@ -1,8 +1,7 @@
 //! Restoring a lost database from the bucket.
 
 use holdfast::roles::{Host, HostError, LinkKind};
-use holdfast::storage::ownership::OwnershipError;
-use holdfast::storage::recovery;
+use holdfast::storage::{OwnershipError, StorageError, recovery};
 use member::identity::Account;
 use member::replica::Replica;
 use member::space::Space;
@@ -65,12 +64,12 @@ async fn assert_restores(mut kit: Kit) {
     kit.stop().await;
 
     delete_database(&kit);
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!(
         (restored.listed, restored.scheduled, restored.unreadable),
         (2, 2, 0)
     );
-    let again = recovery::run(&kit.config(), false).await.unwrap();
+    let again = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((again.listed, again.scheduled), (2, 0));
 
     kit.restart().await;
@@ -111,7 +110,9 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
     let refused = Box::pin(Host::start(&kit.config(), LinkKind::Channel)).await;
     assert!(matches!(
         refused,
-        Err(HostError::Ownership(OwnershipError::EmptyDatabase))
+        Err(HostError::Storage(StorageError::Ownership(
+            OwnershipError::EmptyDatabase
+        )))
     ));
     let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
     program.args(["verify", "--data"]).arg(kit.config().data);
@@ -122,7 +123,7 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
         "{stdout}"
     );
 
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((restored.listed, restored.scheduled), (2, 2));
     kit.restart().await;
     kit.finish().await;
@@ -160,10 +161,10 @@ async fn a_space_hosted_again_during_its_deletion_is_restored() {
         .join(format!("host/carried/{}.json", space.id()));
     let intact = std::fs::read(&record).unwrap();
     std::fs::write(&record, "damaged").unwrap();
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((restored.unreadable, restored.deleting), (1, 0));
     std::fs::write(&record, intact).unwrap();
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((restored.scheduled, restored.deleting), (1, 0));
     assert!(!marker.exists());
     kit.restart().await;
@@ -186,7 +187,7 @@ async fn a_deletion_in_progress_is_resumed_after_a_restore() {
     std::fs::remove_file(host.join(format!("carried/{id}.json"))).unwrap();
 
     delete_database(&kit);
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!(restored.deleting, 0, "the marker is incomplete");
     let writers = std::fs::read_dir(kit.bucket().join(&id)).unwrap();
     let writers: Vec<_> = writers
@@ -195,7 +196,7 @@ async fn a_deletion_in_progress_is_resumed_after_a_restore() {
     let complete = serde_json::json!({ "v": 1, "writers": writers });
     std::fs::write(host.join(format!("purge/{id}.json")), complete.to_string()).unwrap();
     for _ in 0..2 {
-        let restored = recovery::run(&kit.config(), false).await.unwrap();
+        let restored = recovery::restore(&kit.config(), false).await.unwrap();
         assert_eq!((restored.listed, restored.deleting), (0, 1));
     }
     kit.restart().await;

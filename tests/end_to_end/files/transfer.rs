@@ -170,7 +170,9 @@ async fn a_file_survives_database_loss_and_corruption_is_repaired() {
     let file = fixture.upload(&bytes).await;
     fixture.kit.stop().await;
     delete_database(&fixture.kit);
-    recovery::run(&fixture.kit.config(), false).await.unwrap();
+    recovery::restore(&fixture.kit.config(), false)
+        .await
+        .unwrap();
     fixture.kit.restart().await;
     fixture.kit.until_restored(1).await;
     assert!(fixture.download(&file).await == bytes);

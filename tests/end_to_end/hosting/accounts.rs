@@ -56,7 +56,7 @@ pub fn register_secrets(kit: &mut Kit, folder: &Path) {
 
 async fn sync_two_devices(link: LinkKind) {
     let mut kit = Kit::start_with_link(link, &[]).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();
@@ -123,7 +123,7 @@ pub async fn sweep(kit: &Kit) -> SweepReport {
 async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();
@@ -140,7 +140,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     kit.stop().await;
 
     delete_database(&kit);
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     // The registry, the carry space and the notes.
     assert_eq!((restored.listed, restored.scheduled), (3, 3));
     assert_eq!(
@@ -163,7 +163,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     let [used] = &list_hosts(&registry)[..] else {
         panic!("expected one host");
     };
-    let client = HostClient::new(&format!("http://{}", kit.host().listening()));
+    let client = HostClient::new(&format!("http://{}", kit.host().address()));
     let response = client
         .subscription(used.host, used.subscription_key())
         .status()
@@ -173,7 +173,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     assert_eq!(status.spaces, 2);
 
     kit.until_restored(3).await;
-    let node = format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did());
+    let node = format!("ws://{}/peer#{}", kit.host().address(), kit.host().did());
     member(&second, &["join", card]).await;
     member(&second, &["sync", "--node", &node]).await;
     assert!(member(&second, &["list"]).await.contains("kept"));
@@ -188,7 +188,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
 async fn leaving_a_host_with_paid_time_left_requires_a_flag() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;
@@ -232,7 +232,7 @@ async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Repli
 async fn spaces_with_unreadable_passes_survive_a_restore() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;
@@ -250,7 +250,7 @@ async fn spaces_with_unreadable_passes_survive_a_restore() {
 
     kit.stop().await;
     delete_database(&kit);
-    recovery::run(&kit.config(), false).await.unwrap();
+    recovery::restore(&kit.config(), false).await.unwrap();
     kit.restart().await;
     assert!(sweep(&kit).await.ran);
     // The registry, the carry space and the notes.
@@ -271,7 +271,7 @@ async fn spaces_with_unreadable_passes_survive_a_restore() {
 async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;

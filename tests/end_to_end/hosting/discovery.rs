@@ -17,7 +17,7 @@ async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpResponse {
     let signed = signed.unwrap_or_default();
     let request =
         format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{signed}\r\n");
-    let response = http(kit.host().listening(), request.as_bytes(), WAIT).await;
+    let response = http(kit.host().address(), request.as_bytes(), WAIT).await;
     response.unwrap()
 }
 

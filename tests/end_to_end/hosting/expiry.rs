@@ -32,7 +32,7 @@ async fn state(device: &Path) -> Value {
 }
 
 fn url(kit: &Kit) -> String {
-    format!("http://{}", kit.host().listening())
+    format!("http://{}", kit.host().address())
 }
 
 /// Runs `host use` after a delay. Two calls within one second would send identical requests, and
@@ -66,7 +66,7 @@ pub async fn restart_after_sql(kit: &mut Kit, statement: &'static str) {
 
 /// Syncs with the host at its current address, and returns the device's record list.
 async fn sync_and_list(kit: &Kit, device: &Path) -> anyhow::Result<String> {
-    let node = format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did());
+    let node = format!("ws://{}/peer#{}", kit.host().address(), kit.host().did());
     try_member(device, &["sync", "--node", &node, "--timeout", "5"]).await?;
     try_member(device, &["list"]).await
 }

@@ -30,7 +30,7 @@ const REMOTE: [&str; 12] = [
 
 async fn send(kit: &Kit, call: &str, rest: &str) -> HttpResponse {
     let request = format!("{call} {rest}\r\nConnection: close\r\n\r\n");
-    let response = http(kit.host().listening(), request.as_bytes(), WAIT).await;
+    let response = http(kit.host().address(), request.as_bytes(), WAIT).await;
     response.unwrap()
 }
 

@@ -44,7 +44,7 @@ async fn assert_file_refused(device: &Path, content: &str) {
 async fn an_account_over_quota_is_told_so_and_recovers_by_deleting() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;

@@ -9,14 +9,14 @@ use crate::durability::database_restore::delete_database;
 use crate::support::kit::Kit;
 
 fn node_url(kit: &Kit) -> String {
-    format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did())
+    format!("ws://{}/peer#{}", kit.host().address(), kit.host().did())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, third, card] =
         ["first", "second", "third", "card"].map(|name| temporary.path().join(name));
@@ -39,7 +39,7 @@ async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
 
     kit.stop().await;
     delete_database(&kit);
-    let restored = recovery::run(&kit.config(), false).await.unwrap();
+    let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((restored.listed, restored.scheduled), (1, 1));
     assert_eq!(
         (restored.restored_subscriptions, restored.unreadable),
@@ -65,7 +65,7 @@ async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
     let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("first");
     member(&folder, &["init"]).await;

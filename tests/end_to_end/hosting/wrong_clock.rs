@@ -68,8 +68,8 @@ impl Machine {
 
     /// Runs a sweep and returns how many subscriptions remain.
     async fn sweep(&self) -> i64 {
-        let client = || AdminClient::new(&self.path("data"));
-        let sweep = || client().call::<Value>(Method::POST, "/admin/sweep", Vec::new());
+        let client = AdminClient::new(&self.path("data"));
+        let sweep = || client.call::<Value>(Method::POST, "/admin/sweep", Vec::new());
         eventually_eq!(sweep().await.unwrap()["ran"], true);
         self.query("SELECT count(*) FROM subscriptions").await
     }
@@ -90,7 +90,7 @@ impl Machine {
 
     /// Has the host store a device's three spaces. Returns the subscription.
     async fn subscribe(&self, host: &RunningHost) -> String {
-        let (device, url) = (self.path("device"), format!("http://{}", host.listening));
+        let (device, url) = (self.path("device"), format!("http://{}", host.address));
         member(&device, &["init"]).await;
         member(&device, &["found", "Notes"]).await;
         let refusal = try_member(&device, &["host", "use", &url])
@@ -126,7 +126,7 @@ impl Machine {
 
 async fn has_deleted(host: &RunningHost, kind: &str, count: u32) -> bool {
     let line = format!("minca_host_deletions_total{{kind=\"{kind}\"}} {count}\n");
-    scrape_metrics(host.metrics_listening).await.contains(&line)
+    scrape_metrics(host.metrics_address).await.contains(&line)
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api::space_file;
 use clock::UnixTime;
-use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
+use holdfast::config::{Config, LoadedConfig};
 use holdfast::roles::{Host, LinkKind};
 use member::client::{Connection, Options};
 use member::identity::{Account, Device};
@@ -133,7 +133,7 @@ impl Kit {
     /// The host's WebSocket URL, with its DID pinned.
     pub fn url(&self) -> NodeUrl {
         let host = self.host();
-        NodeUrl::parse(&format!("ws://{}/peer#{}", host.listening(), host.did())).unwrap()
+        NodeUrl::parse(&format!("ws://{}/peer#{}", host.address(), host.did())).unwrap()
     }
 
     /// Hosts a space, as `holdfast carry add` does.
@@ -175,7 +175,7 @@ impl Kit {
 
     /// The host's metrics, as text.
     pub async fn metrics(&self) -> String {
-        scrape_metrics(self.host().metrics_listening()).await
+        scrape_metrics(self.host().metrics_address()).await
     }
 
     /// Waits until `count` spaces have been restored from the bucket.
@@ -252,16 +252,7 @@ pub async fn scrape_metrics(address: SocketAddr) -> String {
 
 /// Builds a configuration from command-line flags, ignoring the environment.
 pub fn config_from_flags(flags: &[&str]) -> Config {
-    #[derive(clap::Parser)]
-    struct Flags {
-        #[command(flatten)]
-        _config: ConfigArgs,
-    }
-    let command = <Flags as clap::CommandFactory>::command();
-    let matches = command.no_binary_name(true).get_matches_from(flags);
-    Loaded::load(&matches, &Environment::default())
-        .unwrap()
-        .config
+    LoadedConfig::from_flags(flags).unwrap().config
 }
 
 /// Creates an account and a space founded by it.

@@ -64,12 +64,12 @@ impl Process {
             line.expect("the host exited during start-up")
         };
         let (node, metrics) = (read_after("Serving on "), read_after("Metrics on "));
-        let address = |url: &str| url.split('/').nth(2).unwrap().parse().unwrap();
+        let parse = |url: &str| url.split('/').nth(2).unwrap().parse().unwrap();
         RunningHost {
             process: self,
             url: NodeUrl::parse(&node).unwrap(),
-            listening: address(&node),
-            metrics_listening: address(&metrics),
+            address: parse(&node),
+            metrics_address: parse(&metrics),
         }
     }
 }
@@ -97,8 +97,8 @@ pub struct RunningHost {
     process: Process,
     /// The host's WebSocket URL, with its DID pinned.
     pub url: NodeUrl,
-    pub listening: SocketAddr,
-    pub metrics_listening: SocketAddr,
+    pub address: SocketAddr,
+    pub metrics_address: SocketAddr,
 }
 
 impl RunningHost {

@@ -18,7 +18,7 @@ async fn rejection(
     hello: impl FnOnce(&RawChallenge) -> RawHello,
 ) -> SocketEvent {
     let upgrade = UpgradeRequest::for_space(space);
-    let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
+    let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
         .await
         .unwrap();
     socket
@@ -70,7 +70,7 @@ async fn an_unknown_space_a_missing_proof_and_a_bad_signature_get_the_same_refus
     assert_eq!(forged.await, refused);
 
     let upgrade = UpgradeRequest::for_space(&id);
-    let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
+    let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
         .await
         .unwrap();
     let welcome = socket
@@ -89,7 +89,7 @@ async fn a_malformed_late_or_oversized_hello_has_its_own_close_code() {
     let mut kit = Kit::start_with(&["--limits-handshake-timeout", "1s"]).await;
     let (_, space) = new_account_with_space(Visibility::Public);
     kit.carry(&space).await;
-    let address = kit.host().listening();
+    let address = kit.host().address();
     let close_frame = async |upgrade: UpgradeRequest, text: Option<String>| {
         let mut socket = RawSocket::open(address, &upgrade, WAIT).await.unwrap();
         if let Some(text) = text {
@@ -130,7 +130,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
     let device = account.new_device(&mut SystemRandomness).unwrap();
     let id = space.id().to_string();
     let upgrade = UpgradeRequest::for_space(&id);
-    let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
+    let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
         .await
         .unwrap();
     let hello =

@@ -25,7 +25,7 @@ async fn plaintext_is_in_neither_the_memory_nor_the_disk_of_a_host() {
     let (data, temporary) = (tempdir().unwrap(), tempdir().unwrap());
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
     let host = RunningHost::start(data.path(), &flags);
-    let url = format!("http://{}", host.listening);
+    let url = format!("http://{}", host.address);
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();
     member(&first, &["init"]).await;

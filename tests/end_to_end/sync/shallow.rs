@@ -56,7 +56,7 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
     );
     for _ in 0..2 {
         let upgrade = UpgradeRequest::for_space(&id);
-        let mut socket = RawSocket::open(kit.host().listening(), &upgrade, WAIT)
+        let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
             .await
             .unwrap();
         let entering = socket.handshake(WAIT, |it| {

@@ -27,7 +27,7 @@ async fn sync_over_flaky_link(initiates: bool) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.carry(&space).await;
-    let link = WanProxy::start(kit.host().listening()).await;
+    let link = WanProxy::start(kit.host().address()).await;
     link.set_latency(Duration::from_millis(5));
     let mut near = kit.device(&account, &space, !initiates);
     let mut far = kit.device(&account, &space, initiates);
@@ -78,7 +78,7 @@ async fn a_delayed_connection_that_replaces_a_newer_one_loses_no_version() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.carry(&space).await;
-    let link = WanProxy::start(kit.host().listening()).await;
+    let link = WanProxy::start(kit.host().address()).await;
     let url = link.url(&kit.url());
     let mut device = kit.device(&account, &space, true);
 
@@ -137,7 +137,7 @@ async fn measure_sync(
     )
     .await;
 
-    let link = WanProxy::start(kit.host().listening()).await;
+    let link = WanProxy::start(kit.host().address()).await;
     link.set_latency(latency);
     let url = link.url(&kit.url());
     let mut connection = Connection::open(&url, &mut remote, Options::default())
@@ -191,7 +191,7 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
     let film = host.upload(&content(20 << 20)).await.reference;
     let thumbnail = host.upload(&content(50_000)).await.reference;
     host.connection.close(&mut host.device).await;
-    let link = WanProxy::start_with_bandwidth(host.kit.host().listening(), 3_000_000 / 8).await;
+    let link = WanProxy::start_with_bandwidth(host.kit.host().address(), 3_000_000 / 8).await;
     link.set_latency(LATENCY);
 
     let (id, key) = (host.space.id().to_string(), host.device.device().key());

@@ -20,7 +20,7 @@ async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
     kit.stop().await;
 
     delete_database(&kit);
-    recovery::run(&kit.config(), false).await.unwrap();
+    recovery::restore(&kit.config(), false).await.unwrap();
     kit.restart().await;
     kit.until_restored(1).await;
     assert_served(&mut kit, &writer, &versions, true).await;

@@ -23,7 +23,7 @@ use clock::UnixTime;
 use holdfast::commands::load::dialer::Dialer;
 use holdfast::commands::load::runner::run;
 use holdfast::commands::load::schedule::Schedule;
-use holdfast::commands::load::signing::{Kind, ScriptPlan};
+use holdfast::commands::load::signing::{PushKind, ScriptPlan};
 use holdfast::commands::load::writer::Writer;
 use member::access;
 use member::client::{Connection, Options};
@@ -115,8 +115,8 @@ async fn measure(
     pin(host.process.id(), HOST_CORE);
     let url = NodeUrl::parse(&host.url).unwrap();
     let [same, other] = spaces;
-    let same = connect_writers(&url, account, same, Kind::Live, PUSHES).await;
-    let other = connect_writers(&url, account, other, Kind::Live, PUSHES).await;
+    let same = connect_writers(&url, account, same, PushKind::Live, PUSHES).await;
+    let other = connect_writers(&url, account, other, PushKind::Live, PUSHES).await;
 
     let mut attacker = start_attacker(folder, attack, devices::address(&url), bytes);
     let mut output = BufReader::new(attacker.stdout.take().unwrap()).lines();
@@ -174,7 +174,7 @@ async fn preload(
         .await
         .unwrap();
     connection.close(&mut founder).await;
-    let writers = connect_writers(&url, account, space, Kind::Bulk, PRELOAD).await;
+    let writers = connect_writers(&url, account, space, PushKind::Bulk, PRELOAD).await;
     let messages = writers.iter().flat_map(|writer| &writer.script().messages);
     let ids = messages.flat_map(|signed| signed.ids.clone()).collect();
     push(writers, PRELOAD).await;
@@ -186,7 +186,7 @@ async fn connect_writers(
     url: &NodeUrl,
     account: &Account,
     space: &Space,
-    kind: Kind,
+    kind: PushKind,
     schedule: Schedule,
 ) -> Vec<Writer> {
     let mut writers = Vec::new();

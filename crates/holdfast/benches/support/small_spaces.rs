@@ -8,7 +8,7 @@ use api::admin::{CarriedView, CarryRequest};
 use clock::UnixTime;
 use holdfast::admin::client::AdminClient;
 use holdfast::commands::load::schedule::Schedule;
-use holdfast::commands::load::signing::{Kind, Script, ScriptPlan};
+use holdfast::commands::load::signing::{PushKind, Script, ScriptPlan};
 use hyper::Method;
 use member::identity::Account;
 use member::randomness::{SystemRandomness, random_bytes};
@@ -69,7 +69,7 @@ async fn populate_space(folder: &Path, address: SocketAddr) -> SmallSpace {
         .unwrap();
     let plan = ScriptPlan {
         space: space.clone(),
-        kind: Kind::Bulk,
+        kind: PushKind::Bulk,
         device: founder.new_device(&mut SystemRandomness).unwrap(),
         schedule: Schedule {
             rate: RECORDS,

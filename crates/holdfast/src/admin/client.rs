@@ -1,4 +1,4 @@
-//! The command line's client for the admin API (see [`crate::admin`]).
+//! The command line's client for the admin API.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -83,12 +83,20 @@ impl AdminClient {
         }
     }
 
+    /// Sends a GET request and parses the JSON response.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
+        self.call(Method::GET, path, Vec::new()).await
+    }
+
     /// Sends a request and parses the JSON response.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn call<T: DeserializeOwned>(
-        self,
+        &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
@@ -101,7 +109,7 @@ impl AdminClient {
     /// # Errors
     /// [`CallError`].
     pub async fn send(
-        self,
+        &self,
         method: Method,
         path: &str,
         body: Vec<u8>,

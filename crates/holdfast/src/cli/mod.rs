@@ -4,22 +4,24 @@
 mod tests;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{ArgMatches, Args, CommandFactory, Parser, Subcommand};
-use holdfast::commands::{admin, explain, export, import, load, replay, serve, try_out, verify};
-use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag, units};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
+use holdfast::commands::{
+    admin, bucket, carry, explain, export, health, import, key, migrate, replay, restore, serve,
+    verify,
+};
+use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag};
 
 /// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
 /// records without holding their keys.
 #[derive(Parser)]
-#[command(
-    name = "holdfast",
-    version,
-    max_term_width = 100,
-    after_help = "To get started, run `holdfast serve`, then `holdfast try` in a second terminal."
+#[command(name = "holdfast", version, max_term_width = 100)]
+#[cfg_attr(
+    feature = "client",
+    command(
+        after_help = "To get started, run `holdfast serve`, then `holdfast try` in a second terminal."
+    )
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -69,11 +71,12 @@ pub(crate) enum Command {
     /// Test a host by syncing two simulated devices through it
     ///
     /// Uses the running host, or starts a temporary one if none is running.
-    Try(try_out::TryArgs),
+    #[cfg(feature = "client")]
+    Try(holdfast::commands::try_out::TryArgs),
     /// Check the settings, host key, database, bucket, clock and limits
     Doctor(ConfigArgs),
     /// Request a health endpoint and fail unless it reports success
-    Health(holdfast::commands::health::HealthArgs),
+    Health(health::HealthArgs),
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -81,21 +84,21 @@ pub(crate) enum Command {
     Admin(admin::AdminArgs),
     /// Add, list and remove hosted spaces
     #[command(subcommand)]
-    Carry(CarryCommand),
+    Carry(carry::CarryCommand),
     /// Check the bucket, or pause and resume its maintenance
     #[command(subcommand)]
-    Bucket(BucketCommand),
+    Bucket(bucket::BucketCommand),
     /// Print the host's DID, the identity that devices pin
-    Key(KeyArgs),
+    Key(key::KeyArgs),
     /// Print the bearer token of the admin API
     AdminToken(ConfigArgs),
     /// Create or upgrade the Postgres schema
-    Migrate(MigrateArgs),
+    Migrate(migrate::MigrateArgs),
     /// Restore the database from the bucket
     ///
     /// Workers must be stopped. This registers the spaces and subscriptions in the bucket; the host
     /// then restores the spaces' data in the background after it starts.
-    Restore(RestoreArgs),
+    Restore(restore::RestoreArgs),
     /// Verify the stored data and its backup in the bucket
     Verify(verify::VerifyArgs),
     /// Export spaces to an archive, with the host running or stopped
@@ -107,88 +110,15 @@ pub(crate) enum Command {
     /// Replay an access history test case and print the result
     Replay(replay::ReplayArgs),
     /// Act as a member's device: create spaces, write records and sync
+    #[cfg(feature = "client")]
     Member(member::commands::MemberArgs),
     /// Load-test a host, measure latency and verify every write
-    Load(load::LoadArgs),
-}
-
-#[derive(Args)]
-pub(crate) struct KeyArgs {
-    /// Create the host key file if it does not exist, for example to store it in a Secret
-    #[arg(long)]
-    pub(crate) create: bool,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Args)]
-pub(crate) struct RestoreArgs {
-    /// Restore every space, even if no difference from the bucket is found
-    #[arg(long)]
-    pub(crate) all: bool,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Args)]
-pub(crate) struct MigrateArgs {
-    /// Number of shards for a new database, 1 to 1024. It cannot be changed later [default: 64]
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1024))]
-    pub(crate) shards: Option<u32>,
-    /// How long to wait for the database to accept connections
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = units::seconds(0..=86_400))]
-    pub(crate) wait: Duration,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Subcommand)]
-pub(crate) enum CarryCommand {
-    /// Host a space without a subscription
-    Add {
-        /// JSON file with the space's id and constitution
-        file: PathBuf,
-        /// The private space's current public read key, if it has changed since the constitution
-        #[arg(long, value_name = "DID")]
-        read_key: Option<String>,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
-    /// List the hosted spaces
-    List(ConfigArgs),
-    /// Stop hosting a space; its data is kept unless --delete is given
-    Remove {
-        /// The space's id
-        space: String,
-        /// Also delete the space's data from the database and the bucket
-        #[arg(long)]
-        delete: bool,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
+    #[cfg(feature = "client")]
+    Load(holdfast::commands::load::LoadArgs),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Print the effective settings as TOML, with the source of each value
     Check(ConfigArgs),
-}
-
-#[derive(Subcommand)]
-pub(crate) enum BucketCommand {
-    /// Test that the bucket supports every operation the host needs
-    Check {
-        /// Print one JSON object per line
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
-    /// Pause compaction, deletion and scrubbing in the bucket
-    ///
-    /// New data is still backed up. The pause survives restarts and lasts until `holdfast bucket
-    /// resume`.
-    Pause(ConfigArgs),
-    /// Resume compaction, deletion and scrubbing in the bucket
-    Resume(ConfigArgs),
 }

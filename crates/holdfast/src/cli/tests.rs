@@ -104,6 +104,7 @@ fn the_settings_reference_is_current() {
 }
 
 #[test]
+#[cfg(feature = "client")]
 fn the_command_reference_is_current() {
     let mut page = format!(
         "# Commands\n\n{GENERATED}\n\nAll commands except `load`, `member` and `replay` also accept \

@@ -2,30 +2,90 @@
 //!
 //! Uses the admin API, or the database if no local process is running.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use api::admin::{CarriedView, CarryRequest};
 use api::space_file;
+use clap::Subcommand;
 use hyper::Method;
 use minca_record::content_id::ContentId;
-use store::{AcquireOutcome, Control, ControlError, Holder, Lease, Scope, Shard};
 
+use super::offline::{open_existing_database, open_for_change, wait_for_owner};
+use super::output::{count, eprint_line, print_line};
 use crate::admin::client::{AdminClient, CallError};
-use crate::config::Config;
+use crate::config::{Config, ConfigArgs};
 use crate::storage::bucket::open_bucket;
-use crate::storage::database::Database;
-use crate::storage::ownership::{self, Purpose};
 
 /// Spaces read per query.
 const PAGE_SIZE: usize = 500;
 
-/// Hosts a space, or changes its read key.
+/// Subcommands of `holdfast carry`.
+#[derive(Subcommand)]
+pub enum CarryCommand {
+    /// Host a space without a subscription
+    Add {
+        /// JSON file with the space's id and constitution
+        file: PathBuf,
+        /// The private space's current public read key, if it has changed since the constitution
+        #[arg(long, value_name = "DID")]
+        read_key: Option<String>,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// List the hosted spaces
+    List(ConfigArgs),
+    /// Stop hosting a space; its data is kept unless --delete is given
+    Remove {
+        /// The space's id
+        space: String,
+        /// Also delete the space's data from the database and the bucket
+        #[arg(long)]
+        delete: bool,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+}
+
+/// Runs the subcommand and prints its result.
 ///
 /// # Errors
 /// The input is invalid, or the admin API, the database or the bucket failed.
-pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result<CarriedView> {
+pub async fn run(command: CarryCommand, config: &Config) -> Result<()> {
+    match command {
+        CarryCommand::Add { file, read_key, .. } => {
+            let hosted = add(config, &file, read_key.as_deref()).await?;
+            print_line(format!("Hosting {}", format_space(&hosted)))
+        }
+        CarryCommand::List(_) => {
+            let spaces = list(config).await?;
+            if spaces.is_empty() {
+                eprint_line("No spaces are hosted. Add one with `holdfast carry add`.");
+            }
+            spaces.iter().map(format_space).try_for_each(print_line)
+        }
+        CarryCommand::Remove { space, delete, .. } => {
+            remove(config, &space, delete).await?;
+            print_line(match delete {
+                true => "Space removed. Its data is being deleted.",
+                false => "Space removed. Its data is kept.",
+            })
+        }
+    }
+}
+
+fn format_space(hosted: &CarriedView) -> String {
+    format!(
+        "{}  {}  {}  {} bytes",
+        hosted.space,
+        hosted.visibility,
+        count(hosted.versions, "version"),
+        hosted.bytes
+    )
+}
+
+/// Hosts a space, or changes its read key.
+async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result<CarriedView> {
     let (space, text) =
         space_file::read_file(file, read_key).with_context(|| format!("{}", file.display()))?;
     let request = CarryRequest {
@@ -33,7 +93,7 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
         read_key: read_key.map(str::to_owned),
     };
     let body = serde_json::to_vec(&request)?;
-    match admin_client(config)
+    match AdminClient::from_config(config)
         .call::<CarriedView>(Method::POST, "/admin/spaces", body)
         .await
     {
@@ -55,18 +115,15 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
 }
 
 /// Lists the hosted spaces.
-///
-/// # Errors
-/// The input is invalid, or the admin API, the database or the bucket failed.
-pub async fn list(config: &Config) -> Result<Vec<CarriedView>> {
+async fn list(config: &Config) -> Result<Vec<CarriedView>> {
     let mut hosted: Vec<CarriedView> = Vec::new();
     loop {
         let path = match hosted.last() {
             Some(last) => format!("/admin/spaces?after={}", last.space),
             None => "/admin/spaces".to_owned(),
         };
-        match admin_client(config)
-            .call::<Vec<CarriedView>>(Method::GET, &path, Vec::new())
+        match AdminClient::from_config(config)
+            .get::<Vec<CarriedView>>(&path)
             .await
         {
             Ok(page) if page.is_empty() => return Ok(hosted),
@@ -93,12 +150,9 @@ async fn list_from_database(config: &Config) -> Result<Vec<CarriedView>> {
 }
 
 /// Stops hosting a space. With `delete`, its current or next owner deletes its data.
-///
-/// # Errors
-/// The input is invalid, or the admin API, the database or the bucket failed.
-pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
+async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
     let id = ContentId::parse(space).context("invalid space id")?;
-    match admin_client(config)
+    match AdminClient::from_config(config)
         .send(
             Method::DELETE,
             &format!("/admin/spaces/{id}?delete={delete}"),
@@ -133,83 +187,4 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
         }
         Err(error) => Err(error.into()),
     }
-}
-
-pub(crate) fn admin_client(config: &Config) -> AdminClient {
-    AdminClient::from_config(config)
-}
-
-pub(crate) async fn open_database(config: &Config) -> Result<Database> {
-    let opened = Database::open(config).await;
-    opened.context("no running host was found, and the database cannot be opened")
-}
-
-/// Like [`open_database`], but a mistyped `--data` does not create a folder.
-pub(crate) async fn open_existing_database(config: &Config) -> Result<Database> {
-    if !config.uses_postgres() && !config.data.try_exists()? {
-        bail!(
-            "no running host was found, and the data folder {} does not exist; check --data",
-            config.data.display()
-        );
-    }
-    open_database(config).await
-}
-
-/// Opens the database. Creates the host key if necessary, because it must predate the first space.
-pub(crate) async fn open_for_change(config: &Config) -> Result<Database> {
-    let database = open_database(config).await?;
-    let bucket = open_bucket(config).await?;
-    ownership::claim(config, &database, &bucket, Purpose::Serve).await?;
-    Ok(database)
-}
-
-/// Whether a live worker, possibly on another machine, owns the space's shard.
-pub(crate) async fn has_owner(database: &Database, space: ContentId) -> Result<bool> {
-    let store = database.store();
-    Ok(store
-        .cluster_snapshot()
-        .await?
-        .owner(store.shard_of(&space))
-        .is_some())
-}
-
-/// Waits until the space's owner has applied a change. Returns false if there is no live owner.
-pub(crate) async fn wait_for_owner(database: &Database, space: ContentId) -> Result<bool> {
-    let control = Control::new(Arc::clone(database.store()));
-    // A killed worker counts as live until its lease expires.
-    for _ in 0..3 {
-        if !has_owner(database, space).await? {
-            return Ok(false);
-        }
-        if control.wait_applied(Scope::Space(space)).await.is_ok() {
-            return Ok(true);
-        }
-    }
-    Err(ControlError::Pending.into())
-}
-
-/// Generates a random lease holder id for this process.
-pub(crate) fn new_holder() -> Result<Holder> {
-    let mut holder = [0; 16];
-    getrandom::fill(&mut holder)?;
-    Ok(Holder(holder))
-}
-
-/// Acquires a shard's lease. Fails if a running process keeps renewing it.
-pub(crate) async fn acquire_lease(
-    config: &Config,
-    database: &Database,
-    shard: Shard,
-    holder: Holder,
-) -> Result<Lease> {
-    let ttl = config.lease_ttl;
-    // A killed process's lease expires before the second attempt. A running process renews it.
-    for _ in 0..2 {
-        let outcome = database.store().acquire_lease(shard, holder, ttl).await?;
-        match outcome {
-            AcquireOutcome::Acquired(lease) => return Ok(lease),
-            AcquireOutcome::HeldByOther { expires_in } => tokio::time::sleep(expires_in).await,
-        }
-    }
-    bail!("another process holds the lease of the shard; stop it and retry")
 }

@@ -10,14 +10,15 @@ use anyhow::{Result, anyhow, bail};
 use clap::ArgMatches;
 use tokio::runtime::Handle;
 
+use super::output::format_error;
 use crate::admin::access;
 use crate::admin::client::AdminClient;
-use crate::config::{Config, Environment, LimitReport, Loaded, Resources};
+use crate::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
 use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
 use crate::storage::bucket::CommandBucket;
 use crate::storage::database::Database;
 use crate::storage::ownership::{Ownership, Purpose};
-use crate::storage::{data_folder, host_key};
+use crate::storage::{StorageError, data_folder, host_key};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,7 +43,7 @@ impl Report<'_> {
         let (status, text) = match result {
             Ok(Finding::Ok(text)) => ("ok", text),
             Ok(Finding::Warn(text)) => ("warn", text),
-            Err(error) => ("fail", member::commands::format_error(&error)),
+            Err(error) => ("fail", format_error(&error)),
         };
         writeln!(
             self.out,
@@ -80,7 +81,9 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
     };
     let matches = matches.clone();
     let loaded =
-        with_timeout(async move { Ok(Loaded::load(&matches, &Environment::from_process())?) });
+        with_timeout(
+            async move { Ok(LoadedConfig::load(&matches, &Environment::from_process())?) },
+        );
     let mut loaded = match loaded.await {
         Ok(loaded) => {
             report.line("configuration", check_configuration(&loaded))?;
@@ -102,7 +105,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             ] {
                 report.skip(name)?;
             }
-            Loaded::default()
+            LoadedConfig::default()
         }
     };
     for (name, limit) in loaded.fit(Resources::detect()) {
@@ -135,7 +138,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     let database = report.line_with("database", database)?;
     let bucket = report.line_with("bucket", bucket)?;
     let both_work = database.is_some() && bucket.is_some();
-    let parts = Arc::new(Storage {
+    let storage = Arc::new(Storage {
         config,
         database: database.flatten(),
         bucket: bucket.flatten(),
@@ -143,20 +146,26 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     match both_work {
         true => report.line(
             "consistency",
-            with_timeout(Arc::clone(&parts).consistency()).await,
+            with_timeout(Arc::clone(&storage).consistency()).await,
         )?,
         false => report.skip("consistency")?,
     }
-    report.line("key", with_timeout(Arc::clone(&parts).key(both_work)).await)?;
-    report.line("clock", with_timeout(Arc::clone(&parts).clock()).await)?;
-    report.line("cluster", with_timeout(Arc::clone(&parts).cluster()).await)?;
-    if let Some(parts) = Arc::into_inner(parts) {
-        let _ = tokio::time::timeout(TIMEOUT, parts.close()).await;
+    report.line(
+        "key",
+        with_timeout(Arc::clone(&storage).key(both_work)).await,
+    )?;
+    report.line("clock", with_timeout(Arc::clone(&storage).clock()).await)?;
+    report.line(
+        "cluster",
+        with_timeout(Arc::clone(&storage).cluster()).await,
+    )?;
+    if let Some(storage) = Arc::into_inner(storage) {
+        let _ = tokio::time::timeout(TIMEOUT, storage.close()).await;
     }
     Ok(())
 }
 
-fn check_configuration(loaded: &Loaded) -> Result<Finding> {
+fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.hosting()?;
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
@@ -196,8 +205,8 @@ async fn check_ports(config: &Config) -> Result<Finding> {
 }
 
 async fn is_running(config: &Config) -> bool {
-    let call =
-        AdminClient::from_config(config).send(hyper::Method::GET, "/admin/cluster", Vec::new());
+    let client = AdminClient::from_config(config);
+    let call = client.send(hyper::Method::GET, "/admin/cluster", Vec::new());
     matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_)))
 }
 
@@ -279,7 +288,7 @@ struct Storage {
 }
 
 impl Storage {
-    async fn ownership(&self) -> Result<Ownership, HostError> {
+    async fn ownership(&self) -> Result<Ownership, StorageError> {
         let bucket = self.bucket.as_ref().map(|opened| &opened.bucket);
         Ownership::read(self.database.as_ref(), bucket).await
     }

@@ -11,7 +11,9 @@ use clock::unix_seconds;
 use minca_record::content_id::ContentId;
 use store::{PostgresReader, SpaceReader, SqliteReader};
 
+use super::output::{count, eprint_line, print_line};
 use crate::config::{Config, ConfigArgs};
+use crate::random::random;
 use crate::storage::bucket::CommandBucket;
 
 /// Only the owner may read or write the archive.
@@ -22,41 +24,64 @@ const FILE_MODE: u32 = 0o600;
 pub struct ExportArgs {
     /// Ids of the hosted spaces to export
     #[arg(value_name = "SPACE", required = true)]
-    pub spaces: Vec<String>,
+    spaces: Vec<String>,
 
     /// Archive to create, which must not exist, or `-` for standard output
     #[arg(long, value_name = "FILE")]
-    pub to: PathBuf,
+    to: PathBuf,
 
-    /// The settings.
     #[command(flatten)]
-    pub config: ConfigArgs,
+    config: ConfigArgs,
 }
 
 impl ExportArgs {
     /// Whether the archive goes to standard output, which must then carry nothing else.
-    pub fn is_to_stdout(&self) -> bool {
+    fn is_to_stdout(&self) -> bool {
         self.to.as_os_str() == "-"
     }
 }
 
-/// A summary of one exported space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Exported {
-    /// The space's id.
-    pub space: ContentId,
-    /// The versions written.
-    pub versions: ExportStats,
-    /// The files written.
-    pub files: FileExportStats,
+struct Exported {
+    space: ContentId,
+    versions: ExportStats,
+    files: FileExportStats,
 }
 
-/// Exports the spaces to a file or to `stdout`, and returns a summary of each.
+/// Exports the spaces and prints a summary of each. Returns false if a file is damaged.
 ///
 /// # Errors
 /// A space is not hosted or still needs a restore, or the database, the bucket or the output
 /// failed. A partly written archive is recognizably incomplete.
-pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Result<Vec<Exported>> {
+pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
+    let mut is_intact = true;
+    for exported in export(args, config).await? {
+        let (versions, files) = (exported.versions, exported.files);
+        let mut summary = format!(
+            "{}  {} in {}, {} bytes",
+            exported.space,
+            count(versions.versions, "version"),
+            count(versions.segments, "segment"),
+            versions.bytes
+        );
+        if files.files > 0 {
+            summary += &format!("; {}, {} bytes", count(files.files, "file"), files.bytes);
+        }
+        if files.corrupt > 0 {
+            summary += &format!("; {} damaged in the bucket", count(files.corrupt, "file"));
+            is_intact = false;
+        }
+        if files.missing > 0 {
+            summary += &format!("; {} missing from the bucket", count(files.missing, "file"));
+        }
+        match args.is_to_stdout() {
+            true => eprint_line(summary),
+            false => print_line(summary)?,
+        }
+    }
+    Ok(is_intact)
+}
+
+async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
     let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
     let mut spaces: Vec<ContentId> = spaces
         .collect::<Result<_, _>>()
@@ -78,7 +103,8 @@ pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Resu
         }
     }
     if args.is_to_stdout() {
-        let (exported, _) = write_archive(&spaces, config, BufWriter::new(stdout)).await?;
+        let (exported, _) =
+            write_archive(&spaces, config, BufWriter::new(std::io::stdout())).await?;
         return Ok(exported);
     }
     let file = OpenOptions::new()
@@ -106,8 +132,7 @@ async fn write_archive<W: Write>(
         let hosted = reader.space_status(space).await?;
         let hosted =
             hosted.with_context(|| format!("space {space} was removed during the export"))?;
-        let mut writer = [0; 16];
-        getrandom::fill(&mut writer)?;
+        let writer = random()?;
         let versions = reader.all_versions(space).await?;
         let versions = archive.add_space(&hosted.row, writer, versions).await?;
         // The bucket is opened only if the space has files.

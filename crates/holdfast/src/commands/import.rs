@@ -13,9 +13,11 @@ use clock::unix_seconds;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 
-use super::carry::{admin_client, has_owner, open_for_change, wait_for_owner};
-use crate::admin::client::CallError;
+use super::offline::{has_owner, open_for_change, wait_for_owner};
+use super::output::{count, print_line};
+use crate::admin::client::{AdminClient, CallError};
 use crate::config::{Config, ConfigArgs};
+use crate::random::random;
 use crate::storage::bucket::{CommandBucket, open_bucket};
 use crate::storage::database::Database;
 
@@ -24,20 +26,17 @@ use crate::storage::database::Database;
 pub struct ImportArgs {
     /// Archive created by `holdfast export`
     #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    file: PathBuf,
 
-    /// The settings.
     #[command(flatten)]
-    pub config: ConfigArgs,
+    config: ConfigArgs,
 }
 
-/// The result of an import.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Imported {
+struct Imported {
     /// The amount uploaded for each space.
-    pub spaces: Vec<(ContentId, ImportStats)>,
+    spaces: Vec<(ContentId, ImportStats)>,
     /// Whether a running host is restoring the spaces now.
-    pub is_running: bool,
+    is_running: bool,
 }
 
 /// An archive that passed its integrity check.
@@ -48,7 +47,31 @@ type CheckedArchive = ArchiveReader<BufReader<File>>;
 ///
 /// # Errors
 /// The input is invalid, or the admin API, the database or the bucket failed.
-pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
+pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
+    let imported = import(config, &args.file).await?;
+    for (space, uploaded) in &imported.spaces {
+        let refused = match uploaded.refused {
+            0 => String::new(),
+            refused => format!(", {refused} skipped (damaged or from another space)"),
+        };
+        let files = match (uploaded.files, uploaded.refused_files) {
+            (0, 0) => String::new(),
+            (files, 0) => format!("; {}", count(files, "file")),
+            (files, damaged) => format!("; {}, {damaged} skipped (damaged)", count(files, "file")),
+        };
+        print_line(format!(
+            "{space}  {}{refused}{files}",
+            count(uploaded.versions, "version")
+        ))?;
+    }
+    print_line(match imported.is_running {
+        true => "The host is importing the spaces; `holdfast carry list` shows its progress.",
+        false => "Start the host (`holdfast serve`) to finish the import.",
+    })?;
+    Ok(())
+}
+
+async fn import(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = File::open(file).with_context(in_file)?;
     if !opened.metadata().with_context(in_file)?.is_file() {
@@ -58,10 +81,8 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
         );
     }
     let mut archive = ArchiveReader::open(BufReader::new(opened)).with_context(in_file)?;
-    let running = admin_client(config)
-        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
-        .await;
-    match running {
+    let client = AdminClient::from_config(config);
+    match client.get::<Vec<CarriedView>>("/admin/spaces").await {
         Ok(_) => {
             let command_bucket = CommandBucket::open(config).await?;
             let uploaded = upload(&mut archive, &command_bucket.bucket).await;
@@ -74,8 +95,7 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
                     read_key: None,
                 };
                 let body = serde_json::to_vec(&request)?;
-                let response = admin_client(config).send(Method::POST, "/admin/import", body);
-                response.await?;
+                client.send(Method::POST, "/admin/import", body).await?;
             }
             let is_running = true;
             Ok(Imported { spaces, is_running })
@@ -113,8 +133,6 @@ async fn upload(
     archive: &mut CheckedArchive,
     bucket: &Bucket,
 ) -> Result<Vec<(ContentId, ImportStats)>> {
-    let mut writer = [0; 16];
-    getrandom::fill(&mut writer)?;
-    let uploaded = archive.import(bucket, writer, unix_seconds()).await?;
+    let uploaded = archive.import(bucket, random()?, unix_seconds()).await?;
     Ok(uploaded.into_iter().collect())
 }

@@ -1,4 +1,7 @@
-//! The subcommands of `holdfast`, one module each. The binary's `cli` module lists them.
+//! The subcommands of `holdfast`. The binary's `cli` module lists them.
+//!
+//! Each module has the command's clap arguments and a `run` function. A command that can fail
+//! without an error message returns `false`.
 
 pub mod admin;
 pub mod bucket;
@@ -8,10 +11,16 @@ pub mod explain;
 pub mod export;
 pub mod health;
 pub mod import;
+pub mod key;
+#[cfg(feature = "client")]
 pub mod load;
+pub mod migrate;
+mod offline;
 pub mod output;
-pub mod pretty_json;
+mod pretty_json;
 pub mod replay;
+pub mod restore;
 pub mod serve;
+#[cfg(feature = "client")]
 pub mod try_out;
 pub mod verify;

@@ -5,7 +5,7 @@ use minca_record::json::{Text, Value};
 const INDENT: &str = "  ";
 
 /// Formats a value with one line per member or element, and a trailing newline.
-pub fn pretty(value: &Value) -> String {
+pub(super) fn pretty(value: &Value) -> String {
     let mut out = String::new();
     write(value, 0, &mut out);
     out.push('\n');
@@ -13,7 +13,7 @@ pub fn pretty(value: &Value) -> String {
 }
 
 /// Formats a value in canonical form, with a trailing newline.
-pub fn compact(value: &Value) -> String {
+pub(super) fn compact(value: &Value) -> String {
     let mut out = canonical(value);
     out.push('\n');
     out

@@ -1,17 +1,18 @@
 //! `holdfast serve`: start-up output, signals and the exit code.
 
 use std::net::SocketAddr;
-use std::process::ExitCode;
 
-use crate::config::{Config, ConfigArgs, Environment, LimitReport, Loaded, Resources};
-use crate::roles::{Failure, Host, LinkKind};
-use crate::telemetry;
 use anyhow::Result;
 use clap::{ArgMatches, Args};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::output::print_output;
+use super::output::print;
+use crate::admin::access::local_address;
+use crate::config::{Config, ConfigArgs, Environment, LimitReport, LoadedConfig, Resources};
+use crate::roles::{Failure, Host, LinkKind};
+use crate::telemetry;
 
+/// Arguments of `holdfast serve`.
 #[derive(Args)]
 pub struct ServeArgs {
     /// For tests: the transport between this process's own front-end and worker
@@ -21,9 +22,13 @@ pub struct ServeArgs {
     config: ConfigArgs,
 }
 
-/// Runs the host until a signal arrives, then shuts it down gracefully.
-pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
-    let mut loaded = Loaded::load(matches, &Environment::from_process())?;
+/// Runs the host until a signal arrives, then shuts it down gracefully. Returns false after a
+/// fatal error or an incomplete final flush.
+///
+/// # Errors
+/// The settings are invalid, or the host cannot start.
+pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<bool> {
+    let mut loaded = LoadedConfig::load(matches, &Environment::from_process())?;
     let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
     for (_, report) in loaded.fit(Resources::detect()) {
         match report? {
@@ -42,10 +47,10 @@ pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
     let mut host = tokio::select! {
         started = Host::start(&loaded.config, args.local_link) => started?,
         // Start-up waits for the database without a limit.
-        _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-        _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+        _ = terminate.recv() => return Ok(true),
+        _ = interrupt.recv() => return Ok(true),
     };
-    print_output(&banner(&host, &loaded.config))?;
+    print(&banner(&host, &loaded.config))?;
     loop {
         let failure = tokio::select! {
             _ = terminate.recv() => break,
@@ -59,8 +64,8 @@ pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
         host = tokio::select! {
             restarted = Box::pin(host.restart(&loaded.config)) => restarted?,
             // The next start resumes the recovery.
-            _ = terminate.recv() => return Ok(ExitCode::FAILURE),
-            _ = interrupt.recv() => return Ok(ExitCode::FAILURE),
+            _ = terminate.recv() => return Ok(false),
+            _ = interrupt.recv() => return Ok(false),
         };
     }
     tracing::info!("stopping");
@@ -69,14 +74,10 @@ pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
         tracing::error!(
             "stopped before the final flush finished; unflushed versions remain in the database"
         );
-        return Ok(ExitCode::FAILURE);
+        return Ok(false);
     }
     tracing::info!("stopped; all versions are flushed or handed over to other workers");
-    Ok(if has_failed {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    Ok(!has_failed)
 }
 
 /// The bound addresses, for the operator and for scripts.
@@ -89,7 +90,7 @@ fn banner(host: &Host, config: &Config) -> String {
         let scheme = if config.tls.is_enabled() { "wss" } else { "ws" };
         text += &format!(
             "Serving on {scheme}://{}/peer#{}\n",
-            host.listening(),
+            host.address(),
             host.did()
         );
     }
@@ -99,10 +100,10 @@ fn banner(host: &Host, config: &Config) -> String {
             host.id()
         );
     }
-    text += &format!("Admin API on http://{}\n", host.admin_listening());
-    text += &format!("Metrics on http://{}/metrics\n", host.metrics_listening());
+    text += &format!("Admin API on http://{}\n", host.admin_address());
+    text += &format!("Metrics on http://{}/metrics\n", host.metrics_address());
     if host.has_front() {
-        text += &format!("{}\n", hosting_notice(config, host.listening()));
+        text += &format!("{}\n", hosting_notice(config, host.address()));
     }
     text
 }
@@ -115,7 +116,7 @@ fn hosting_notice(config: &Config, address: SocketAddr) -> String {
         "http"
     };
     if config.hosting.is_free_for_all() {
-        let address = crate::admin::access::local_address(address);
+        let address = local_address(address);
         format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
     } else if config.hosting.enabled {
         "Hosting is on. In the app, enter this host's public https URL.".to_owned()

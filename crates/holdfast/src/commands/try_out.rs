@@ -3,20 +3,13 @@
 //! Uses the host that is running with this configuration, or else starts one in a temporary folder.
 
 use std::cell::RefCell;
-use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::admin::client::{AdminClient, CallError};
-use crate::config::{Config, ConfigArgs, Environment, Loaded};
-use crate::roles::{Host, LinkKind};
-use crate::storage::bucket::CommandBucket;
-use crate::storage::host_key;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use api::admin::{CarriedView, CarryRequest};
-use clap::{Args, Parser};
+use clap::Args;
 use hyper::Method;
 use member::demo::{BucketObject, DemoOptions, run_demo};
 use member::demo_output::DemoPrinter;
@@ -27,6 +20,14 @@ use member::space::Space;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::url::NodeUrl;
+
+use super::output::print;
+use crate::admin::access::local_address;
+use crate::admin::client::{AdminClient, CallError};
+use crate::config::{Config, ConfigArgs, LoadedConfig};
+use crate::roles::{Host, LinkKind};
+use crate::storage::bucket::CommandBucket;
+use crate::storage::host_key;
 
 /// Base timeout of a step. Each record adds 10 ms, because a device sends records one at a time and
 /// a host reads a sustained 200 messages per second from a socket.
@@ -39,79 +40,66 @@ pub struct TryArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     records: u16,
     #[command(flatten)]
-    pub(crate) config: ConfigArgs,
+    config: ConfigArgs,
 }
 
 /// Runs the test and prints its progress.
-pub async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
-    match AdminClient::from_config(&loaded.config)
-        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
+///
+/// # Errors
+/// The host cannot be used, or a step failed.
+pub async fn run(args: TryArgs, config: &Config) -> Result<()> {
+    match AdminClient::from_config(config)
+        .get::<Vec<CarriedView>>("/admin/spaces")
         .await
     {
         // The certificate is for a public name, which the settings do not contain.
-        Ok(_) if loaded.config.tls.is_enabled() => anyhow::bail!(
+        Ok(_) if config.tls.is_enabled() => anyhow::bail!(
             "the running host uses TLS, which this command does not support: test it with \
              `holdfast load --url wss://NAME/peer --rate 10`"
         ),
         Ok(_) => {
-            print_progress(&format!(
-                "Using the host running on {}.\n",
-                loaded.config.listen
-            ))?;
-            let address = crate::admin::access::local_address(loaded.config.listen);
-            with_host(&loaded.config, address, args.records).await
+            print(&format!("Using the host running on {}.\n", config.listen))?;
+            let address = local_address(config.listen);
+            with_host(config, address, args.records).await
         }
         Err(CallError::NoHost(_)) => {
-            print_progress(
-                "No host is running with this configuration; starting a temporary one.\n",
-            )?;
-            with_temporary_host(&loaded.config.data, args.records).await
+            print("No host is running with this configuration; starting a temporary one.\n")?;
+            with_temporary_host(&config.data, args.records).await
         }
         Err(error) => Err(error).context("cannot use the running host"),
     }
 }
 
-async fn with_temporary_host(data: &Path, records: u16) -> Result<ExitCode> {
+async fn with_temporary_host(data: &Path, records: u16) -> Result<()> {
     let folder = tempfile::tempdir()
         .or_else(|_| tempfile::tempdir_in(data))
         .context("cannot create a temporary folder; set TMPDIR or `data` to a writable folder")?;
     let config = temporary_config(folder.path())?;
     let host = Host::start(&config, LinkKind::Channel).await?;
-    let outcome = with_host(&config, host.listening(), records).await;
+    let outcome = with_host(&config, host.address(), records).await;
     host.stop().await;
     outcome
 }
 
 /// The configuration of a temporary host in `folder`, on free ports.
 fn temporary_config(folder: &Path) -> Result<Config> {
-    #[derive(Parser)]
-    struct TemporaryHostArgs {
-        #[command(flatten)]
-        _config: ConfigArgs,
-    }
     let data = folder
         .to_str()
-        .ok_or_else(|| anyhow!("the temporary folder's path is not valid UTF-8"))?;
-    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string();
+        .context("the temporary folder's path is not valid UTF-8")?;
     let flags = [
-        "try",
         "--data",
         data,
-        "--listen",
-        &any_port,
-        "--metrics-listen",
-        &any_port,
+        "--listen=127.0.0.1:0",
+        "--metrics-listen=127.0.0.1:0",
     ];
-    let matches =
-        <TemporaryHostArgs as clap::CommandFactory>::command().try_get_matches_from(flags)?;
-    Ok(Loaded::load(&matches, &Environment::default())?.config)
+    Ok(LoadedConfig::from_flags(&flags)?.config)
 }
 
-async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Result<ExitCode> {
+async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result<()> {
     let did = host_key::read_did(&config.host_key_file())?;
-    let url = NodeUrl::parse(&format!("ws://{listening}/peer#{did}"))
-        .with_context(|| format!("cannot build a peer URL from the listen address {listening}"))?;
-    let client = || AdminClient::from_config(config);
+    let url = NodeUrl::parse(&format!("ws://{address}/peer#{did}"))
+        .with_context(|| format!("cannot build a peer URL from the listen address {address}"))?;
+    let client = AdminClient::from_config(config);
     let hosted = RefCell::new(None);
     let mut out = std::io::stdout();
     let mut printer = DemoPrinter::new(&mut out);
@@ -119,7 +107,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
     let hosted_ref = &hosted;
     let host_space = async |account: &Account, space: &Space| {
         let trial = match config.hosting.is_free_for_all() {
-            true => Some(subscribe(listening, &url, account, space).await?),
+            true => Some(subscribe(address, &url, account, space).await?),
             false => {
                 // A canonical form is always UTF-8.
                 let space = space.constitution_json().canonical();
@@ -127,9 +115,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
                     space: String::from_utf8_lossy(&space).into_owned(),
                     read_key: None,
                 })?;
-                let _: CarriedView = client()
-                    .call(Method::POST, "/admin/spaces", request)
-                    .await?;
+                let _: CarriedView = client.call(Method::POST, "/admin/spaces", request).await?;
                 None
             }
         };
@@ -137,7 +123,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
         Ok(())
     };
     let list_bucket = async || {
-        client()
+        client
             .send(Method::POST, "/admin/flush", Vec::new())
             .await?;
         let space = hosted_ref.borrow().as_ref().map(|(space, _)| *space);
@@ -163,22 +149,22 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
         Some((_, Some(trial))) => trial.end().await?,
         Some((space, None)) => {
             let path = format!("/admin/spaces/{space}");
-            client().send(Method::DELETE, &path, Vec::new()).await?;
+            client.send(Method::DELETE, &path, Vec::new()).await?;
         }
     }
     let report = report?;
     print_result?;
     printer.print_summary(&report)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 async fn subscribe(
-    listening: SocketAddr,
+    address: SocketAddr,
     url: &NodeUrl,
     account: &Account,
     space: &Space,
 ) -> Result<Trial> {
-    let client = HostClient::new(&format!("http://{listening}"));
+    let client = HostClient::new(&format!("http://{address}"));
     let description = client.describe().await?;
     Trial::start(
         client,
@@ -201,8 +187,4 @@ async fn list_segments(config: &Config, space: &ContentId) -> Result<Vec<BucketO
         bytes: segment.bytes,
     });
     Ok(segments.collect())
-}
-
-fn print_progress(text: &str) -> Result<()> {
-    Ok(std::io::stdout().write_all(text.as_bytes())?)
 }

@@ -7,18 +7,18 @@ use std::time::Duration;
 use clap::Arg;
 use toml::{Table, Value};
 
-use super::load::Loaded;
+use super::load::LoadedConfig;
 use super::settings::Config;
 use super::units::{format_duration, format_size};
 use super::{file, keys};
 
 const SECRETS: [&str; 2] = ["store.url", "bucket.secret"];
 
-impl Loaded {
+impl LoadedConfig {
     /// Formats the settings as a TOML file that loads to the same configuration, with each value's
     /// source in a comment. Unset settings are commented out. Secrets are written as `""`, so that
     /// the file fails to load unless the environment supplies them.
-    pub fn describe(&self) -> String {
+    pub fn to_toml(&self) -> String {
         let (values, derived) = (values(&self.config), values(&self.config.resolved()));
         let mut text = String::new();
         if let Some(path) = &self.file {

@@ -47,15 +47,30 @@ impl Config {
             cpu_micros_per_address: micros(self.sync.cpu_per_address),
             file_memory: count(self.files.upload_memory),
             file_cache_bytes: count(self.files.cache_size),
-            engine: Arc::new(EngineConfig {
-                file_quota: self.files.quota_per_space,
-                parts_per_file: count(self.files.parts_per_file),
-                // With a small budget, a few full send queues would get their peers disconnected.
-                max_backlog_bytes: count(self.limits.message_memory / 32)
-                    .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
-                ..self.sync.engine()
-            }),
+            engine: Arc::new(self.engine()),
             ..WorkerConfig::default()
+        }
+    }
+
+    /// The configuration of each space's engine.
+    fn engine(&self) -> EngineConfig {
+        let sync = &self.sync;
+        EngineConfig {
+            cpu_micros_per_minute: micros(sync.cpu_per_account),
+            hellos_per_minute: sync.hellos_per_minute.into(),
+            sessions_per_minute: sync.sessions_per_minute.into(),
+            wants_per_minute: sync.wants_per_minute.into(),
+            file_wants_per_minute: sync.file_wants_per_minute.into(),
+            whos_per_minute: sync.whos_per_minute.into(),
+            max_malformed_messages: sync.malformed_messages,
+            waiting_bytes: count(sync.waiting_quota_per_space),
+            refusal_cache_size: count(sync.refusal_cache_size),
+            file_quota: self.files.quota_per_space,
+            parts_per_file: count(self.files.parts_per_file),
+            // With a small budget, a few full send queues would get their peers disconnected.
+            max_backlog_bytes: count(self.limits.message_memory / 32)
+                .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
+            ..EngineConfig::default()
         }
     }
 }
@@ -115,7 +130,7 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
     }
 }
 
-pub(super) fn micros(duration: Duration) -> u64 {
+fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -123,7 +138,7 @@ pub(super) fn saturate(value: u64) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
-pub(super) fn count(count: impl TryInto<usize>) -> usize {
+fn count(count: impl TryInto<usize>) -> usize {
     count.try_into().unwrap_or(usize::MAX)
 }
 
@@ -136,17 +151,20 @@ mod tests {
 
     #[test]
     fn the_defaults_match_those_of_the_components() {
-        let ours = super::super::load::defaults().front();
-        let theirs = FrontConfig::default();
-        assert_eq!(format!("{:?}", ours.limits), format!("{:?}", theirs.limits));
+        let actual = Config::default().front();
+        let expected = FrontConfig::default();
         assert_eq!(
-            format!("{:?}", ours.timeouts),
-            format!("{:?}", theirs.timeouts)
+            format!("{:?}", actual.limits),
+            format!("{:?}", expected.limits)
         );
-        assert_eq!(ours.trusted_proxy, None);
-        let ours = super::super::load::defaults().worker();
         assert_eq!(
-            format!("{ours:?}"),
+            format!("{:?}", actual.timeouts),
+            format!("{:?}", expected.timeouts)
+        );
+        assert_eq!(actual.trusted_proxy, None);
+        let actual = Config::default().worker();
+        assert_eq!(
+            format!("{actual:?}"),
             format!("{:?}", WorkerConfig::default())
         );
     }
@@ -180,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_read_key_is_named_unless_turned_off() {
-        let mut config = super::super::load::defaults();
+        let mut config = Config::default();
         assert!(!config.front().hide_read_key);
         config.challenge_read_key = false;
         assert!(config.front().hide_read_key);
@@ -188,7 +206,7 @@ mod tests {
 
     #[test]
     fn listed_proxies_are_trusted() {
-        let mut config = super::super::load::defaults();
+        let mut config = Config::default();
         config.proxy.addresses = vec!["10.0.0.1".parse().unwrap()];
         let proxy = config.front().trusted_proxy.unwrap();
         assert_eq!(proxy.addresses, config.proxy.addresses);

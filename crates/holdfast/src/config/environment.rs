@@ -59,12 +59,12 @@ impl Environment {
 
 impl FromIterator<(OsString, OsString)> for Environment {
     fn from_iter<I: IntoIterator<Item = (OsString, OsString)>>(variables: I) -> Self {
-        let ours = variables.into_iter().filter_map(|(name, value)| {
+        let prefixed = variables.into_iter().filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
             name.starts_with(keys::PREFIX).then_some((name, value))
         });
         Self {
-            variables: ours.collect(),
+            variables: prefixed.collect(),
         }
     }
 }

@@ -9,8 +9,8 @@ use toml::{Table, Value};
 
 use super::error::ConfigError;
 use super::keys;
-use super::load::Source;
 use super::secret::SecretString;
+use super::source::Source;
 
 /// Reads the file's values by key, each written as it would be in a flag.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {

@@ -12,6 +12,7 @@ use store::postgres::has_password;
 use super::environment::Environment;
 use super::error::ConfigError;
 use super::settings::Config;
+use super::source::Source;
 use super::{file, keys};
 
 /// Settings for which an empty value is meaningful.
@@ -21,7 +22,7 @@ const LOCATIONS: [&str; 4] = ["data", "host-key", "bucket.folder", "bucket.url"]
 const PLACEHOLDERS: [&str; 5] = ["$(", "${", "{{", "<no value>", "<nil>"];
 const EMPTY: &str = "the value is empty; set one, or remove the setting";
 
-/// Declares the settings' flags on a command. Read the values with [`Loaded::load`].
+/// Declares the settings' flags on a command. Read the values with [`LoadedConfig::load`].
 #[derive(Clone, Debug, Args)]
 pub struct ConfigArgs {
     /// Configuration file in TOML [env: HOLDFAST_CONFIG]
@@ -32,42 +33,9 @@ pub struct ConfigArgs {
     settings: Config,
 }
 
-/// The source of a setting's value, in rising order of precedence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// The built-in default.
-    Default,
-    /// The configuration file.
-    File,
-    /// A `HOLDFAST_` variable.
-    Environment,
-    /// The command line.
-    Flag,
-}
-
-impl Source {
-    /// This source, with the name that `key` has in it.
-    pub(super) fn describe(self, key: &str) -> String {
-        match self {
-            Self::Default => "default".to_owned(),
-            Self::File => "file".to_owned(),
-            Self::Environment => format!("environment: {}", keys::variable(key)),
-            Self::Flag => format!("flag: {}", keys::flag(key)),
-        }
-    }
-
-    pub(super) fn invalid(self, key: &str, reason: impl Into<String>) -> ConfigError {
-        ConfigError::Invalid {
-            key: key.to_owned(),
-            origin: self.describe(key),
-            reason: reason.into(),
-        }
-    }
-}
-
 /// The effective settings and their sources.
-#[derive(Clone, Debug)]
-pub struct Loaded {
+#[derive(Clone, Debug, Default)]
+pub struct LoadedConfig {
     /// The effective settings.
     pub config: Config,
     /// The configuration file, if any.
@@ -78,18 +46,7 @@ pub struct Loaded {
     pub unknown_variables: Vec<String>,
 }
 
-impl Default for Loaded {
-    fn default() -> Self {
-        Self {
-            config: defaults(),
-            file: None,
-            sources: BTreeMap::new(),
-            unknown_variables: Vec::new(),
-        }
-    }
-}
-
-impl Loaded {
+impl LoadedConfig {
     /// Loads the configuration. `matches` belong to a command with [`ConfigArgs`].
     ///
     /// # Errors
@@ -153,17 +110,22 @@ impl Loaded {
         })
     }
 
+    /// Loads the configuration from flags such as `--data=/tmp/host`, ignoring the environment.
+    ///
+    /// # Errors
+    /// A flag is unknown or invalid.
+    pub fn from_flags(flags: &[&str]) -> Result<Self, ConfigError> {
+        let command = ConfigArgs::augment_args(clap::Command::new("").no_binary_name(true));
+        Self::load(
+            &command.try_get_matches_from(flags)?,
+            &Environment::default(),
+        )
+    }
+
     /// The source of the setting's value.
     pub fn source(&self, key: &str) -> Source {
         self.sources.get(key).copied().unwrap_or(Source::Default)
     }
-}
-
-/// The built-in defaults.
-pub(super) fn defaults() -> Config {
-    let matches = keys::command().get_matches_from(std::iter::empty::<&str>());
-    // Cannot fail: every setting has a default or is optional.
-    Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
 /// Rejects secrets outside the environment, and the values that a template leaves when its input is

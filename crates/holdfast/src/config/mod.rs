@@ -4,7 +4,8 @@
 //! `HOLDFAST_BUCKET_FLUSH_INTERVAL` and the flag `--bucket-flush-interval`. Each setting is defined
 //! once, as a clap argument whose id is its key, and its value parser validates all three sources.
 //!
-//! To add a table, flatten a struct into [`Config`] and give its prefix a heading in `help.rs`.
+//! `settings/` has one file per table. To add a table, flatten its struct into [`Config`] and give
+//! its prefix a heading in `help.rs`.
 #![allow(rustdoc::bare_urls, reason = "these comments are also help texts")]
 
 mod check;
@@ -18,13 +19,14 @@ mod load;
 mod resources;
 mod secret;
 mod settings;
+mod source;
 pub mod units;
 
 pub use environment::Environment;
 pub use error::ConfigError;
 pub use help::{hide_settings, list_settings};
 pub use keys::nearest_flag;
-pub use load::{ConfigArgs, Loaded, Source};
+pub use load::{ConfigArgs, LoadedConfig};
 pub use resources::{DescriptorLimitError, LimitReport, Resources, raise_descriptor_limit};
 pub use settings::bucket::{BucketAddressing, BucketConfig, BucketConfigError};
 pub use settings::cluster::{ClusterConfigError, LinkConfig, Role};
@@ -36,3 +38,4 @@ pub use settings::sync::SyncConfig;
 pub use settings::tls::{TlsConfig, TlsConfigError};
 pub use settings::tracing::TracingConfig;
 pub use settings::{Config, LogConfig, LogFormat, ProxyConfig};
+pub use source::Source;

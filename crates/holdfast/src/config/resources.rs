@@ -6,9 +6,10 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
 use super::components::saturate;
-use super::load::{Loaded, Source};
+use super::load::LoadedConfig;
 use super::settings::cluster::Role;
 use super::settings::{Config, cores};
+use super::source::Source;
 
 /// Memory outside all budgets: code, stacks, database caches and background jobs.
 const BASE_MEMORY: u64 = 50 * MIB;
@@ -201,7 +202,7 @@ fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
     bytes.fold(BASE_MEMORY, u64::saturating_add)
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// Lowers defaults until they fit `resources`, and reports on each limit by name. Explicit
     /// settings are kept, except that connections never exceed the descriptor limit.
     pub fn fit(
@@ -346,16 +347,11 @@ impl Loaded {
 
 #[cfg(test)]
 mod tests {
-    use clap::Args;
-
     use super::*;
-    use crate::config::{ConfigArgs, Environment};
 
     /// The fitted settings, and all warnings and errors.
     fn fit(flags: &[&str], mib: u64, descriptors: u64, cpus: u32) -> (Config, String) {
-        let command = ConfigArgs::augment_args(clap::Command::new("test").no_binary_name(true));
-        let mut loaded =
-            Loaded::load(&command.get_matches_from(flags), &Environment::default()).unwrap();
+        let mut loaded = LoadedConfig::from_flags(flags).unwrap();
         let reports = loaded.fit(Resources {
             memory: Some(mib * MIB),
             descriptors,
@@ -403,7 +399,7 @@ mod tests {
     #[test]
     fn a_large_machine_keeps_the_documented_defaults() {
         let (config, _) = fit(&[], 65_536, u64::MAX, 16);
-        let defaults = crate::config::load::defaults();
+        let defaults = Config::default();
         assert_eq!(config.verify_threads(), 16);
         assert_eq!(
             (config.limits, config.files, config.sync),

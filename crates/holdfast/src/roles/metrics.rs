@@ -7,7 +7,7 @@ use jobs::JobMetrics;
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
-use super::rollback::ProcessState;
+use super::process::ProcessState;
 use super::totals::TotalsMetrics;
 use crate::config::Role;
 

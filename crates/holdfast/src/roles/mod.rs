@@ -1,10 +1,12 @@
 //! One process of a host: starts the components of its role, and stops them in order.
 
+mod admin_server;
 mod directory;
 mod error;
 mod front_role;
 mod metrics;
 mod operator;
+mod process;
 mod rollback;
 mod services;
 mod totals;
@@ -13,9 +15,12 @@ mod worker_role;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::admin::AdminToken;
+use backon::{ExponentialBuilder, Retryable};
 use minca_record::did::Did;
+use process::ProcessState;
 use store::{Control, Holder};
 use tokio::net::TcpListener;
 use worker::Worker;
@@ -26,7 +31,6 @@ use crate::storage::host_key::KeyOrigin;
 use front_role::FrontRole;
 use metrics::Metrics;
 use operator::{MetricsPort, OperatorPorts};
-use rollback::ProcessState;
 use services::Services;
 use transport::{Connector, LinkPort};
 use worker_role::WorkerRole;
@@ -36,9 +40,11 @@ pub use rollback::Failure;
 pub use transport::LinkKind;
 pub(crate) use transport::{connect_to_worker, link_credentials};
 
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+
 /// A running process of a host.
 pub struct Host {
-    listening: SocketAddr,
+    address: SocketAddr,
     front: Option<FrontRole>,
     worker: Option<WorkerRole>,
     operator: OperatorPorts,
@@ -62,6 +68,26 @@ impl Host {
         Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
     }
 
+    async fn start_with_retry(
+        config: &Config,
+        process: ProcessState,
+        port: Arc<MetricsPort>,
+        should_retry: impl Fn(&HostError) -> bool,
+    ) -> Result<Host, HostError> {
+        let backoff = ExponentialBuilder::new()
+            .with_jitter()
+            .with_max_delay(MAX_RETRY_DELAY)
+            .without_max_times();
+        (|| Box::pin(Host::start_once(config, process.clone(), Arc::clone(&port))))
+            .retry(backoff)
+            .when(should_retry)
+            .notify(|error, _| {
+                tracing::error!(%error, "start-up failed and will be retried");
+                port.set_unready(&format!("retrying the start-up: {error}"));
+            })
+            .await
+    }
+
     async fn start_once(
         config: &Config,
         process: ProcessState,
@@ -73,7 +99,7 @@ impl Host {
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
         // Before the host key is created, so that a port conflict leaves no host behind.
-        let (public, listening) = match metrics.front.clone() {
+        let (public, address) = match metrics.front.clone() {
             Some(metrics) => {
                 let (listener, address) = listen(config.listen).await?;
                 (Some((listener, metrics)), address)
@@ -83,7 +109,11 @@ impl Host {
         let link_port = LinkPort::bind(config, process.link()).await?;
 
         operator.set_unready("waiting for the bucket");
-        let services = Box::pin(Services::start(config, &process, database, &metrics)).await?;
+        let policy = config.hosting()?;
+        let services = Box::pin(Services::start(
+            config, &process, database, policy, &metrics,
+        ))
+        .await?;
         let token = access::token(config)?;
         let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
         let credentials = link_credentials(config)?;
@@ -120,7 +150,7 @@ impl Host {
         );
         tracing::debug!("host started");
         Ok(Host {
-            listening,
+            address,
             front,
             worker,
             operator,
@@ -151,17 +181,17 @@ impl Host {
     }
 
     /// The address for devices. It is bound only if [`Host::has_front`].
-    pub fn listening(&self) -> SocketAddr {
-        self.listening
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// The address of metrics and health probes.
-    pub fn metrics_listening(&self) -> SocketAddr {
+    pub fn metrics_address(&self) -> SocketAddr {
         self.operator.metrics_address()
     }
 
     /// The address of the admin API.
-    pub fn admin_listening(&self) -> SocketAddr {
+    pub fn admin_address(&self) -> SocketAddr {
         self.operator.admin_address()
     }
 
@@ -225,10 +255,4 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAd
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     Ok((listener, bound))
-}
-
-pub(crate) fn random<const LENGTH: usize>() -> Result<[u8; LENGTH], getrandom::Error> {
-    let mut bytes = [0; LENGTH];
-    getrandom::fill(&mut bytes)?;
-    Ok(bytes)
 }

@@ -10,11 +10,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::admin_server::{DeferredRoutes, serve_until};
 use super::{HostError, listen};
 use crate::config::Config;
-use crate::telemetry::metrics_server::{
-    DeferredRoutes, MetricsServer, NotReady, ReadyCheck, serve_until,
-};
+use crate::telemetry::metrics_server::{MetricsServer, NotReady, ReadyCheck};
 
 pub(super) struct OperatorPorts {
     registry: Registry,

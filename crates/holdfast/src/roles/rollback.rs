@@ -4,25 +4,18 @@
 //! which discards every cache and makes every device reconnect and reconcile.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{ExponentialBuilder, Retryable};
-use bucket::{Bucket, FlushError};
-use instrumentation::Registry;
-use prometheus::IntCounter;
-use store::{Holder, Shard};
+use bucket::FlushError;
+use store::Shard;
 
-use super::{Host, HostError, LinkKind, MetricsPort, random};
+use super::{Host, HostError};
 use crate::config::Config;
-use crate::storage::database::Database;
-use crate::storage::ownership::Purpose;
-use crate::storage::recovery;
+use crate::storage::StorageError;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A hanging bucket must not stall the monitor.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a running host cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,82 +24,6 @@ pub enum Failure {
     Rollback,
     /// The host must be stopped, for this reason.
     Fatal(&'static str),
-}
-
-/// The only state that survives a restart.
-#[derive(Clone)]
-pub(super) struct ProcessState {
-    holder: Holder,
-    link: LinkKind,
-    rollbacks: IntCounter,
-    is_restart: bool,
-    /// Whether the bucket was paused before the rollback.
-    was_paused: bool,
-}
-
-impl ProcessState {
-    pub(super) fn new(link: LinkKind) -> Result<ProcessState, HostError> {
-        Ok(ProcessState {
-            holder: Holder(random()?),
-            link,
-            rollbacks: IntCounter::new(
-                "minca_host_database_rollbacks_total",
-                "Times the database was found to have lost commits.",
-            )?,
-            is_restart: false,
-            was_paused: false,
-        })
-    }
-
-    /// Stays the same, so that a restarted host need not wait for its own leases to expire.
-    pub(super) fn holder(&self) -> Holder {
-        self.holder
-    }
-
-    pub(super) fn link(&self) -> LinkKind {
-        self.link
-    }
-
-    pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
-        registry.add(self.rollbacks.clone()).map(drop)
-    }
-
-    /// A running host may find its database rolled back to before its first use.
-    pub(super) fn purpose(&self) -> Purpose {
-        match self.is_restart {
-            true => Purpose::Restart,
-            false => Purpose::Serve,
-        }
-    }
-
-    /// Recovers the database if necessary. Returns the bucket with checkpoints enabled.
-    pub(super) async fn recover(
-        &self,
-        config: &Config,
-        database: &Database,
-        bucket: Bucket,
-    ) -> Result<Bucket, HostError> {
-        let recovered = Box::pin(recovery::recover(config, database, &bucket)).await;
-        if let Some(restored) = recovered.map_err(HostError::Recovery)? {
-            self.rollbacks.inc_by(u64::from(!self.is_restart));
-            tracing::warn!(
-                spaces = restored.scheduled,
-                released_spaces = restored.released,
-                subscriptions = restored.restored_subscriptions,
-                unreadable_documents = restored.unreadable,
-                "database rollback detected: the database was older than the bucket, so spaces are \
-                 being restored from it; repeat any recent suspension or bucket pause"
-            );
-        }
-        if self.was_paused {
-            database.store().control().set_paused(true).await?;
-        }
-        let recovery = database.recovery();
-        if recovery.watermark().await?.checkpoint == 0 {
-            recovery.advance_checkpoint().await?;
-        }
-        Ok(bucket.with_checkpoints(Arc::clone(recovery), database.is_shared()))
-    }
 }
 
 impl Host {
@@ -159,47 +76,26 @@ impl Host {
     /// Stops the host after [`Failure::Rollback`] and starts it again on the same addresses.
     ///
     /// # Errors
-    /// [`HostError::HostKey`] if the database now belongs to another host. Other errors are retried.
+    /// [`StorageError::HostKey`] if the database now belongs to another host. Other errors are retried.
     pub async fn restart(self, config: &Config) -> Result<Host, HostError> {
         tracing::error!(
             "database rollback detected: committed writes are missing; disconnecting devices, \
              discarding cached state and recovering"
         );
         let mut config = config.clone();
-        config.listen = self.listening;
+        config.listen = self.address;
         let port = self.operator.metrics_port();
-        config.admin_listen = self.admin_listening();
+        config.admin_listen = self.admin_address();
         if let Some((bound, _)) = self.link_addresses() {
             config.link.listen = bound;
         }
-        let mut process = self.process.clone();
-        process.is_restart = true;
-        process.was_paused = self.worker().is_some_and(|worker| worker.is_paused());
-        process.rollbacks.inc();
+        let was_paused = self.worker().is_some_and(|worker| worker.is_paused());
+        let process = self.process.after_rollback(was_paused);
         self.stop().await;
-        let should_retry = |error: &HostError| !matches!(error, HostError::HostKey(_));
+        let should_retry =
+            |error: &HostError| !matches!(error, HostError::Storage(StorageError::HostKey(_)));
         let host = Host::start_with_retry(&config, process, port, should_retry).await?;
         tracing::info!("serving again after the database rollback");
         Ok(host)
-    }
-
-    pub(super) async fn start_with_retry(
-        config: &Config,
-        process: ProcessState,
-        port: Arc<MetricsPort>,
-        should_retry: impl Fn(&HostError) -> bool,
-    ) -> Result<Host, HostError> {
-        let backoff = ExponentialBuilder::new()
-            .with_jitter()
-            .with_max_delay(MAX_RESTART_DELAY)
-            .without_max_times();
-        (|| Box::pin(Host::start_once(config, process.clone(), Arc::clone(&port))))
-            .retry(backoff)
-            .when(should_retry)
-            .notify(|error, _| {
-                tracing::error!(%error, "start-up failed and will be retried");
-                port.set_unready(&format!("retrying the start-up: {error}"));
-            })
-            .await
     }
 }

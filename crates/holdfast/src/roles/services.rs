@@ -13,15 +13,14 @@ use jobs::Runner;
 use minca_record::signing::SigningKey;
 use store::Control;
 
-use super::HostError;
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
-use super::rollback::ProcessState;
+use super::process::ProcessState;
 use crate::config::Config;
 use crate::storage::bucket::open_bucket;
 use crate::storage::database::{Database, wait_for};
 use crate::storage::host_key::{self, KeyOrigin};
-use crate::storage::ownership;
+use crate::storage::{StorageError, ownership};
 
 pub(super) struct Services {
     pub(super) database: Database,
@@ -41,7 +40,7 @@ pub(super) async fn open_database(
     config: &Config,
     operator: &OperatorPorts,
     metrics: &Metrics,
-) -> Result<Database, HostError> {
+) -> Result<Database, StorageError> {
     let report = |cause: &str| {
         tracing::warn!(cause, "waiting for the database");
         operator.set_unready(&format!("waiting for the database: {cause}"));
@@ -62,8 +61,9 @@ impl Services {
         config: &Config,
         process: &ProcessState,
         database: Database,
+        mut policy: Option<Policy>,
         metrics: &Metrics,
-    ) -> Result<Services, HostError> {
+    ) -> Result<Services, StorageError> {
         let bucket = open_bucket(config).await?;
         let bucket = bucket.with_metrics(metrics.bucket.clone());
         bucket.probe().await?;
@@ -74,7 +74,7 @@ impl Services {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
         let (store, hosting) = (database.store(), database.hosting());
-        let mut policy = config.hosting()?;
+
         if let Some(policy) = &mut policy {
             // A clock that was set back must not shorten the grace period.
             let clock = store::check_clock(&**store, unix_seconds()).await?;

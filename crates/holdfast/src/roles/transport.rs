@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{HostError, listen};
 use crate::config::{ClusterConfigError, Config};
-use crate::storage::host_key;
+use crate::storage::{StorageError, host_key};
 
 /// How a front-end reaches the worker in its own process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -28,7 +28,8 @@ pub(crate) fn link_credentials(config: &Config) -> Result<Credentials, HostError
     if let Some(credentials) = config.link.credentials()? {
         return Ok(credentials);
     }
-    let secret = host_key::derive_secret(&config.host_key_file(), "holdfast/link/v1")?;
+    let secret = host_key::derive_secret(&config.host_key_file(), "holdfast/link/v1")
+        .map_err(StorageError::from)?;
     Ok(Credentials::derive(&secret).map_err(ClusterConfigError::from)?)
 }
 

@@ -10,6 +10,7 @@ use minca_record::hex;
 use super::bucket_writer::{self, BUCKET_WRITER_FILE};
 use super::data_folder::{AccessError, check_writable};
 use crate::config::{BucketConfigError, Config};
+use crate::random::random;
 
 /// Why the bucket cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +82,7 @@ impl CommandBucket {
                 folder: None,
             });
         }
-        let writer = format!("command-{}", hex::encode(&random()?));
+        let writer = format!("command-{}", hex::encode(&random::<8>()?));
         let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
         Ok(CommandBucket {
             bucket: Bucket::new(Arc::new(folder.clone()), "")?,
@@ -95,10 +96,4 @@ impl CommandBucket {
             folder.retire().await;
         }
     }
-}
-
-fn random() -> Result<[u8; 8], getrandom::Error> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)?;
-    Ok(bytes)
 }

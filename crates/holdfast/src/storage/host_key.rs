@@ -18,8 +18,8 @@ use rustix::process::{getegid, geteuid, getgroups};
 use super::data_folder::{AccessError, check_access, check_writable};
 use super::private_file;
 
-/// The key of the host fact that records the host's DID in the database.
-pub const HOST_DID_FACT: &str = "host-did";
+/// The name of the host property that records the host's DID in the database.
+pub const HOST_DID_PROPERTY: &str = "host-did";
 
 const SEED_BYTES: usize = 32;
 
@@ -31,7 +31,7 @@ const MAX_FILE_BYTES: u64 = 256;
 pub struct ExistingData {
     /// Whether the database or the bucket contains any data.
     pub has_data: bool,
-    /// The host DID recorded with the data ([`HOST_DID_FACT`]), if any.
+    /// The host DID recorded with the data ([`HOST_DID_PROPERTY`]), if any.
     pub did: Option<String>,
 }
 
@@ -120,7 +120,7 @@ pub fn open_or_create(
     write(path, new_seed)?;
     // Some volumes ignore the requested mode. Fail now rather than at the next start.
     read(path)?;
-    Ok((derive_key(new_seed), KeyOrigin::Created))
+    Ok((derive::identity_key(new_seed), KeyOrigin::Created))
 }
 
 /// Opens the host key without creating it. `None` means that a new host can create it.
@@ -130,7 +130,7 @@ pub(crate) fn open(
 ) -> Result<Option<SigningKey>, HostKeyError> {
     match read(path)? {
         Some(seed) => {
-            let key = derive_key(&seed);
+            let key = derive::identity_key(&seed);
             check_did(path, &key, existing)?;
             Ok(Some(key))
         }
@@ -168,7 +168,7 @@ fn foreign_access(metadata: &Metadata) -> u32 {
 
 /// Reads the DID of an existing host key.
 pub fn read_did(path: &Path) -> Result<Did, HostKeyError> {
-    Ok(derive_key(&read_existing(path)?).did())
+    Ok(derive::identity_key(&read_existing(path)?).did())
 }
 
 /// The secret that encrypts the host's documents in the bucket (08 §14.2).
@@ -194,11 +194,6 @@ pub enum KeyOrigin {
     Created,
     /// The key was loaded from its file.
     Existing,
-}
-
-/// Derives the host key from its seed (08 §2.3).
-fn derive_key(seed: &[u8; SEED_BYTES]) -> SigningKey {
-    derive::identity_key(seed)
 }
 
 fn check_did(path: &Path, key: &SigningKey, existing: &ExistingData) -> Result<(), HostKeyError> {

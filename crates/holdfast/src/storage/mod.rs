@@ -6,7 +6,12 @@ pub mod bucket;
 mod bucket_writer;
 pub mod data_folder;
 pub mod database;
+mod error;
 pub mod host_key;
-pub mod ownership;
+pub(crate) mod leases;
+pub(crate) mod ownership;
 pub(crate) mod private_file;
 pub mod recovery;
+
+pub(crate) use error::is_store_outage;
+pub use error::{OwnershipError, StorageError};

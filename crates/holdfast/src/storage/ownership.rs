@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use bucket::{Bucket, OWNER_KEY};
+use bucket::Bucket;
 use futures::StreamExt;
 use minca_record::hex;
 use minca_record::signing::SigningKey;
@@ -15,49 +15,15 @@ use store::{AcquireOutcome, Holder, Shard};
 
 use super::data_folder;
 use super::database::{Database, DatabaseError};
-use super::host_key::{self, ExistingData, HOST_DID_FACT, KeyOrigin};
+use super::error::{OwnershipError, StorageError};
+use super::host_key::{self, ExistingData, HOST_DID_PROPERTY, KeyOrigin};
 use crate::config::Config;
-use crate::roles::{HostError, random};
+use crate::random::random;
 
-const DATABASE_ID_FACT: &str = "database-id";
+const DATABASE_ID_PROPERTY: &str = "database-id";
 
 /// How often a process checks whether another one has finished the first claim.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Why a database and a bucket must not be used together.
-#[derive(Debug, thiserror::Error)]
-pub enum OwnershipError {
-    /// The bucket's owner record names another database.
-    #[error(
-        "the bucket belongs to a {owner} database other than the configured {configured} one: check \
-         `store.url`, `data` and the bucket settings. To replace that database on purpose, see \
-         \"Changing the database\" in docs/operations/restore.md"
-    )]
-    OtherDatabase {
-        /// Kind of store that the bucket names.
-        owner: String,
-        /// Kind of store that the settings select.
-        configured: &'static str,
-    },
-    /// The database is empty and the bucket is not.
-    #[error(
-        "the database is empty, but the bucket has a host's data: check `store.url`, `data` and the bucket \
-         settings. Only if the previous database is permanently lost, run `holdfast restore`"
-    )]
-    EmptyDatabase,
-    /// The bucket is empty and the database is not.
-    #[error(
-        "the bucket is empty, but the database is already used with a bucket: check \
-         `bucket.url` or `bucket.folder`, and that its volume is mounted. Only if the previous bucket is \
-         permanently lost, run `holdfast verify --repair`"
-    )]
-    EmptyBucket,
-    /// The owner record cannot be parsed.
-    #[error(
-        "`{OWNER_KEY}` in the bucket is damaged: check that this is the right bucket, then delete that object"
-    )]
-    DamagedRecord,
-}
 
 /// The reason for opening the database and the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,11 +61,11 @@ impl Ownership {
     pub(crate) async fn read(
         database: Option<&Database>,
         bucket: Option<&Bucket>,
-    ) -> Result<Self, HostError> {
+    ) -> Result<Self, StorageError> {
         let mut found = Self::default();
         // Reads in the opposite order of a concurrent claim's writes.
         if let Some(database) = database {
-            found.did = database.store().host_property(HOST_DID_FACT).await?;
+            found.did = database.store().host_property(HOST_DID_PROPERTY).await?;
         }
         if let Some(bucket) = bucket {
             let record = bucket.get_owner().await?;
@@ -110,7 +76,7 @@ impl Ownership {
             found.bucket_has_data = !bucket.is_empty().await?;
         }
         if let Some(store) = database.map(Database::store) {
-            found.database_id = store.host_property(DATABASE_ID_FACT).await?;
+            found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
             found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
         }
         if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
@@ -182,11 +148,11 @@ pub(crate) async fn claim(
     database: &Database,
     bucket: &Bucket,
     purpose: Purpose,
-) -> Result<(SigningKey, KeyOrigin), HostError> {
+) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let (store, holder) = (database.store(), Holder(random()?));
     let ttl = config.lease_ttl;
     // The first shard's lease serializes first starts, so that one key and one bucket win.
-    while database.is_shared() && store.host_property(HOST_DID_FACT).await?.is_none() {
+    while database.is_shared() && store.host_property(HOST_DID_PROPERTY).await?.is_none() {
         if let AcquireOutcome::Acquired(lease) = store.acquire_lease(Shard(0), holder, ttl).await? {
             let claimed = check_and_record(config, database, bucket, purpose).await;
             store.release_lease(&lease).await?;
@@ -202,7 +168,7 @@ async fn check_and_record(
     database: &Database,
     bucket: &Bucket,
     purpose: Purpose,
-) -> Result<(SigningKey, KeyOrigin), HostError> {
+) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, purpose)?;
     let key_file = config.host_key_file();
@@ -220,11 +186,11 @@ async fn check_and_record(
             Some(record) if purpose == Purpose::Restart => record.database.clone(),
             _ => hex::encode(&random::<16>()?),
         };
-        let id = store.init_host_property(DATABASE_ID_FACT, &id).await?;
+        let id = store.init_host_property(DATABASE_ID_PROPERTY, &id).await?;
         let record = json!({ "v": 1, "store": config.store_kind(), "database": id, "host": did });
         bucket.put_owner(record.to_string()).await?;
     }
-    if store.init_host_property(HOST_DID_FACT, &did).await? != did {
+    if store.init_host_property(HOST_DID_PROPERTY, &did).await? != did {
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
     }
     data_folder::record_store(config).map_err(DatabaseError::from)?;

@@ -11,14 +11,15 @@ use bucket::{Bucket, BucketError, SpaceMetadata, schedule_restore, unrecorded_se
 use clock::unix_seconds;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{AcquireOutcome, BackedUpSpace, Lease, NewSpace, Shard, Store, StoreError};
+use store::{AcquireOutcome, BackedUpSpace, Holder, Lease, NewSpace, Shard, Store, StoreError};
 
 use super::bucket::open_bucket;
 use super::database::Database;
 use super::host_key::read_bucket_secret;
+use super::leases::{acquire_lease, ensure_no_workers};
 use super::ownership::{self, Purpose};
-use crate::commands::carry::{acquire_lease, new_holder};
 use crate::config::Config;
+use crate::random::random;
 
 /// Spaces written to the database in one step.
 const PAGE_SIZE: usize = 500;
@@ -53,14 +54,14 @@ pub struct RestoreSummary {
 ///
 /// # Errors
 /// Workers are running, or the database, bucket or host key cannot be used.
-pub async fn run(config: &Config, all: bool) -> Result<RestoreSummary> {
+pub async fn restore(config: &Config, all: bool) -> Result<RestoreSummary> {
     let database = Database::open(config).await?;
-    let restored = restore(config, &database, all).await;
+    let restored = restore_into(config, &database, all).await;
     database.close().await;
     restored
 }
 
-async fn restore(config: &Config, database: &Database, all: bool) -> Result<RestoreSummary> {
+async fn restore_into(config: &Config, database: &Database, all: bool) -> Result<RestoreSummary> {
     ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
@@ -73,17 +74,6 @@ async fn restore(config: &Config, database: &Database, all: bool) -> Result<Rest
     }
 }
 
-/// Refuses a command that needs the shards' leases while workers run.
-pub(crate) async fn ensure_no_workers(database: &Database) -> Result<()> {
-    if database.has_workers().await? {
-        bail!(
-            "workers are running on this database, so nothing was changed: stop them and retry. \
-             A killed worker counts as running until `lease-ttl` has passed"
-        );
-    }
-    Ok(())
-}
-
 /// Recovers the database if it is older than the bucket, or waits for another process to do so, and
 /// then arms the rollback detector. `None` if this process had nothing to recover.
 pub(crate) async fn recover(
@@ -92,7 +82,7 @@ pub(crate) async fn recover(
     bucket: &Bucket,
 ) -> Result<Option<RestoreSummary>> {
     let (store, recovery) = (database.store(), &**database.recovery());
-    let holder = new_holder()?;
+    let holder = Holder(random()?);
     let mut restored = None;
     loop {
         let status = bucket.checkpoint_status(recovery).await?;
@@ -130,14 +120,14 @@ pub(crate) async fn recover(
     }
 }
 
-/// Like [`run`], but on an open database and regardless of checkpoints.
+/// Like [`restore`], but on an open database and regardless of checkpoints.
 pub(crate) async fn merge(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
     all: bool,
 ) -> Result<RestoreSummary> {
-    let first = acquire_lease(config, database, Shard(0), new_holder()?).await?;
+    let first = acquire_lease(config, database, Shard(0)).await?;
     let merge = Merge::lock(config, database, bucket, first).await?;
     let scope = if all { Scope::All } else { Scope::Differing };
     merge.with_leases(Box::pin(merge.run(scope))).await
@@ -238,7 +228,7 @@ impl<'a> Merge<'a> {
 
     async fn run(&self, scope: Scope) -> Result<RestoreSummary> {
         let mut restored = RestoreSummary::default();
-        let written = self.bucket.latest_marker_times().await?;
+        let last_written = self.bucket.latest_marker_times().await?;
         let mut by_shard: BTreeMap<Shard, Vec<BackedUpSpace>> = BTreeMap::new();
         let mut listed = HashSet::new();
         let mut documents = self.bucket.list_metadata();
@@ -247,7 +237,9 @@ impl<'a> Merge<'a> {
                 Ok(document) => {
                     listed.insert(document.space);
                     let spaces = by_shard.entry(self.store.shard_of(&document.space));
-                    spaces.or_default().push(restore_entry(document, &written));
+                    spaces
+                        .or_default()
+                        .push(restore_entry(document, &last_written));
                 }
                 Err(BucketError::InvalidDocument(_)) => restored.unreadable += 1,
                 Err(error) => return Err(error.into()),
@@ -401,9 +393,12 @@ async fn resume_deletion(store: &dyn Store, lease: &Lease, space: ContentId) -> 
     Ok(store.begin_deleting(lease, &space).await?)
 }
 
-fn restore_entry(document: SpaceMetadata, written: &HashMap<ContentId, u64>) -> BackedUpSpace {
+fn restore_entry(document: SpaceMetadata, last_written: &HashMap<ContentId, u64>) -> BackedUpSpace {
     BackedUpSpace {
-        last_written_at: written.get(&document.space).copied().unwrap_or_default(),
+        last_written_at: last_written
+            .get(&document.space)
+            .copied()
+            .unwrap_or_default(),
         revision: document.revision,
         by_operator: document.by_operator,
         space: NewSpace {

@@ -68,11 +68,6 @@ pub fn init(log: &LogConfig, traces: &TracingConfig) -> Result<Telemetry, Teleme
     Ok(Telemetry(provider))
 }
 
-/// Parses a [`LogConfig::filter`].
-pub fn parse_filter(filter: &str) -> Result<EnvFilter, TelemetryError> {
-    Ok(EnvFilter::builder().parse(filter)?)
-}
-
 /// The subscriber that [`init`] installs, with logs going to `writer` and spans to `provider`.
 pub fn subscriber<W>(
     log: &LogConfig,
@@ -83,7 +78,8 @@ pub fn subscriber<W>(
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let (registry, filter) = (tracing_subscriber::registry(), parse_filter(&log.filter)?);
+    let registry = tracing_subscriber::registry();
+    let filter = EnvFilter::builder().parse(&log.filter)?;
     let logs = tracing_subscriber::fmt::layer()
         .with_ansi(with_colours)
         .with_writer(writer);

@@ -5,18 +5,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast::config::{ConfigArgs, ConfigError, Environment, Loaded, Resources, Source};
+use holdfast::config::{ConfigArgs, ConfigError, Environment, LoadedConfig, Resources, Source};
 
-fn load_all(flags: &[&str], variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+fn load_all(flags: &[&str], variables: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
     let command = ConfigArgs::augment_args(clap::Command::new("holdfast"));
     let matches = command.try_get_matches_from(std::iter::once(&"holdfast").chain(flags))?;
     let variables = variables
         .iter()
         .map(|(name, value)| (OsString::from(name), OsString::from(value)));
-    Loaded::load(&matches, &variables.collect::<Environment>())
+    LoadedConfig::load(&matches, &variables.collect::<Environment>())
 }
 
-fn load_file(text: &str) -> Result<Loaded, ConfigError> {
+fn load_file(text: &str) -> Result<LoadedConfig, ConfigError> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("holdfast.toml");
     std::fs::write(&path, text).unwrap();
@@ -203,7 +203,7 @@ fn config_check_lists_every_setting_with_its_source() {
         ("HOLDFAST_OTHER", "tcp://10.0.0.1:4440"),
     ];
     let loaded = load_all(&["--data=/srv/h", "--lease-ttl=2m"], &variables).unwrap();
-    let text = loaded.describe();
+    let text = loaded.to_toml();
     let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let lines: Vec<_> = text.lines().map(squeeze).collect();
     for expected in [
@@ -252,11 +252,11 @@ fn the_output_of_config_check_loads_to_the_same_configuration() {
     ] {
         let mut loaded = load_all(flags, &[]).unwrap();
         let _ = loaded.fit(Resources::detect());
-        assert_eq!(load_file(&loaded.describe()).unwrap().config, loaded.config);
+        assert_eq!(load_file(&loaded.to_toml()).unwrap().config, loaded.config);
     }
     // Without its redacted URL, the file must not fall back to SQLite.
     let loaded = load_all(&["--store-url=postgres://db"], &[]).unwrap();
-    assert!(file_error(&loaded.describe()).starts_with("invalid `store.url`"));
+    assert!(file_error(&loaded.to_toml()).starts_with("invalid `store.url`"));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_database_password_is_accepted_only_from_the_environment_and_never_shown() {
 
     let loaded = load_all(&[], &[("HOLDFAST_STORE_URL", with_password)]).unwrap();
     assert!(loaded.config.postgres().unwrap().is_some());
-    let shown = loaded.describe();
+    let shown = loaded.to_toml();
     assert!(
         shown.contains("# environment: HOLDFAST_STORE_URL, not shown"),
         "{shown}"

@@ -33,7 +33,7 @@ async fn metrics_and_health_are_served_until_shutdown() {
     let flag = Arc::clone(&is_ready);
     let ready = Arc::new(move || match flag.load(Ordering::SeqCst) {
         true => Ok(()),
-        false => Err(NotReady("the database does not answer".to_owned())),
+        false => Err(NotReady("the database is not responding".to_owned())),
     });
 
     let server = MetricsServer::bind("127.0.0.1:0".parse().unwrap())
@@ -63,7 +63,7 @@ async fn metrics_and_health_are_served_until_shutdown() {
     let (status, _, body) = get(address, "/ready").await;
     assert_eq!(
         (status, body.as_str()),
-        (503, "the database does not answer\n")
+        (503, "the database is not responding\n")
     );
     is_ready.store(true, Ordering::SeqCst);
     assert_eq!(get(address, "/ready").await.0, 200);

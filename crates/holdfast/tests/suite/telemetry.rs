@@ -33,7 +33,7 @@ fn logged(format: LogFormat, filter: &str) -> String {
     let subscriber =
         subscriber(&config(format, filter), false, move || writer.clone(), None).unwrap();
     tracing::subscriber::with_default(subscriber, || {
-        tracing::info!(count = 3, "taken in");
+        tracing::info!(count = 3, "committed");
         tracing::debug!("in detail");
         tracing::warn!(target: "loud", "from elsewhere");
     });
@@ -47,7 +47,7 @@ fn text_format_writes_plain_lines() {
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines.len(), 2, "{text}");
     assert!(
-        lines[0].contains("INFO") && lines[0].contains("taken in") && lines[0].contains("count=3")
+        lines[0].contains("INFO") && lines[0].contains("committed") && lines[0].contains("count=3")
     );
     assert!(!text.contains('\u{1b}'), "colours in {text:?}");
 }
@@ -60,7 +60,7 @@ fn json_format_writes_one_object_per_line() {
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(lines.len(), 2);
-    assert_eq!(lines[0]["message"], "taken in");
+    assert_eq!(lines[0]["message"], "committed");
     assert_eq!(lines[0]["count"], 3);
     assert_eq!(lines[0]["level"], "INFO");
     assert_eq!(lines[1]["target"], "loud");
@@ -70,7 +70,7 @@ fn json_format_writes_one_object_per_line() {
 fn the_filter_selects_by_target_and_level() {
     let text = logged(LogFormat::Text, "off,loud=warn");
     assert!(
-        text.contains("from elsewhere") && !text.contains("taken in"),
+        text.contains("from elsewhere") && !text.contains("committed"),
         "{text}"
     );
     let text = logged(LogFormat::Text, "debug");
@@ -90,7 +90,7 @@ fn an_invalid_filter_is_an_error() {
 
 #[test]
 fn logging_is_set_up_once() {
-    let traces = holdfast::config::Loaded::default().config.tracing;
+    let traces = holdfast::config::Config::default().tracing;
     let _telemetry = init(&config(LogFormat::Text, "error"), &traces).unwrap();
     let again = init(&config(LogFormat::Json, "error"), &traces);
     assert!(matches!(again, Err(TelemetryError::AlreadyInitialized(_))));

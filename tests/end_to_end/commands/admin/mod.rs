@@ -197,7 +197,7 @@ async fn a_suspended_address_is_rejected_until_it_is_resumed() {
     let SubscribedHost { mut kit, .. } = subscribed_host().await;
     let health = async |kit: &Kit| {
         let request = b"GET /health HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-        let response = http(kit.host().listening(), request, WAIT).await;
+        let response = http(kit.host().address(), request, WAIT).await;
         response.unwrap().status
     };
     let address = json!({ "kind": "address", "id": "127.0.0.1" });

@@ -52,7 +52,7 @@ async fn call(kit: &Kit, method: &str, target: &str, token: &str, body: &Value) 
         method.to_uppercase(),
         body.len()
     );
-    let address = kit.host().admin_listening();
+    let address = kit.host().admin_address();
     let response = http(address, request.as_bytes(), WAIT).await;
     response.unwrap()
 }

@@ -2,7 +2,6 @@
 
 use api::admin::CarriedView;
 use holdfast::admin::client::AdminClient;
-use hyper::Method;
 use member::client::{Connection, Options};
 use member::randomness::SystemRandomness;
 use member::replica::Replica;
@@ -54,7 +53,7 @@ impl Deployment {
     async fn until_flushed(&self, count: usize) {
         let line = format!("minca_host_segments_written_total {count}\n");
         eventually!(
-            scrape_metrics(self.host.metrics_listening)
+            scrape_metrics(self.host.metrics_address)
                 .await
                 .contains(&line)
         );
@@ -85,12 +84,12 @@ impl Deployment {
     /// The number of versions in the database.
     async fn versions(&self) -> Option<u64> {
         let client = AdminClient::new(self.folder.path());
-        let spaces = client.call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new());
+        let spaces = client.get::<Vec<CarriedView>>("/admin/spaces");
         Some(spaces.await.ok()?.iter().map(|it| it.versions).sum())
     }
 
     async fn assert_rollbacks(&self, count: u32) {
-        let metrics = scrape_metrics(self.host.metrics_listening).await;
+        let metrics = scrape_metrics(self.host.metrics_address).await;
         assert!(metrics.contains(&format!("{ROLLBACKS} {count}\n")));
         let log = std::fs::read_to_string(self.folder.path().join(LOG)).unwrap();
         assert_eq!(log.contains("rollback detected"), count > 0);
@@ -121,7 +120,7 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
         deployment.resync(&mut device).await;
         assert_eq!(deployment.versions().await, Some(2));
         deployment.assert_rollbacks(count).await;
-        let metrics = scrape_metrics(deployment.host.metrics_listening).await;
+        let metrics = scrape_metrics(deployment.host.metrics_address).await;
         assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
     }
 }

@@ -1,7 +1,7 @@
 //! A SQLite backup is put back while the host is stopped.
 
 use holdfast::roles::{Host, HostError, LinkKind};
-use holdfast::storage::recovery;
+use holdfast::storage::{StorageError, recovery};
 use member::client::{Connection, Options};
 use member::identity::Account;
 use member::randomness::SystemRandomness;
@@ -108,7 +108,10 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
         assert_eq!((report.orphaned_segments, report.orphaned_files), (0, 0));
         match method {
             "repair" => assert!(verify(&config, &["--repair"]).await.is_consistent()),
-            "restore" => assert_eq!(recovery::run(&config, false).await.unwrap().scheduled, 1),
+            "restore" => assert_eq!(
+                recovery::restore(&config, false).await.unwrap().scheduled,
+                1
+            ),
             _ => execute(kit, "UPDATE spaces SET proven = 0".into()).await,
         }
         kit.restart().await;
@@ -135,7 +138,10 @@ async fn an_interrupted_recovery_is_resumed() {
             format!("CREATE TRIGGER fault BEFORE {step} BEGIN SELECT raise(ABORT, ''); END");
         execute(kit, fault).await;
         let started = Box::pin(Host::start(&kit.config(), LinkKind::Channel)).await;
-        assert!(matches!(started, Err(HostError::Recovery(_))), "{step}");
+        assert!(
+            matches!(started, Err(HostError::Storage(StorageError::Recovery(_)))),
+            "{step}"
+        );
         execute(kit, "DROP TRIGGER fault".into()).await;
         eventually!(store::lock_folder(&kit.config().data).is_ok());
         kit.restart().await;
@@ -218,7 +224,7 @@ async fn a_subscription_made_after_the_backup_is_recovered() {
     back_up(&kit).await;
     let folder = tempfile::tempdir().unwrap();
     let device = folder.path().join("device");
-    let url = format!("http://{}", kit.host().listening());
+    let url = format!("http://{}", kit.host().address());
     member(&device, &["init"]).await;
     member(&device, &["found", "Notes"]).await;
     member(&device, &["host", "use", &url]).await;

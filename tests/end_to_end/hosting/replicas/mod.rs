@@ -124,7 +124,7 @@ impl Deployment {
         assert!(!logged.is_empty(), "no logs were captured");
         for served in serving {
             secrets.push(host_did(served).to_string());
-            let metrics = scrape_metrics(served.metrics_listening).await;
+            let metrics = scrape_metrics(served.metrics_address).await;
             assert_no_secrets(&secrets, &logged, &metrics);
         }
     }
@@ -195,7 +195,7 @@ fn device(account: &Account, space: &Space) -> Replica {
 }
 
 async fn send(served: &RunningHost, call: &[u8]) -> HttpResponse {
-    http(served.listening, call, WAIT).await.unwrap()
+    http(served.address, call, WAIT).await.unwrap()
 }
 
 /// Retries until the device is admitted. A pass may still be unprocessed, or a lease not yet
@@ -250,7 +250,7 @@ async fn write(connection: &mut Connection, device: &mut Replica, text: &str) ->
 
 /// The value of a metric, or 0 if it is absent.
 async fn metric(served: &RunningHost, name: &str) -> u64 {
-    let metrics = scrape_metrics(served.metrics_listening).await;
+    let metrics = scrape_metrics(served.metrics_address).await;
     let mut values = metrics.lines().filter_map(|line| line.strip_prefix(name));
     let values = values.find_map(|rest| rest.strip_prefix(' '));
     values.map_or(0, |count| count.parse().unwrap())

@@ -7,26 +7,17 @@ use api::admin::{ClusterView, WorkerView};
 use hyper::Method;
 
 use super::render::Render;
-use super::url_encode;
-use crate::commands::carry::admin_client;
-use crate::config::Config;
+use crate::admin::client::AdminClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The path, below `/admin`, of a worker's draining flag.
-pub(super) fn draining_path(worker: &str) -> String {
-    format!("cluster/draining/{}", url_encode(worker))
-}
-
-/// Drains a worker and waits until it holds no lease.
-pub(super) async fn drain(config: &Config, selector: &str) -> Result<WorkerView> {
-    let path = format!("/admin/{}", draining_path(selector));
-    let initial: WorkerView = admin_client(config)
-        .call(Method::PUT, &path, Vec::new())
-        .await?;
+/// Sets a worker's draining flag at `path`, and waits until the worker holds no lease.
+pub(super) async fn drain(client: &AdminClient, path: &str) -> Result<WorkerView> {
+    let path = format!("/admin/{path}");
+    let initial: WorkerView = client.call(Method::PUT, &path, Vec::new()).await?;
     loop {
-        let cluster: ClusterView = admin_client(config)
-            .call(Method::GET, "/admin/cluster", Vec::new())
+        let cluster: ClusterView = client
+            .get("/admin/cluster")
             .await
             .context("the drain continues, but its progress is unknown; repeat the command")?;
         let Some(worker) = cluster

@@ -4,9 +4,7 @@ mod amounts;
 mod cluster;
 mod render;
 
-use std::io::Write;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use api::admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
     SubscriptionView, SuspendedView, WorkerView,
@@ -16,9 +14,9 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::carry::admin_client;
+use super::output::print_line;
+use crate::admin::client::AdminClient;
 use crate::config::{Config, ConfigArgs};
 use amounts::Quota;
 use render::Render;
@@ -113,106 +111,66 @@ enum AdminCommand {
     },
 }
 
-/// Runs the command against the admin API and writes the response to `out`.
+/// Runs the command against the admin API and prints the response.
 ///
 /// # Errors
-/// The request failed, or `out` cannot be written.
-pub async fn run(args: &AdminArgs, config: &Config, out: &mut impl Write) -> Result<()> {
-    let mut runner = CommandRunner {
-        config,
+/// The request failed, or standard output cannot be written.
+pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
+    let runner = CommandRunner {
+        client: AdminClient::from_config(config),
         as_json: args.json,
-        out,
     };
+    let subscription = |id| format!("subscriptions/{}", url_encode(id));
+    let suspension = |target| format!("suspensions/{}", url_encode(target));
     match &args.command {
-        AdminCommand::Cluster(_) => {
-            let request = AdminRequest::new(Method::GET, "cluster".to_owned());
-            runner.print_one::<ClusterView>(request).await
+        AdminCommand::Cluster(_) => runner.call::<ClusterView>(Method::GET, "cluster").await,
+        AdminCommand::Drain { worker, undo, .. } => {
+            let path = format!("cluster/draining/{}", url_encode(worker));
+            match undo {
+                true => runner.call::<WorkerView>(Method::DELETE, &path).await,
+                false => runner.print(&cluster::drain(&runner.client, &path).await?),
+            }
         }
-        AdminCommand::Drain { worker, undo, .. } if *undo => {
-            let request = AdminRequest::new(Method::DELETE, cluster::draining_path(worker));
-            runner.print_one::<WorkerView>(request).await
-        }
-        AdminCommand::Drain { worker, .. } => runner.print(&cluster::drain(config, worker).await?),
         AdminCommand::Subscriptions(_) => {
             let after = |last: &SubscriptionView| format!("after={}", url_encode(&last.id));
-            runner.print_list("subscriptions", after, usize::MAX).await
+            runner.list("subscriptions", after, usize::MAX).await
         }
         AdminCommand::Subscription { id, .. } => {
-            let request =
-                AdminRequest::new(Method::GET, format!("subscriptions/{}", url_encode(id)));
-            runner.print_one::<SubscriptionDetails>(request).await
+            let path = subscription(id);
+            runner.call::<SubscriptionDetails>(Method::GET, &path).await
         }
         AdminCommand::Space { id, .. } => {
-            let request = AdminRequest::new(Method::GET, format!("spaces/{}", url_encode(id)));
-            runner.print_one::<SpaceView>(request).await
+            let path = format!("spaces/{}", url_encode(id));
+            runner.call::<SpaceView>(Method::GET, &path).await
         }
         AdminCommand::Quota { id, quota, .. } => {
-            let path = format!("subscriptions/{}/quota", url_encode(id));
-            let request = match *quota {
-                Quota::Default => AdminRequest::new(Method::DELETE, path),
-                Quota::Bytes(bytes) => AdminRequest::put(path, &QuotaRequest { bytes })?,
-            };
-            runner.print_one::<SubscriptionView>(request).await
+            let path = subscription(id) + "/quota";
+            match *quota {
+                Quota::Default => runner.call::<SubscriptionView>(Method::DELETE, &path).await,
+                Quota::Bytes(bytes) => runner.update(&path, QuotaRequest { bytes }).await,
+            }
         }
         AdminCommand::PaidUntil { id, paid_until, .. } => {
-            let path = format!("subscriptions/{}/paid-until", url_encode(id));
-            let request = AdminRequest::put(
-                path,
-                &PaidUntilRequest {
-                    paid_until: *paid_until,
-                },
-            )?;
-            runner.print_one::<SubscriptionView>(request).await
+            let (path, paid_until) = (subscription(id) + "/paid-until", *paid_until);
+            runner.update(&path, PaidUntilRequest { paid_until }).await
         }
         AdminCommand::Suspend { target, .. } => {
-            let request =
-                AdminRequest::new(Method::PUT, format!("suspensions/{}", url_encode(target)));
-            runner.print_one::<SuspendedView>(request).await
+            let path = suspension(target);
+            runner.call::<SuspendedView>(Method::PUT, &path).await
         }
         AdminCommand::Resume { target, .. } => {
-            let request = AdminRequest::new(
-                Method::DELETE,
-                format!("suspensions/{}", url_encode(target)),
-            );
-            runner.print_one::<SuspendedView>(request).await
+            let path = suspension(target);
+            runner.call::<SuspendedView>(Method::DELETE, &path).await
         }
         AdminCommand::Suspended(_) => {
             let after = |last: &SuspendedView| format!("after={}", url_encode(&last.id));
-            runner.print_list("suspensions", after, usize::MAX).await
+            runner.list("suspensions", after, usize::MAX).await
         }
-        AdminCommand::Sweep(_) => {
-            let request = AdminRequest::new(Method::POST, "sweep".to_owned());
-            runner.print_one::<SweepReport>(request).await
-        }
+        AdminCommand::Sweep(_) => runner.call::<SweepReport>(Method::POST, "sweep").await,
         AdminCommand::Audit { last, .. } => {
             let before = |last: &AuditView| format!("before={}", last.id);
-            runner.print_list("audit", before, *last).await
+            runner.list("audit", before, *last).await
         }
-    }
-}
-
-/// A request to the admin API.
-struct AdminRequest {
-    method: Method,
-    path: String,
-    body: Vec<u8>,
-}
-
-impl AdminRequest {
-    /// A request without a body. `path` is relative to `/admin`.
-    fn new(method: Method, path: String) -> AdminRequest {
-        AdminRequest {
-            method,
-            path: format!("/admin/{path}"),
-            body: Vec::new(),
-        }
-    }
-
-    fn put(path: String, body: &impl Serialize) -> Result<AdminRequest> {
-        Ok(AdminRequest {
-            body: serde_json::to_vec(body)?,
-            ..AdminRequest::new(Method::PUT, path)
-        })
     }
 }
 
@@ -221,29 +179,29 @@ fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-/// Sends admin requests and prints the responses as text or JSON.
-struct CommandRunner<'a, W> {
-    config: &'a Config,
+/// Sends admin requests and prints the responses as text or JSON. Paths are relative to `/admin`.
+struct CommandRunner {
+    client: AdminClient,
     as_json: bool,
-    out: &'a mut W,
 }
 
-impl<W: Write> CommandRunner<'_, W> {
-    /// Sends a request and prints its response.
-    async fn print_one<T: DeserializeOwned + Serialize + Render>(
-        &mut self,
-        request: AdminRequest,
-    ) -> Result<()> {
-        let pending =
-            admin_client(self.config).call::<T>(request.method, &request.path, request.body);
-        let response = pending.await?;
-        self.print(&response)
+impl CommandRunner {
+    /// Sends a request without a body.
+    async fn call<T: Render>(&self, method: Method, path: &str) -> Result<()> {
+        let path = format!("/admin/{path}");
+        self.print(&self.client.call::<T>(method, &path, Vec::new()).await?)
+    }
+
+    /// Sets a property of a subscription.
+    async fn update(&self, path: &str, request: impl Serialize) -> Result<()> {
+        let (path, body) = (format!("/admin/{path}"), serde_json::to_vec(&request)?);
+        self.print::<SubscriptionView>(&self.client.call(Method::PUT, &path, body).await?)
     }
 
     /// Prints up to `limit` items of a paginated list. `cursor` builds the next page's query from
     /// the last item of the current one.
-    async fn print_list<T: DeserializeOwned + Serialize + Render>(
-        &mut self,
+    async fn list<T: Render>(
+        &self,
         list: &str,
         cursor: impl Fn(&T) -> String,
         limit: usize,
@@ -251,8 +209,7 @@ impl<W: Write> CommandRunner<'_, W> {
         let mut path = format!("/admin/{list}");
         let mut remaining = limit;
         loop {
-            let pending = admin_client(self.config).call::<Vec<T>>(Method::GET, &path, Vec::new());
-            let page = pending.await?;
+            let page: Vec<T> = self.client.get(&path).await?;
             for item in page.iter().take(remaining) {
                 self.print(item)?;
             }
@@ -264,11 +221,10 @@ impl<W: Write> CommandRunner<'_, W> {
         }
     }
 
-    fn print(&mut self, response: &(impl Serialize + Render)) -> Result<()> {
-        let text = match self.as_json {
+    fn print<T: Render>(&self, response: &T) -> Result<()> {
+        print_line(match self.as_json {
             true => serde_json::to_string(response)?,
             false => response.render(),
-        };
-        writeln!(self.out, "{text}").context("cannot write to standard output")
+        })
     }
 }

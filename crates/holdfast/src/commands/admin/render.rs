@@ -10,11 +10,14 @@ use api::hosting::SweepReport;
 use hosting::quota::QuotaLevel;
 use hosting::subscription::SubscriptionId;
 use indicatif::HumanBytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::amounts::{format_date, format_time};
 
-/// Renders a response as one or more lines, without a trailing newline.
-pub(super) trait Render {
+/// A response of the admin API that a command prints.
+pub(super) trait Render: Serialize + DeserializeOwned {
+    /// Renders one or more lines, without a trailing newline.
     fn render(&self) -> String;
 }
 

@@ -6,8 +6,8 @@ use anyhow::Result;
 use hyper::Method;
 use store::Control;
 
-use crate::admin::client::CallError;
-use crate::commands::carry::{admin_client, open_existing_database};
+use crate::admin::client::{AdminClient, CallError};
+use crate::commands::offline::open_existing_database;
 use crate::config::Config;
 
 /// Pauses or resumes bucket maintenance on all current and future workers. Returns whether a host
@@ -15,13 +15,13 @@ use crate::config::Config;
 ///
 /// # Errors
 /// The admin API or the database failed, or a worker did not confirm the change in time.
-pub async fn set(config: &Config, is_paused: bool) -> Result<bool> {
+pub(super) async fn set(config: &Config, is_paused: bool) -> Result<bool> {
     let method = if is_paused {
         Method::POST
     } else {
         Method::DELETE
     };
-    match admin_client(config)
+    match AdminClient::from_config(config)
         .send(method, "/admin/bucket/pause", Vec::new())
         .await
     {

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use clock::UnixTime;
 use minca_record::content_id::ContentId;
 
 use super::explainer::{Explainer, predecessor_ids};
@@ -40,9 +39,8 @@ pub struct ExplainArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// The settings.
     #[command(flatten)]
-    pub config: ConfigArgs,
+    config: ConfigArgs,
 }
 
 /// The output of `holdfast explain`.
@@ -67,7 +65,7 @@ pub async fn run(args: &ExplainArgs, config: &Config) -> Result<ExplainOutput> {
     let Some(id) = id else {
         let mut overview = explainer.overview();
         overview.stall = source.stall().await?;
-        let now = UnixTime::now().milliseconds() / 1_000;
+        let now = clock::unix_seconds();
         let files = source.files(MAX_LISTED_FILES + 1).await?;
         let file_quota = config.files.quota_per_space;
         overview.files =

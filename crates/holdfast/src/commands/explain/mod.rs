@@ -1,7 +1,7 @@
 //! `holdfast explain`: shows why a version was accepted or refused.
 //!
 //! [`Explainer`] replays a space's access history without any I/O, and produces an [`Overview`] of
-//! the space or an [`Explanation`] of one version. [`source`] loads the versions from a database or
+//! the space or an [`Explanation`] of one version. `source` loads the versions from a database or
 //! from segment files. [`Explanation::to_text`] and [`Explanation::to_json`] render the result. The
 //! output contains ids and accounts, but never a version's body.
 
@@ -9,15 +9,16 @@ mod command;
 mod explainer;
 mod render;
 mod report;
-pub mod source;
+mod sanitize;
+mod source;
 
 pub use command::{ExplainArgs, run};
-pub use explainer::overview::{Member, Overview, UnappliedChange};
 pub use explainer::{Explainer, claimed_id, is_access, predecessor_ids};
 pub use report::explanation::{
-    BodyFacts, ChangeFacts, ChangeRef, DefinitionFacts, Explanation, MembershipFacts, RecordFacts,
-    RequirementFacts, StrikeFacts, VersionFacts,
+    BodyFacts, ChangeFacts, ChangeRef, DefinitionFacts, Explanation, RecordFacts, RequirementFacts,
+    StrikeFacts, VersionFacts,
 };
-pub use report::files::{FileFacts, PendingFile};
-pub use report::ruling::{SpecStep, Verdict};
+pub use report::files::{FileFacts, PendingFile, PendingReason, SpaceFiles};
+pub use report::overview::{Member, Overview, UnappliedChange};
+pub use report::ruling::{Ruling, SpecStep, Verdict};
 pub use report::stall::{Blocker, StallReport};

@@ -19,13 +19,15 @@ use member::space::Space;
 use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::dialer::{CONCURRENCY, Dialer};
 use super::read_back::read_back;
 use super::report::Line;
 use super::runner;
 use super::schedule::Schedule;
-use super::signing::{Kind, Script, ScriptPlan};
+use super::signing::{PushKind, Script, ScriptPlan};
 use super::writer::Writer;
 use crate::commands::output::count;
 use crate::config::units;
@@ -80,20 +82,30 @@ pub struct LoadArgs {
     json: bool,
 }
 
-/// Runs the command, with results on `out` and progress on `notes`. `interrupt` ends the write phase
-/// early. Returns whether every version was acknowledged and read back.
+/// Runs the command. The first Ctrl-C ends the write phase early, and the second aborts. Returns
+/// whether every version was acknowledged and read back.
 ///
 /// # Errors
 /// The run could not start, or the output could not be written.
-pub async fn run(
-    args: LoadArgs,
-    interrupt: impl Future<Output = ()>,
-    out: &mut (dyn Write + Send),
-    progress: &mut (dyn Write + Send),
-) -> Result<bool> {
+pub async fn run(args: LoadArgs) -> Result<bool> {
+    let mut signals = signal(SignalKind::interrupt())?;
+    let interrupt = Notify::new();
+    let abort = async {
+        signals.recv().await;
+        interrupt.notify_one();
+        signals.recv().await;
+    };
+    tokio::select! {
+        result = run_phases(args, interrupt.notified()) => result,
+        () = abort => Ok(false),
+    }
+}
+
+async fn run_phases(args: LoadArgs, interrupt: impl Future<Output = ()>) -> Result<bool> {
+    let (mut out, mut progress) = (std::io::stdout(), std::io::stderr());
     tokio::pin!(interrupt);
     let (subscription, writers) = tokio::select! {
-        prepared = Box::pin(prepare(&args, progress)) => prepared?,
+        prepared = Box::pin(prepare(&args, &mut progress)) => prepared?,
         () = &mut interrupt => bail!("interrupted before anything was sent"),
     };
     let mut print = |line: Line<'_>| -> Result<()> {
@@ -236,8 +248,8 @@ async fn sign(
     let kinds = u64::from(args.rate > 0) + u64::from(args.bulk_rate > 0);
     let mut plans = Vec::new();
     for (kind, rate, batch_size) in [
-        (Kind::Live, args.rate, 1),
-        (Kind::Bulk, args.bulk_rate, args.batch),
+        (PushKind::Live, args.rate, 1),
+        (PushKind::Bulk, args.bulk_rate, args.batch),
     ] {
         let schedule = Schedule {
             rate,

@@ -49,14 +49,14 @@ impl Dialer {
         let url = &self.urls[self.next];
         self.next = (self.next + 1) % self.urls.len();
         let note = self.device.note(UnixTime::now(), &mut SystemRandomness)?;
-        let caller = DialParams {
+        let params = DialParams {
             space: &self.space.id().to_string(),
             session: self.device.key(),
             read_keys: self.space.read_keys().collect(),
             nonce: Nonce(random_bytes(&mut SystemRandomness)?),
             extra_roots: Vec::new(),
         };
-        Ok(push_only::open(url, &caller, note.as_ref()).await?)
+        Ok(push_only::open(url, &params, note.as_ref()).await?)
     }
 }
 

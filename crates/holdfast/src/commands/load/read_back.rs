@@ -102,10 +102,10 @@ impl Receipt {
     }
 
     async fn read_remaining(&mut self, result: &mut ReadBack) -> Result<()> {
-        let (mut pusher, mut answers) = self.dialer.dial().await?;
+        let (mut pusher, mut responses) = self.dialer.dial().await?;
         for page in self.ids[result.found + result.missing..].chunks(self.page_size) {
             pusher.send(want(&self.dialer.session(), page)).await?;
-            let response = timeout(RESPONSE_TIMEOUT, answers.next_versions()).await;
+            let response = timeout(RESPONSE_TIMEOUT, responses.next_versions()).await;
             let versions = response.context("the host did not answer a request for versions")??;
             let intact: HashSet<ContentId> = versions.into_iter().filter_map(intact_id).collect();
             let found = page.iter().filter(|id| intact.contains(id)).count();

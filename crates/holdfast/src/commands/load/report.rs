@@ -11,13 +11,13 @@ use crate::commands::output::count;
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Line<'a> {
-    Second(&'a Second),
-    Total(&'a Total),
+    Second(&'a IntervalReport),
+    Total(&'a RunReport),
 }
 
 /// The statistics of one second.
 #[derive(Debug, Serialize)]
-pub struct Second {
+pub struct IntervalReport {
     /// Seconds since the start.
     pub at: u64,
     /// Single pushes, if the run has any.
@@ -32,7 +32,7 @@ pub struct Second {
 
 /// The statistics of the whole run.
 #[derive(Debug, Serialize)]
-pub struct Total {
+pub struct RunReport {
     /// Duration of the write phase, including the wait for the last acknowledgement.
     pub seconds: f64,
     /// Single pushes, if the run has any.
@@ -52,7 +52,7 @@ pub struct Total {
     pub interrupted: bool,
 }
 
-impl Total {
+impl RunReport {
     /// Whether every scheduled version was acknowledged; after an interrupt, every version sent.
     pub fn is_acknowledged(&self) -> bool {
         kinds(&self.live, &self.bulk).all(|(_, summary)| summary.unacknowledged == 0)
@@ -74,7 +74,7 @@ impl fmt::Display for Line<'_> {
     }
 }
 
-impl fmt::Display for Second {
+impl fmt::Display for IntervalReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (kind, summary) in kinds(&self.live, &self.bulk) {
             writeln!(f, "{:>4} s  {kind}  {summary}", self.at)?;
@@ -90,7 +90,7 @@ impl fmt::Display for Second {
     }
 }
 
-impl fmt::Display for Total {
+impl fmt::Display for RunReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let suffix = if self.interrupted {
             " (interrupted)"
@@ -168,7 +168,7 @@ fn kinds<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::load::signing::Kind;
+    use crate::commands::load::signing::PushKind;
     use crate::commands::load::stats::Stats;
     use std::time::Duration;
 
@@ -183,7 +183,7 @@ mod tests {
             (2, 1, 0, true, false),
         ] {
             let (mut stats, second) = (Stats::default(), Duration::from_secs(1));
-            let live = stats.for_kind(Kind::Live);
+            let live = stats.for_kind(PushKind::Live);
             live.plan(3);
             live.sent(sent, 1000, Duration::ZERO);
             (0..stored).for_each(|_| live.stored(Duration::ZERO, second));

@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::read_back::Receipt;
-use super::report::{Second, Total};
+use super::report::{IntervalReport, RunReport};
 use super::stats::Stats;
 use super::writer::{RunState, Writer};
 
@@ -27,8 +27,8 @@ pub async fn run(
     mut duration: Duration,
     grace: Duration,
     interrupt: impl Future<Output = ()>,
-    mut report: impl FnMut(Second) -> anyhow::Result<()>,
-) -> anyhow::Result<(Total, Vec<Receipt>)> {
+    mut report: impl FnMut(IntervalReport) -> anyhow::Result<()>,
+) -> anyhow::Result<(RunReport, Vec<Receipt>)> {
     let start = Instant::now() + START_DELAY;
     let state = Arc::new(RunState {
         start,

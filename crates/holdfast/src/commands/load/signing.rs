@@ -22,7 +22,7 @@ const COLLECTION: &str = "app.load";
 
 /// How versions are pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum PushKind {
     /// One at a time, as they are written (`push-update`).
     Live,
     /// In batches, as after a period offline (`versions`).
@@ -49,7 +49,7 @@ fn heap_bytes(signed: &SignedMessage) -> u64 {
 #[derive(Debug)]
 pub struct Script {
     /// How they are pushed.
-    pub kind: Kind,
+    pub kind: PushKind,
     /// The author. Each socket needs its own, because sockets with one key replace each other.
     pub device: Device,
     /// The messages, in sending order.
@@ -72,7 +72,7 @@ pub struct ScriptPlan {
     /// The space to write to.
     pub space: Space,
     /// How versions are pushed.
-    pub kind: Kind,
+    pub kind: PushKind,
     /// The author.
     pub device: Device,
     /// The schedule shared by all scripts of this kind.
@@ -123,7 +123,7 @@ impl ScriptPlan {
                 encoded.push(version.canonical());
             }
             let mut message = match (self.kind, encoded.as_slice()) {
-                (Kind::Live, [version]) => live_push(&did, version),
+                (PushKind::Live, [version]) => live_push(&did, version),
                 _ => batch(&did, encoded.iter().map(Vec::as_slice)),
             };
             ensure!(
@@ -176,7 +176,7 @@ mod tests {
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
         ScriptPlan {
             space: Space::found("Load", visibility, &founder, now, randomness).unwrap(),
-            kind: Kind::Bulk,
+            kind: PushKind::Bulk,
             device: account.new_device(randomness).unwrap(),
             schedule: Schedule {
                 rate: 25,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use member::client::{ConnectError, ConnectionError, DialError};
 use serde::Serialize;
 
-use super::report::{Second, Total};
-use super::signing::Kind;
+use super::report::{IntervalReport, RunReport};
+use super::signing::PushKind;
 
 /// Distinct error messages kept. The host chooses part of their text.
 const MAX_ERRORS: usize = 32;
@@ -34,10 +34,10 @@ pub struct ConnectionStats {
 }
 
 impl Stats {
-    pub(super) fn for_kind(&mut self, kind: Kind) -> &mut WriteStats {
+    pub(super) fn for_kind(&mut self, kind: PushKind) -> &mut WriteStats {
         match kind {
-            Kind::Live => &mut self.live,
-            Kind::Bulk => &mut self.bulk,
+            PushKind::Live => &mut self.live,
+            PushKind::Bulk => &mut self.bulk,
         }
     }
 
@@ -68,13 +68,13 @@ impl Stats {
     }
 
     /// Ends the current one-second interval, `at` seconds after the start.
-    pub(super) fn second(&mut self, at: u64) -> Second {
+    pub(super) fn second(&mut self, at: u64) -> IntervalReport {
         let [live, bulk] = [&mut self.live, &mut self.bulk].map(|stats| {
             stats
                 .is_used()
                 .then(|| stats.take_interval(Duration::from_secs(1)))
         });
-        Second {
+        IntervalReport {
             at,
             live,
             bulk,
@@ -82,10 +82,15 @@ impl Stats {
         }
     }
 
-    pub(super) fn total(&self, elapsed: Duration, sending: Duration, interrupted: bool) -> Total {
+    pub(super) fn total(
+        &self,
+        elapsed: Duration,
+        sending: Duration,
+        interrupted: bool,
+    ) -> RunReport {
         let [live, bulk] =
             [&self.live, &self.bulk].map(|stats| stats.is_used().then(|| stats.overall(sending)));
-        Total {
+        RunReport {
             seconds: elapsed.as_secs_f64(),
             live,
             bulk,
@@ -97,7 +102,7 @@ impl Stats {
     }
 }
 
-/// Statistics of one [`Kind`]. Every latency is kept, so percentiles are exact.
+/// Statistics of one [`PushKind`]. Every latency is kept, so percentiles are exact.
 #[derive(Debug, Default)]
 pub(super) struct WriteStats {
     planned: u64,

@@ -83,10 +83,10 @@ impl Writer {
         let progress = watch::Sender::new(Progress::default());
         let writing = async {
             loop {
-                let (pusher, answers) = socket;
+                let (pusher, responses) = socket;
                 let error = tokio::select! {
                     error = send(pusher, &script, &progress, run) => error,
-                    error = receive(answers, &script, &progress, run) => error,
+                    error = receive(responses, &script, &progress, run) => error,
                 };
                 run.stats.lock().record_disconnect(&error);
                 socket = redial(&mut dialer, run).await;
@@ -169,13 +169,13 @@ async fn send(
 
 /// Records acknowledgements until the socket fails.
 async fn receive(
-    mut answers: ResponseReader,
+    mut responses: ResponseReader,
     script: &Script,
     progress: &watch::Sender<Progress>,
     run: &RunState,
 ) -> ConnectionError {
     loop {
-        let ids = match answers.next_stored().await {
+        let ids = match responses.next_stored().await {
             Ok(ids) => ids,
             Err(error) => return error,
         };

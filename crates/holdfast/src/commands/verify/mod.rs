@@ -18,11 +18,12 @@ use futures::StreamExt;
 use minca_record::content_id::ContentId;
 use store::{Lease, Store, StoreError};
 
-use super::carry::{acquire_lease, new_holder};
 use super::output::count;
 use crate::config::{Config, ConfigArgs};
+use crate::random::random;
 use crate::storage::bucket::CommandBucket;
 use crate::storage::database::{Database, DatabaseError};
+use crate::storage::leases::{acquire_lease, ensure_no_workers};
 use crate::storage::ownership::{self, Ownership, Purpose};
 use crate::storage::recovery;
 
@@ -38,19 +39,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub struct VerifyArgs {
     /// Ids of the spaces to verify [default: all hosted spaces]
     #[arg(value_name = "SPACE")]
-    pub spaces: Vec<String>,
+    spaces: Vec<String>,
 
     /// Repair the differences where possible; workers must be stopped
     #[arg(long)]
-    pub repair: bool,
+    repair: bool,
 
     /// Print JSON
     #[arg(long)]
     pub json: bool,
 
-    /// The settings.
     #[command(flatten)]
-    pub config: ConfigArgs,
+    config: ConfigArgs,
 }
 
 /// Verifies spaces against the configured database and bucket, and writes progress to
@@ -129,7 +129,7 @@ impl Verifier<'_> {
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
         if self.should_repair {
-            recovery::ensure_no_workers(self.database).await?;
+            ensure_no_workers(self.database).await?;
             self.report.recovered = status.needs_recovery();
             if self.report.recovered || ownership.lacks_record() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
@@ -273,9 +273,8 @@ impl Verifier<'_> {
     async fn repair(&self, space: &ContentId, result: &ScrubReport) -> Result<RepairReport> {
         let store = self.store();
         let shard = store.shard_of(space);
-        let lease = acquire_lease(self.config, self.database, shard, new_holder()?).await?;
-        let mut writer_id = [0; 16];
-        getrandom::fill(&mut writer_id)?;
+        let lease = acquire_lease(self.config, self.database, shard).await?;
+        let writer_id = random()?;
         let segment_bytes = self.config.worker().segment_bytes;
         let repair = repair_space(
             store,

@@ -5,8 +5,9 @@ use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
 
 use super::{PAGE_SIZE, Report};
 use crate::config::Config;
+use crate::random::random;
 use crate::storage::database::Database;
-use crate::storage::host_key::{self, HOST_DID_FACT};
+use crate::storage::host_key::{self, HOST_DID_PROPERTY};
 
 /// Counts missing, outdated and unreadable backups in `report`, and rewrites them if
 /// `should_repair`.
@@ -25,7 +26,7 @@ pub(super) async fn verify(
     // With another key, every backup would look damaged and be replaced by an unreadable one.
     let key_file = config.host_key_file();
     let did = host_key::read_did(&key_file)?.to_string();
-    let recorded = database.store().host_property(HOST_DID_FACT).await?;
+    let recorded = database.store().host_property(HOST_DID_PROPERTY).await?;
     ensure!(
         recorded.is_none_or(|recorded| recorded == did),
         "{} is another host's key; check `host-key`",
@@ -49,8 +50,7 @@ pub(super) async fn verify(
             if latest >= Some(row.revision) {
                 continue;
             }
-            let mut nonce = [0; 12];
-            getrandom::fill(&mut nonce)?;
+            let nonce = random()?;
             match should_repair && back_up_subscription(store, bucket, &secret, nonce, row).await? {
                 true => report.repaired_subscription_backups += 1,
                 false => report.missing_subscription_backups += 1,

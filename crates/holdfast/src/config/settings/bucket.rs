@@ -244,14 +244,14 @@ impl Config {
         if is_plain_http && !bucket.allow_http {
             return Err(BucketConfigError::Http);
         }
-        let access = bucket.access(address.provider)?;
+        let provider = bucket.provider_config(address.provider)?;
         Ok(Some(RemoteBucket {
             name: address.name,
             prefix: address.prefix,
             endpoint,
             certificates: read("bucket.ca-file", &bucket.ca_file)?,
             allow_http: bucket.allow_http,
-            provider: access,
+            provider,
         }))
     }
 }
@@ -273,7 +273,10 @@ impl BucketConfig {
             .map(|(key, _)| key)
     }
 
-    fn access(&self, vendor: CloudProvider) -> Result<ProviderConfig, BucketConfigError> {
+    fn provider_config(
+        &self,
+        provider: CloudProvider,
+    ) -> Result<ProviderConfig, BucketConfigError> {
         let region = non_empty(&self.region);
         let key_id = inline_or_file(
             ("bucket.key-id", &self.key_id),
@@ -283,15 +286,15 @@ impl BucketConfig {
             ("bucket.secret", self.secret.expose()),
             ("bucket.secret-file", &self.secret_file),
         )?;
-        if vendor != CloudProvider::S3 && region.is_some() {
-            let provider = if vendor == CloudProvider::Google {
+        if provider != CloudProvider::S3 && region.is_some() {
+            let name = if provider == CloudProvider::Google {
                 "Google"
             } else {
                 "Azure"
             };
-            return Err(BucketConfigError::Unsupported("bucket.region", provider));
+            return Err(BucketConfigError::Unsupported("bucket.region", name));
         }
-        match vendor {
+        match provider {
             CloudProvider::S3 => Ok(ProviderConfig::S3 {
                 region,
                 addressing: match self.addressing {

@@ -153,12 +153,12 @@ impl LinkConfig {
 
 /// Normalizes `HOST[:PORT]`. `None` if it is malformed or a wildcard.
 fn with_port(text: &str, default_port: u16) -> Option<String> {
-    let ip_of = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    let (host, port) = match text.rsplit_once(':').filter(|_| ip_of(text).is_none()) {
+    let parse_ip = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    let (host, port) = match text.rsplit_once(':').filter(|_| parse_ip(text).is_none()) {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)?),
         None => (text, default_port),
     };
-    if let Some(ip) = ip_of(host) {
+    if let Some(ip) = parse_ip(host) {
         return (!ip.is_unspecified()).then(|| SocketAddr::new(ip, port).to_string());
     }
     let is_name = host
@@ -205,8 +205,7 @@ impl Config {
 
     /// Checks the role and link settings before anything is opened.
     pub(crate) fn check_cluster(&self) -> Result<(), ClusterConfigError> {
-        if !self.uses_postgres()
-            && (self.role != Role::All || self.link != crate::config::load::defaults().link)
+        if !self.uses_postgres() && (self.role != Role::All || self.link != Config::default().link)
         {
             return Err(ClusterConfigError::NeedsPostgres);
         }

@@ -206,11 +206,11 @@ impl Config {
             Did::parse(text).map_err(|_| HostingConfigError::Account(index + 1))
         });
         let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
-        let named_accounts = Some(accounts).filter(|accounts| !accounts.is_empty());
+        let allowlist = Some(accounts).filter(|accounts| !accounts.is_empty());
         let policy = match hosting.free {
-            true => Policy::free(named_accounts),
+            true => Policy::free(allowlist),
             false => Policy {
-                allowlist: named_accounts,
+                allowlist,
                 grace_seconds: hosting.grace_period.as_secs(),
                 ..Policy::paid()
             },
@@ -244,7 +244,7 @@ mod tests {
     const ACCOUNT: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
     fn hosting(change: impl Fn(&mut Config)) -> Result<Option<Policy>, String> {
-        let mut config = crate::config::load::defaults();
+        let mut config = Config::default();
         config.hosting.enabled = true;
         change(&mut config);
         config.hosting().map_err(|error| error.to_string())

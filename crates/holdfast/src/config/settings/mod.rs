@@ -1,4 +1,4 @@
-//! The top-level settings, and the tables `[proxy]` and `[log]`.
+//! The definitions of all settings. This file has the top-level ones, `[proxy]` and `[log]`.
 
 pub(super) mod bucket;
 pub(super) mod cluster;
@@ -15,7 +15,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::HeaderName;
+use clap::{Args, FromArgMatches};
 use serde::Serialize;
+use tracing_subscriber::EnvFilter;
 
 use self::bucket::BucketConfig;
 use self::cluster::{LinkConfig, Role};
@@ -25,12 +27,11 @@ use self::limits::LimitsConfig;
 use self::store::StoreConfig;
 use self::sync::SyncConfig;
 use super::units;
-use crate::telemetry;
 
 pub(super) const DEFAULT_DATA: &str = "./holdfast-data";
 
 /// All settings. Relative paths, also those in the file, start at the working directory.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Config {
     /// Components that this process runs. `front` and `worker` need Postgres
@@ -209,7 +210,7 @@ pub struct Config {
 }
 
 /// Trusted reverse proxies.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ProxyConfig {
     /// IP addresses or CIDR ranges of all trusted reverse proxies, separated by commas.
@@ -235,7 +236,7 @@ pub struct ProxyConfig {
 }
 
 /// Log format and level.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LogConfig {
     /// Format of the log on standard error
@@ -267,6 +268,14 @@ pub enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+}
+
+impl Default for Config {
+    fn default() -> Config {
+        let matches = Config::augment_args(clap::Command::new("")).get_matches_from([""]);
+        // Cannot fail: every setting has a default or is optional.
+        Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
 }
 
 impl Config {
@@ -337,7 +346,7 @@ fn parse_log_filter(text: &str) -> Result<String, &'static str> {
                 .parse::<::tracing::level_filters::LevelFilter>()
                 .is_ok()
     };
-    match telemetry::parse_filter(text) {
+    match EnvFilter::builder().parse(text) {
         Ok(_) if text.split(',').all(has_level) => Ok(text.to_owned()),
         _ => Err(
             "expected a filter such as `info` or `warn,worker=debug`; the levels are error, warn, info, debug and trace",

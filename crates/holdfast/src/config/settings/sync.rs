@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use engine::EngineConfig;
 use serde::Serialize;
 
-use crate::config::components::{count, micros};
 use crate::config::units;
 
 /// Limits per device, account and space.
@@ -138,22 +136,4 @@ pub struct SyncConfig {
         value_parser = units::positive()
     )]
     pub refusal_cache_size: u32,
-}
-
-impl SyncConfig {
-    /// The settings of each space's engine.
-    pub(crate) fn engine(&self) -> EngineConfig {
-        EngineConfig {
-            cpu_micros_per_minute: micros(self.cpu_per_account),
-            hellos_per_minute: self.hellos_per_minute.into(),
-            sessions_per_minute: self.sessions_per_minute.into(),
-            wants_per_minute: self.wants_per_minute.into(),
-            file_wants_per_minute: self.file_wants_per_minute.into(),
-            whos_per_minute: self.whos_per_minute.into(),
-            max_malformed_messages: self.malformed_messages,
-            waiting_bytes: count(self.waiting_quota_per_space),
-            refusal_cache_size: count(self.refusal_cache_size),
-            ..EngineConfig::default()
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! The `[tls]` table: the certificate of the public port.
+//! The table `[tls]`: the certificate of the public port.
 
 use std::path::PathBuf;
 

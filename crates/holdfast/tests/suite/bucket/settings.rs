@@ -175,7 +175,7 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
 
     let flags = ["--bucket-url=s3://backup", "--bucket-key-id=host"];
     let loaded = load(&flags, &[SECRET]).unwrap();
-    let shown = loaded.describe();
+    let shown = loaded.to_toml();
     assert!(
         shown.contains("# environment: HOLDFAST_BUCKET_SECRET, not shown"),
         "{shown}"
@@ -210,7 +210,7 @@ fn config_check_output_loads_to_the_same_bucket() {
     .unwrap();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("holdfast.toml");
-    std::fs::write(&file, loaded.describe()).unwrap();
+    std::fs::write(&file, loaded.to_toml()).unwrap();
     let reloaded = load(&["--config", file.to_str().unwrap()], &[]).unwrap();
     let remote = reloaded.config.remote_bucket().unwrap().unwrap();
     assert_eq!(remote.name, "backup");

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 use holdfast::commands::explain::{ExplainArgs, run};
-use holdfast::config::{Environment, Loaded};
+use holdfast::config::{Environment, LoadedConfig};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::segment::{SegmentName, SegmentWriter};
@@ -22,7 +22,7 @@ async fn explain(arguments: &[&str]) -> anyhow::Result<(String, Option<String>)>
     let command = Flags::command().no_binary_name(true);
     let matches = command.try_get_matches_from(arguments)?;
     let args = Flags::from_arg_matches(&matches)?.explain;
-    let config = Loaded::load(&matches, &Environment::default())?.config;
+    let config = LoadedConfig::load(&matches, &Environment::default())?.config;
     let output = run(&args, &config).await?;
     Ok((output.text, output.warning))
 }

@@ -59,6 +59,7 @@ fn a_refused_change_reports_the_required_command_and_its_authors_roles() {
     assert_ruling(&explanation, "refused", "03 §4.5", Some("not-granted"));
     assert!(
         explanation
+            .ruling
             .rule
             .contains("no role of the author grants this change")
     );
@@ -101,7 +102,12 @@ fn a_change_that_depends_on_a_struck_one_reports_it_and_the_refusal() {
     let carol = scenario.assign(BOB, &[bob], CAROL, "editor");
     let explanation = scenario.explain(carol);
     assert_ruling(&explanation, "struck", "03 §4.3.4", Some("not-granted"));
-    assert!(explanation.rule.contains("depends on a struck change"));
+    assert!(
+        explanation
+            .ruling
+            .rule
+            .contains("depends on a struck change")
+    );
     let facts = change(&explanation);
     assert_eq!(ids(&facts.seen_but_struck), [bob]);
     assert_eq!(facts.author.as_ref().unwrap().roles[0].assigned_by, bob);
@@ -219,7 +225,7 @@ fn a_stepdown_reports_the_revoke_that_disarms_it() {
     assert_eq!(ids(&change(&explanation).disarmed_by), [revoke]);
     assert_eq!(
         change(&explanation).requirement,
-        Some(RequirementFacts::OwnChoice)
+        Some(RequirementFacts::SelfAction)
     );
     assert_eq!(
         change(&scenario.explain(revoke)).requirement,
@@ -261,8 +267,8 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
         .map(|member| {
             (
                 member.account.as_str().unwrap().to_owned(),
-                member.is_founder,
-                member.roles.len(),
+                member.status.is_founder,
+                member.status.roles.len(),
             )
         })
         .collect();
@@ -284,9 +290,9 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
     expected.sort();
     assert_eq!(not_applied, expected);
     for unapplied in &overview.not_applied {
-        match unapplied.verdict {
+        match unapplied.ruling.verdict {
             Verdict::Struck => assert_eq!(unapplied.struck_by, [removal]),
-            Verdict::Refused => assert_eq!(unapplied.reason, Some("not-granted")),
+            Verdict::Refused => assert_eq!(unapplied.ruling.reason, Some("not-granted")),
             Verdict::Waiting => assert_eq!(unapplied.waits_for[0].id, missing),
             other => panic!("unexpected verdict {other:?}"),
         }

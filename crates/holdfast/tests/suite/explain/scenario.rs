@@ -258,11 +258,12 @@ impl Scenario {
         let json = String::from_utf8(json.canonical()).unwrap();
         for output in [&text, &json] {
             assert!(
-                output.contains(&id.to_string()) && output.contains(explanation.verdict.as_str())
+                output.contains(&id.to_string())
+                    && output.contains(explanation.ruling.verdict.as_str())
             );
             assert!(
-                output.contains(&explanation.step.to_string())
-                    && output.contains(&*explanation.rule)
+                output.contains(&explanation.ruling.step.to_string())
+                    && output.contains(&*explanation.ruling.rule)
             );
             assert!(
                 !output.contains(SECRET),
@@ -289,9 +290,9 @@ pub fn record(body: &str) -> Write {
 /// The verdict, step and reason code of an explanation.
 pub fn ruling(explanation: &Explanation) -> (&'static str, String, Option<&'static str>) {
     (
-        explanation.verdict.as_str(),
-        explanation.step.to_string(),
-        explanation.reason,
+        explanation.ruling.verdict.as_str(),
+        explanation.ruling.step.to_string(),
+        explanation.ruling.reason,
     )
 }
 

@@ -3,7 +3,7 @@
 use minca_access::Event;
 use minca_access::history::{Admission, Requirement, Status, Strike};
 use minca_record::content_id::ContentId;
-use minca_record::json::{Object, Value};
+use minca_record::json::Value;
 use minca_record::version::{ChainError, ChainStatus, Version, VersionError};
 
 use super::subject::{describe_change, subject_json};
@@ -17,7 +17,7 @@ use crate::commands::explain::report::ruling::{
 
 impl Explainer {
     /// Explains a loaded version of an access collection.
-    pub(crate) fn explain_access(&mut self, id: &ContentId) -> Explanation {
+    pub(super) fn explain_access(&mut self, id: &ContentId) -> Explanation {
         let ruling = self.access_ruling(id);
         let (version, event) = match self.access.get(id) {
             Some(AccessVersion::Event(entry)) => (Some(entry.0.clone()), Some(entry.1.clone())),
@@ -32,11 +32,17 @@ impl Explainer {
         };
         let version = version.map(|checked| self.version_facts(&checked.version, Some(&checked)));
         let change = event.map(|event| self.change_facts(&event));
-        new_explanation(*id, version, ruling, change)
+        Explanation {
+            id: *id,
+            version,
+            ruling,
+            change,
+            record: None,
+        }
     }
 
     /// Explains a copy that fails one of steps 1 to 6 of 02 §9.
-    pub(crate) fn explain_refused(
+    pub(super) fn explain_refused(
         &mut self,
         id: ContentId,
         copy: &Value,
@@ -44,11 +50,17 @@ impl Explainer {
     ) -> Explanation {
         let version = Version::from_json(copy.clone()).ok();
         let version = version.map(|version| self.version_facts(&version, None));
-        new_explanation(id, version, refusal_ruling(refusal), None)
+        Explanation {
+            id,
+            version,
+            ruling: refusal_ruling(refusal),
+            change: None,
+            record: None,
+        }
     }
 
     /// The ruling on a version of an access collection.
-    pub(crate) fn access_ruling(&mut self, id: &ContentId) -> Ruling {
+    pub(super) fn access_ruling(&mut self, id: &ContentId) -> Ruling {
         match self.access.get(id) {
             Some(AccessVersion::Event(_)) => status_ruling(self.history.status(id)),
             Some(AccessVersion::NoEvent(_, error)) => Ruling {
@@ -77,8 +89,8 @@ impl Explainer {
         let (author, among_valid, requirement) = match judged {
             None => (None, None, None),
             Some(judged) => (
-                Some(judged.author.into()),
-                judged.author_among_valid.map(Into::into),
+                Some(judged.author),
+                judged.author_among_valid,
                 Some(requirement_facts(event, judged.requirement)),
             ),
         };
@@ -99,7 +111,7 @@ impl Explainer {
     }
 
     /// The ids in the event's `seen` that are missing or still waiting.
-    pub(crate) fn missing_dependencies(&self, event: &Event) -> Vec<ContentId> {
+    pub(super) fn missing_dependencies(&self, event: &Event) -> Vec<ContentId> {
         match self.history.admit(event) {
             Admission::SeenMissing(missing) => missing,
             Admission::Admitted | Admission::RootNotNamed => Vec::new(),
@@ -116,24 +128,6 @@ impl Explainer {
     }
 }
 
-pub(crate) fn new_explanation(
-    id: ContentId,
-    version: Option<crate::commands::explain::VersionFacts>,
-    ruling: Ruling,
-    change: Option<ChangeFacts>,
-) -> Explanation {
-    Explanation {
-        id,
-        version,
-        verdict: ruling.verdict,
-        step: ruling.step,
-        reason: ruling.reason,
-        rule: ruling.rule,
-        change,
-        record: None,
-    }
-}
-
 fn requirement_facts(event: &Event, requirement: Requirement) -> RequirementFacts {
     match requirement {
         Requirement::Command { command, arguments } => RequirementFacts::Command {
@@ -145,7 +139,7 @@ fn requirement_facts(event: &Event, requirement: Requirement) -> RequirementFact
             accounts: openers,
         },
         Requirement::Membership => RequirementFacts::Membership,
-        Requirement::SelfAction => RequirementFacts::OwnChoice,
+        Requirement::SelfAction => RequirementFacts::SelfAction,
     }
 }
 
@@ -180,12 +174,12 @@ fn status_ruling(status: Option<Status>) -> Ruling {
              unless the reduction is a revoke or a fork proof, the two are concurrent"
                 .to_owned(),
         ),
-        Some(Status::Struck { refusal: rests, .. }) => {
-            let cause = rests.map_or_else(String::new, |refusal| format!(": {refusal}"));
+        Some(Status::Struck { refusal, .. }) => {
+            let cause = refusal.map_or_else(String::new, |refusal| format!(": {refusal}"));
             ruling(
                 Verdict::Struck,
                 "4.3.4",
-                rests.map(|refusal| refusal.as_str()),
+                refusal.map(|refusal| refusal.as_str()),
                 format!(
                     "the change depends on a struck change: it is allowed in its author's \
                      view, but not when struck changes are ignored{cause}"
@@ -202,7 +196,7 @@ fn status_ruling(status: Option<Status>) -> Ruling {
 }
 
 /// The ruling on a version that did not pass step 7 of 02 §9, the chain check.
-pub(crate) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
+pub(super) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
     let (verdict, reason, rule) = match chain {
         Ok(missing) => (
             Verdict::NotYet,
@@ -221,9 +215,4 @@ pub(crate) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
         reason,
         rule,
     }
-}
-
-/// Formats a command's arguments as one line of canonical JSON.
-pub(crate) fn arguments_text(arguments: &Object) -> String {
-    String::from_utf8_lossy(&arguments.canonical()).into_owned()
 }

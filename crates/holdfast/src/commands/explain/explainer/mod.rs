@@ -1,14 +1,16 @@
 //! Replays a space's access history in memory, so that its versions can be explained.
+//!
+//! The submodules add the methods for access changes, other versions and the overview.
 
-pub(super) mod change;
-pub(super) mod overview;
+mod change;
+mod overview;
 mod record;
 mod rules;
 mod subject;
 
 use std::collections::BTreeMap;
 
-use minca_access::history::{History, Status};
+use minca_access::history::History;
 use minca_access::{Event, EventError, parse_event};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -17,22 +19,22 @@ use minca_record::requirement::is_access_collection;
 use minca_record::rules::BodyAccess;
 use minca_record::topics::TagKey;
 use minca_record::version::{
-    ChainEntry as ChainPosition, ChainError, ChainStatus, VerifiedVersion, Version, VersionError,
-    check, check_chain_links,
+    ChainEntry, ChainError, ChainStatus, VerifiedVersion, Version, VersionError, check,
+    check_chain_links,
 };
 
 use super::report::explanation::{ChangeRef, Explanation, VersionFacts};
 
-/// A space's constitution and replayed access history. See the [module documentation](super).
+/// A space's constitution and replayed access history.
 pub struct Explainer {
-    pub(super) constitution: Constitution,
-    pub(super) sight: BodyAccess,
-    pub(super) history: History,
-    pub(super) access: BTreeMap<ContentId, AccessVersion>,
+    constitution: Constitution,
+    body_access: BodyAccess,
+    history: History,
+    access: BTreeMap<ContentId, AccessVersion>,
 }
 
 /// A version of an access collection, classified by how far it got through validation.
-pub(super) enum AccessVersion {
+enum AccessVersion {
     /// The version yields an event, which was added to the history.
     Event(Box<(VerifiedVersion, Event)>),
     /// The version yields no event.
@@ -48,7 +50,7 @@ impl Explainer {
     /// preferred. Values without an id are skipped.
     pub fn new(constitution: Constitution, versions: impl IntoIterator<Item = Value>) -> Explainer {
         let space = constitution.id();
-        let sight = match constitution.is_private() {
+        let body_access = match constitution.is_private() {
             true => BodyAccess::Blind,
             false => BodyAccess::Public(TagKey::for_public_space(space)),
         };
@@ -74,7 +76,7 @@ impl Explainer {
         let mut explainer = Explainer {
             history: History::new(&constitution),
             constitution,
-            sight,
+            body_access,
             access,
         };
         explainer.replay(verified.into_values().collect());
@@ -84,7 +86,7 @@ impl Explainer {
     /// Adds the versions to the history as a gatekeeper would, each after its predecessors.
     fn replay(&mut self, mut versions: Vec<VerifiedVersion>) {
         versions.sort_by_key(|checked| (checked.version.seq(), checked.version.id()));
-        let mut positions: BTreeMap<ContentId, ChainPosition> = BTreeMap::new();
+        let mut positions: BTreeMap<ContentId, ChainEntry> = BTreeMap::new();
         for checked in versions {
             let version = &checked.version;
             let id = version.id();
@@ -94,7 +96,7 @@ impl Explainer {
             let entry = match check_chain_links(version, prev, genesis) {
                 Ok(ChainStatus::Complete) => match parse_event(&checked, self.space()) {
                     Ok(event) => {
-                        positions.insert(id, ChainPosition::from(version));
+                        positions.insert(id, ChainEntry::from(version));
                         self.history.add(event.clone());
                         AccessVersion::Event(Box::new((checked, event)))
                     }
@@ -106,7 +108,7 @@ impl Explainer {
         }
     }
 
-    pub(super) fn space(&self) -> ContentId {
+    fn space(&self) -> ContentId {
         self.constitution.id()
     }
 
@@ -115,7 +117,7 @@ impl Explainer {
         self.access.contains_key(id)
     }
 
-    pub(super) fn event(&self, id: &ContentId) -> Option<&Event> {
+    fn event(&self, id: &ContentId) -> Option<&Event> {
         match self.access.get(id) {
             Some(AccessVersion::Event(entry)) => Some(&entry.1),
             _ => None,
@@ -123,7 +125,7 @@ impl Explainer {
     }
 
     /// Builds a reference to the change with this id.
-    pub(super) fn change_ref(&mut self, id: &ContentId) -> ChangeRef {
+    fn change_ref(&mut self, id: &ContentId) -> ChangeRef {
         let event = self.event(id);
         let kind = event.map(|event| event.kind.name());
         let account = event.map(|event| event.root.to_string());
@@ -135,30 +137,22 @@ impl Explainer {
         }
     }
 
-    pub(super) fn change_refs(&mut self, ids: &[ContentId]) -> Vec<ChangeRef> {
+    fn change_refs(&mut self, ids: &[ContentId]) -> Vec<ChangeRef> {
         ids.iter().map(|id| self.change_ref(id)).collect()
     }
 
     fn status_name(&mut self, id: &ContentId) -> &'static str {
         if *id == self.constitution.id() {
-            return "constitution";
-        }
-        match self.access.get(id) {
-            None => "missing",
-            Some(AccessVersion::NoEvent(..)) => "no-event",
-            Some(AccessVersion::Chain(_, Ok(_))) => "not-yet",
-            Some(AccessVersion::Chain(_, Err(_)) | AccessVersion::Refused(..)) => "refused",
-            Some(AccessVersion::Event(_)) => match self.history.status(id) {
-                Some(Status::Applied) => "applied",
-                Some(Status::Refused(_)) => "refused",
-                Some(Status::Struck { .. }) => "struck",
-                Some(Status::Waiting) | None => "waiting",
-            },
+            "constitution"
+        } else if self.has_access_version(id) {
+            self.access_ruling(id).verdict.as_str()
+        } else {
+            "missing"
         }
     }
 
     /// Extracts a version's envelope fields. `checked` is `None` if verification failed.
-    pub(super) fn version_facts(
+    fn version_facts(
         &mut self,
         version: &Version,
         checked: Option<&VerifiedVersion>,

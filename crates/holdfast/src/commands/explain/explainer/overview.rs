@@ -2,68 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_access::history::{AssignedRole, Status};
+use minca_access::history::{AssignedRole, MemberStatus, Status};
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
 use super::Explainer;
-use crate::commands::explain::report::explanation::ChangeRef;
-use crate::commands::explain::report::files::FileFacts;
-use crate::commands::explain::report::ruling::{SpecStep, Verdict};
+use crate::commands::explain::report::overview::{Member, Overview, UnappliedChange};
+use crate::commands::explain::report::ruling::Verdict;
 use crate::commands::explain::report::stall::StallReport;
-
-/// A current member of the space.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// The account.
-    pub account: Text,
-    /// Whether the account is a founder.
-    pub is_founder: bool,
-    /// Each role with the change that assigned it.
-    pub roles: Vec<AssignedRole>,
-}
-
-/// A version of an access collection that was not applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnappliedChange {
-    /// The change.
-    pub change: ChangeRef,
-    /// The verdict.
-    pub verdict: Verdict,
-    /// The protocol step that produced the verdict.
-    pub step: SpecStep,
-    /// A machine-readable reason code.
-    pub reason: Option<&'static str>,
-    /// A human-readable statement of the rule that applied.
-    pub rule: String,
-    /// The reductions that strike the change.
-    pub struck_by: Vec<ContentId>,
-    /// Dependencies that are missing or still waiting.
-    pub waits_for: Vec<ChangeRef>,
-}
-
-/// A summary of a space's access history, files and stalled versions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Overview {
-    /// The space's id.
-    pub space: ContentId,
-    /// Whether the space is private.
-    pub is_private: bool,
-    /// The number of access versions by verdict.
-    pub counts: BTreeMap<Verdict, usize>,
-    /// The current heads of the history, which a new write would name in `seen`.
-    pub heads: Vec<ContentId>,
-    /// The members, sorted.
-    pub members: Vec<Member>,
-    /// Whether a key rotation is due. `None` in a public space.
-    pub key_due: Option<bool>,
-    /// The changes that were not applied, sorted by id.
-    pub not_applied: Vec<UnappliedChange>,
-    /// The state of the space's files. `None` if the source does not record it.
-    pub files: Option<FileFacts>,
-    /// Versions that wait at the host for a dependency.
-    pub stall: StallReport,
-}
 
 impl Explainer {
     /// Summarizes the access history.
@@ -87,10 +33,7 @@ impl Explainer {
             };
             not_applied.push(UnappliedChange {
                 change: self.change_ref(&id),
-                verdict: ruling.verdict,
-                step: ruling.step,
-                reason: ruling.reason,
-                rule: ruling.rule,
+                ruling,
                 struck_by,
                 waits_for: self.change_refs(&waits_for),
             });
@@ -122,11 +65,11 @@ impl Explainer {
                 role,
                 assigned_by: by,
             });
-            Member {
+            let status = MemberStatus {
                 is_founder: founders.contains(&account),
                 roles: roles.collect(),
-                account,
-            }
+            };
+            Member { account, status }
         });
         members.collect()
     }

@@ -8,14 +8,12 @@ use minca_record::json::Value;
 use minca_record::requirement::{RECORD_DELETE, RECORD_WRITE};
 use minca_record::rules::{FirstVersion, has_rules};
 use minca_record::version::{
-    ChainEntry as ChainPosition, ChainStatus, VerifiedVersion, Version, check, check_chain_links,
+    ChainEntry, ChainStatus, VerifiedVersion, Version, check, check_chain_links,
 };
 
-use super::change::{chain_ruling, new_explanation};
+use super::change::chain_ruling;
 use super::{Explainer, claimed_id};
-use crate::commands::explain::report::explanation::{
-    BodyFacts, Explanation, MembershipFacts, RecordFacts,
-};
+use crate::commands::explain::report::explanation::{BodyFacts, Explanation, RecordFacts};
 use crate::commands::explain::report::ruling::{Ruling, SpecStep, Verdict, describe_step};
 
 impl Explainer {
@@ -32,7 +30,7 @@ impl Explainer {
         let genesis = chain.and_then(|chain| self.best_copy(&chain.genesis, &predecessors));
         let position = |checked: &Option<VerifiedVersion>| {
             let version = checked.as_ref().map(|checked| &checked.version);
-            version.map(ChainPosition::from)
+            version.map(ChainEntry::from)
         };
         let chain = check_chain_links(
             version,
@@ -65,8 +63,11 @@ impl Explainer {
         };
         let version = self.version_facts(version, Some(&checked));
         Explanation {
+            id: checked.version.id(),
+            version: Some(version),
+            ruling,
+            change: None,
             record: Some(facts),
-            ..new_explanation(checked.version.id(), Some(version), ruling, None)
         }
     }
 
@@ -103,8 +104,8 @@ impl Explainer {
         if let Ok((as_seen, among_valid)) =
             self.history.member_status_at(&checked.root, version.seen())
         {
-            facts.author_as_seen = Some(MembershipFacts::from(as_seen));
-            facts.author_among_valid = Some(MembershipFacts::from(among_valid));
+            facts.author_as_seen = Some(as_seen);
+            facts.author_among_valid = Some(among_valid);
             let struck = self.history.struck_in_view(version.seen());
             facts.seen_but_struck = self.change_refs(&struck);
         }

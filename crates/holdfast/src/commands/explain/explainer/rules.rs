@@ -45,7 +45,7 @@ impl Explainer {
             },
         });
         if let Some(definition) = definition {
-            facts.unchecked = unchecked_rules(definition, &self.sight, version, first);
+            facts.unchecked = unchecked_rules(definition, &self.body_access, version, first);
         }
         let check = || {
             status.check(version)?;
@@ -57,7 +57,7 @@ impl Explainer {
             }
             check_final(definition, version)?;
             check_rules(
-                &self.sight,
+                &self.body_access,
                 definition,
                 version,
                 &checked.root.to_string(),
@@ -107,7 +107,7 @@ fn rule_names(definition: &Definition) -> Vec<&'static str> {
 /// The rules that apply to the version but need data that the host cannot read (02 §7.2).
 fn unchecked_rules(
     definition: &Definition,
-    sight: &BodyAccess,
+    body_access: &BodyAccess,
     version: &Version,
     first: FirstVersion<'_>,
 ) -> Vec<&'static str> {
@@ -115,9 +115,9 @@ fn unchecked_rules(
         return Vec::new();
     }
     let rules = &definition.rules;
-    let has_keys = matches!(sight, BodyAccess::Public(_));
-    let is_body_readable = sight.body(version.body()).is_some();
-    let are_both_readable = is_body_readable && sight.body(first.body).is_some();
+    let has_keys = matches!(body_access, BodyAccess::Public(_));
+    let is_body_readable = body_access.body(version.body()).is_some();
+    let are_both_readable = is_body_readable && body_access.body(first.body).is_some();
     let can_derive = has_keys && is_body_readable;
     let can_derive_key =
         can_derive || (has_keys && version.body().is_some_and(|body| body.is_null()));

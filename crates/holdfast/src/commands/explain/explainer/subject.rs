@@ -4,7 +4,7 @@
 use minca_access::Kind;
 use minca_record::json::{Object, Text, Value};
 
-use crate::commands::explain::render::text::{sanitize, sanitize_text};
+use crate::commands::explain::sanitize::{sanitize, sanitize_text};
 
 /// The subject of a change as JSON, using the event's field names (03 §3.3).
 pub(super) fn subject_json(kind: &Kind) -> Object {
@@ -115,7 +115,7 @@ pub(super) fn describe_change(kind: &Kind) -> String {
             collection,
             from,
         } => format!(
-            "proves that the line of {writer} in {} forks at place {from}",
+            "proves that the line of {writer} in {} forks at position {from}",
             sanitize(collection)
         ),
         Kind::StepDown { did } => format!("ends the founder status of {}", sanitize_text(did)),

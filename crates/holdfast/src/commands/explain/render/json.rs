@@ -1,15 +1,18 @@
 //! Renders explanations and overviews as JSON.
+//!
+//! Uses the protocol's JSON type rather than serde, because role names and arguments may contain
+//! lone surrogates.
 
-use minca_access::history::AssignedRole;
+use minca_access::history::{AssignedRole, MemberStatus};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
-use crate::commands::explain::explainer::overview::{Member, Overview, UnappliedChange};
 use crate::commands::explain::report::explanation::{
-    ChangeFacts, ChangeRef, DefinitionFacts, Explanation, MembershipFacts, RecordFacts,
-    RequirementFacts, StrikeFacts, VersionFacts,
+    ChangeFacts, ChangeRef, DefinitionFacts, Explanation, RecordFacts, RequirementFacts,
+    StrikeFacts, VersionFacts,
 };
 use crate::commands::explain::report::files::{FileFacts, PendingFile};
+use crate::commands::explain::report::overview::{Member, Overview, UnappliedChange};
 use crate::commands::explain::report::stall::Blocker;
 
 impl Explanation {
@@ -21,10 +24,10 @@ impl Explanation {
                 "version",
                 self.version.as_ref().map_or(Value::Null, version),
             ),
-            ("verdict", self.verdict.as_str().into()),
-            ("step", self.step.to_string().into()),
-            ("reason", or_null(self.reason)),
-            ("rule", (&*self.rule).into()),
+            ("verdict", self.ruling.verdict.as_str().into()),
+            ("step", self.ruling.step.to_string().into()),
+            ("reason", or_null(self.ruling.reason)),
+            ("rule", (&*self.ruling.rule).into()),
             ("change", self.change.as_ref().map_or(Value::Null, change)),
             ("record", self.record.as_ref().map_or(Value::Null, record)),
         ])
@@ -62,8 +65,8 @@ fn blocker(blocker: &Blocker) -> Value {
 fn files(facts: &FileFacts) -> Value {
     object([
         ("bytes", facts.bytes.into()),
-        ("waiting", list(&facts.pending, pending_file)),
-        ("waitingTruncated", facts.is_pending_truncated.into()),
+        ("pending", list(&facts.pending, pending_file)),
+        ("pendingTruncated", facts.is_pending_truncated.into()),
         ("withheld", list(&facts.withheld, id)),
         ("withheldTruncated", facts.is_withheld_truncated.into()),
     ])
@@ -113,15 +116,15 @@ fn version(version: &VersionFacts) -> Value {
         ("collection", (&*version.collection).into()),
         ("key", (&*version.key).into()),
         ("seq", version.seq.into()),
-        ("place", version.line_position.into()),
+        ("linePosition", version.line_position.into()),
         ("author", version.author.clone().into()),
         ("account", or_null(version.account.as_deref())),
-        ("deletes", version.is_delete.into()),
+        ("deleted", version.is_delete.into()),
         ("seen", list(&version.seen, change_ref)),
     ])
 }
 
-fn membership(membership: &MembershipFacts) -> Value {
+fn membership(membership: &MemberStatus) -> Value {
     object([
         ("founder", membership.is_founder.into()),
         ("roles", list(&membership.roles, assigned_role)),
@@ -135,7 +138,7 @@ fn assigned_role(assignment: &AssignedRole) -> Value {
     ])
 }
 
-fn membership_or_null(facts: Option<&MembershipFacts>) -> Value {
+fn membership_or_null(facts: Option<&MemberStatus>) -> Value {
     facts.map_or(Value::Null, membership)
 }
 
@@ -150,7 +153,7 @@ fn strike(strike: &StrikeFacts) -> Value {
 fn requirement(requirement: &RequirementFacts) -> Value {
     match requirement {
         RequirementFacts::Membership => "membership".into(),
-        RequirementFacts::OwnChoice => "nothing".into(),
+        RequirementFacts::SelfAction => "nothing".into(),
         RequirementFacts::Command { command, accounts } => {
             let accounts = list(accounts, |(account, arguments)| {
                 object([
@@ -241,18 +244,18 @@ fn definition(definition: &DefinitionFacts) -> Value {
 fn member(member: &Member) -> Value {
     object([
         ("account", member.account.clone().into()),
-        ("founder", member.is_founder.into()),
-        ("roles", list(&member.roles, assigned_role)),
+        ("founder", member.status.is_founder.into()),
+        ("roles", list(&member.status.roles, assigned_role)),
     ])
 }
 
 fn unapplied_change(unapplied: &UnappliedChange) -> Value {
     object([
         ("change", change_ref(&unapplied.change)),
-        ("verdict", unapplied.verdict.as_str().into()),
-        ("step", unapplied.step.to_string().into()),
-        ("reason", or_null(unapplied.reason)),
-        ("rule", (&*unapplied.rule).into()),
+        ("verdict", unapplied.ruling.verdict.as_str().into()),
+        ("step", unapplied.ruling.step.to_string().into()),
+        ("reason", or_null(unapplied.ruling.reason)),
+        ("rule", (&*unapplied.ruling.rule).into()),
         ("struckBy", list(&unapplied.struck_by, id)),
         ("waitsFor", list(&unapplied.waits_for, change_ref)),
     ])

@@ -1,4 +1,4 @@
 //! Renders reports as text or JSON.
 
 mod json;
-pub(super) mod text;
+mod text;

@@ -2,22 +2,18 @@
 
 use std::fmt::Write;
 
-use minca_access::history::AssignedRole;
+use minca_access::history::{AssignedRole, MemberStatus};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
-use minca_record::json::Text;
 
-use crate::commands::explain::explainer::change::arguments_text;
-use crate::commands::explain::explainer::overview::{Overview, UnappliedChange};
 use crate::commands::explain::report::explanation::{
-    BodyFacts, ChangeFacts, ChangeRef, DefinitionFacts, Explanation, MembershipFacts, RecordFacts,
-    RequirementFacts, StrikeFacts, VersionFacts,
+    BodyFacts, ChangeFacts, ChangeRef, DefinitionFacts, Explanation, RecordFacts, RequirementFacts,
+    StrikeFacts, VersionFacts,
 };
 use crate::commands::explain::report::files::FileFacts;
-use crate::commands::explain::report::ruling::{SpecStep, Verdict};
-
-/// Untrusted text is truncated to this many characters.
-const MAX_DISPLAY_CHARS: usize = 200;
+use crate::commands::explain::report::overview::{Overview, UnappliedChange};
+use crate::commands::explain::report::ruling::Ruling;
+use crate::commands::explain::sanitize::{sanitize, sanitize_text};
 
 impl Explanation {
     /// Renders the explanation as indented lines.
@@ -28,8 +24,7 @@ impl Explanation {
             version_lines(version, &mut out);
         }
         out.line(0, "");
-        out.line(0, &format_verdict(self.verdict, self.reason, &self.step));
-        out.line(1, &self.rule);
+        out.ruling(0, 1, &self.ruling);
         if let Some(change) = &self.change {
             change_lines(change, &mut out);
         }
@@ -65,12 +60,9 @@ impl Overview {
         }
         out.heading("Members", self.members.is_empty());
         for member in &self.members {
-            let membership = MembershipFacts {
-                is_founder: member.is_founder,
-                roles: member.roles.clone(),
-            };
+            let roles = format_membership(&member.status);
             let account = sanitize_text(&member.account);
-            out.line(1, &format!("{account}  {}", format_membership(&membership)));
+            out.line(1, &format!("{account}  {roles}"));
         }
         if !self.not_applied.is_empty() {
             out.heading("Not applied", false);
@@ -139,6 +131,26 @@ impl Lines {
         self.line(0, &format!("{text}{end}"));
     }
 
+    /// Adds the verdict and its rule. The reason code is omitted if it only repeats the verdict.
+    fn ruling(&mut self, depth: usize, rule_depth: usize, ruling: &Ruling) {
+        let (name, step) = (ruling.verdict.as_str(), &ruling.step);
+        match ruling.reason.filter(|reason| *reason != name) {
+            Some(reason) => self.line(depth, &format!("{name} ({reason}), by {step}")),
+            None => self.line(depth, &format!("{name}, by {step}")),
+        }
+        self.line(rule_depth, &ruling.rule);
+    }
+
+    /// Adds the author's roles, in its own view and with struck changes ignored.
+    fn author(&mut self, as_seen: Option<&MemberStatus>, among_valid: Option<&MemberStatus>) {
+        if let Some(roles) = as_seen.map(format_membership) {
+            self.line(0, &format!("Author's roles in its own view: {roles}"));
+        }
+        if let Some(roles) = among_valid.map(format_membership) {
+            self.line(0, &format!("Ignoring struck changes: {roles}"));
+        }
+    }
+
     fn change_refs(&mut self, heading: &str, change_refs: &[ChangeRef]) {
         if change_refs.is_empty() {
             return;
@@ -165,35 +177,6 @@ impl Lines {
     }
 }
 
-/// Truncates untrusted text and escapes the characters that a terminal would interpret.
-pub(crate) fn sanitize(text: &str) -> String {
-    let mut sanitized = String::new();
-    for (index, character) in text.chars().enumerate() {
-        if index == MAX_DISPLAY_CHARS {
-            sanitized.push('…');
-            break;
-        }
-        match character {
-            '"' | '\'' | '\\' => sanitized.push(character),
-            _ => sanitized.extend(character.escape_debug()),
-        }
-    }
-    sanitized
-}
-
-pub(crate) fn sanitize_text(text: &Text) -> String {
-    sanitize(&String::from_utf8_lossy(text.as_wtf8()))
-}
-
-/// Formats a verdict with its protocol step, and with the reason code if that adds information.
-fn format_verdict(verdict: Verdict, reason: Option<&'static str>, step: &SpecStep) -> String {
-    let name = verdict.as_str();
-    match reason.filter(|reason| *reason != name) {
-        Some(reason) => format!("{name} ({reason}), by {step}"),
-        None => format!("{name}, by {step}"),
-    }
-}
-
 fn format_change_ref(change: &ChangeRef) -> String {
     let mut text = change.id.to_string();
     // Writing to a string never fails.
@@ -212,7 +195,7 @@ fn format_role(assignment: &AssignedRole) -> String {
     )
 }
 
-fn format_membership(membership: &MembershipFacts) -> String {
+fn format_membership(membership: &MemberStatus) -> String {
     let roles: Vec<String> = membership.roles.iter().map(format_role).collect();
     match (membership.is_founder, roles.is_empty()) {
         (true, true) => "founder".to_owned(),
@@ -249,7 +232,7 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
     out.line(
         1,
         &format!(
-            "signed with {}, at place {} of that key's line",
+            "signed with {}, at position {} of that key's line",
             sanitize_text(&version.author),
             version.line_position
         ),
@@ -276,29 +259,17 @@ fn change_lines(change: &ChangeFacts, out: &mut Lines) {
              change (02 §9.4 A 4)",
         );
     }
-    if let Some(author) = &change.author {
-        out.line(
-            0,
-            &format!(
-                "Author's roles in its own view: {}",
-                format_membership(author)
-            ),
-        );
-    }
-    if let Some(author) = &change.author_among_valid {
-        let membership = format_membership(author);
-        out.line(0, &format!("Ignoring struck changes: {membership}"));
-    }
+    out.author(change.author.as_ref(), change.author_among_valid.as_ref());
     match &change.requirement {
         None => {}
         Some(RequirementFacts::Membership) => out.line(0, "Requires: membership"),
-        Some(RequirementFacts::OwnChoice) => {
+        Some(RequirementFacts::SelfAction) => {
             out.line(0, "Requires: nothing (an account decides this for itself)")
         }
         Some(RequirementFacts::Command { command, accounts }) => {
             out.line(0, &format!("Requires: {command}"));
             for (account, arguments) in accounts {
-                let arguments = sanitize(&arguments_text(arguments));
+                let arguments = sanitize(&String::from_utf8_lossy(&arguments.canonical()));
                 let account = sanitize_text(account);
                 out.line(
                     1,
@@ -337,14 +308,10 @@ fn record_lines(record: &RecordFacts, out: &mut Lines) {
             BodyFacts::Missing => "the body is missing: the version is a stub",
         },
     );
-    if let Some(author) = &record.author_as_seen {
-        let membership = format_membership(author);
-        out.line(0, &format!("Author's roles in its own view: {membership}"));
-    }
-    if let Some(author) = &record.author_among_valid {
-        let membership = format_membership(author);
-        out.line(0, &format!("Ignoring struck changes: {membership}"));
-    }
+    out.author(
+        record.author_as_seen.as_ref(),
+        record.author_among_valid.as_ref(),
+    );
     if let Some(by) = &record.withdrawn_by {
         out.change_refs("Withdrawn by", std::slice::from_ref(by));
     }
@@ -386,11 +353,7 @@ fn definition_lines(definition: &DefinitionFacts, out: &mut Lines) {
 
 fn unapplied_lines(unapplied: &UnappliedChange, out: &mut Lines) {
     out.line(1, &format_change_ref(&unapplied.change));
-    out.line(
-        2,
-        &format_verdict(unapplied.verdict, unapplied.reason, &unapplied.step),
-    );
-    out.line(2, &unapplied.rule);
+    out.ruling(2, 2, &unapplied.ruling);
     if !unapplied.struck_by.is_empty() {
         out.line(
             2,

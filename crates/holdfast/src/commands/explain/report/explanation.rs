@@ -1,10 +1,10 @@
 //! The data model of an explanation, independent of the output format.
 
-use minca_access::history::{AssignedRole, MemberStatus};
+use minca_access::history::MemberStatus;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text};
 
-use super::ruling::{SpecStep, Verdict};
+use super::ruling::Ruling;
 
 /// A reference to an access change from the explanation of another version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct ChangeRef {
     pub kind: Option<&'static str>,
     /// The account that made the change.
     pub account: Option<String>,
-    /// The name of a [`Verdict`], `constitution` or `missing`.
+    /// The name of a [`Verdict`](super::ruling::Verdict), `constitution` or `missing`.
     pub status: &'static str,
 }
 
@@ -40,24 +40,6 @@ pub struct VersionFacts {
     pub seen: Vec<ChangeRef>,
 }
 
-/// An account's founder status and roles in one state of the access history.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MembershipFacts {
-    /// Whether the account is a founder, which grants every permission.
-    pub is_founder: bool,
-    /// Each role with the event that assigned it, or with the space's id if the constitution did.
-    pub roles: Vec<AssignedRole>,
-}
-
-impl From<MemberStatus> for MembershipFacts {
-    fn from(place: MemberStatus) -> MembershipFacts {
-        MembershipFacts {
-            is_founder: place.is_founder,
-            roles: place.roles,
-        }
-    }
-}
-
 /// The permission that a change requires.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RequirementFacts {
@@ -72,7 +54,7 @@ pub enum RequirementFacts {
     /// Only membership.
     Membership,
     /// No permission, because an account may always do this to itself.
-    OwnChoice,
+    SelfAction,
 }
 
 /// A strike between the explained change and another one.
@@ -99,9 +81,9 @@ pub struct ChangeFacts {
     /// Whether the history names the author's account (03 §3.4).
     pub account_is_named: bool,
     /// The author's roles in its own view. `None` while the change is waiting.
-    pub author: Option<MembershipFacts>,
+    pub author: Option<MemberStatus>,
     /// The author's roles when struck changes are ignored, if that view is different.
-    pub author_among_valid: Option<MembershipFacts>,
+    pub author_among_valid: Option<MemberStatus>,
     /// The permission that the change requires.
     pub requirement: Option<RequirementFacts>,
     /// Struck changes that the author had seen.
@@ -171,9 +153,9 @@ pub struct RecordFacts {
     /// Whether the body is readable.
     pub body: BodyFacts,
     /// The author's roles in the writer's view, if that view is known.
-    pub author_as_seen: Option<MembershipFacts>,
+    pub author_as_seen: Option<MemberStatus>,
     /// The author's roles in that view when struck changes are ignored.
-    pub author_among_valid: Option<MembershipFacts>,
+    pub author_among_valid: Option<MemberStatus>,
     /// The change that withdrew the version.
     pub withdrawn_by: Option<ChangeRef>,
     /// Struck changes that the writer had seen.
@@ -193,14 +175,8 @@ pub struct Explanation {
     pub id: ContentId,
     /// The envelope fields, or `None` if the version is malformed.
     pub version: Option<VersionFacts>,
-    /// The verdict.
-    pub verdict: Verdict,
-    /// The protocol step that produced the verdict.
-    pub step: SpecStep,
-    /// A machine-readable reason code, if there is one.
-    pub reason: Option<&'static str>,
-    /// A human-readable statement of the rule that applied.
-    pub rule: String,
+    /// The verdict and its grounds.
+    pub ruling: Ruling,
     /// Set for a version that yields an access event.
     pub change: Option<ChangeFacts>,
     /// Set for a version outside the access collections that passed verification.

@@ -3,11 +3,21 @@
 use std::fmt;
 
 use bucket::FILE_PART_BYTES;
-use engine::rows::IngestMode;
+use engine::rows::{IngestMode, PendingFiles};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 
-use crate::commands::explain::source::SpaceFiles;
+/// The database's view of a space's files.
+pub struct SpaceFiles {
+    /// The pending files, most recently wanted first, and the bytes already stored.
+    pub to_fetch: PendingFiles,
+    /// Versions that do not stand, so their files are not fetched.
+    pub withheld: Vec<ContentId>,
+    /// The space's ingest mode.
+    pub ingest_mode: IngestMode,
+    /// The remaining quota of the space's subscriptions in bytes. `None` if unlimited.
+    pub remaining_quota: Option<u64>,
+}
 
 /// The state of a space's files on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +203,7 @@ impl fmt::Display for PendingReason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::rows::{PendingFile, PendingFiles};
+    use engine::rows::PendingFile;
     use minca_record::files::FileId;
 
     fn pending_file(size: u64, parts: Vec<u32>) -> PendingFile {

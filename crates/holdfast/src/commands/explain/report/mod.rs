@@ -2,5 +2,6 @@
 
 pub(super) mod explanation;
 pub(super) mod files;
+pub(super) mod overview;
 pub(super) mod ruling;
 pub(super) mod stall;

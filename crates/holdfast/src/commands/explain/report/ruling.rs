@@ -73,14 +73,17 @@ impl fmt::Display for SpecStep {
     }
 }
 
-/// A verdict, the step that produced it, and a description of that step's rule.
+/// A verdict and its grounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ruling {
-    pub(crate) verdict: Verdict,
-    pub(crate) step: SpecStep,
+pub struct Ruling {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The protocol step that produced the verdict.
+    pub step: SpecStep,
     /// A machine-readable reason code, if there is one.
-    pub(crate) reason: Option<&'static str>,
-    pub(crate) rule: String,
+    pub reason: Option<&'static str>,
+    /// A human-readable statement of the rule that applied.
+    pub rule: String,
 }
 
 /// The ruling on a version that fails one of steps 1 to 6 of 02 §9.

@@ -3,11 +3,13 @@
 //! A bundle may be larger than memory, so each lookup rereads the segments one at a time and
 //! retains only the matching versions.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use api::space_file::{self, SpaceFileError};
+use anyhow::{Result, anyhow, ensure};
+use api::space_file;
 use bucket::MAX_SEGMENT_BYTES;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -17,54 +19,19 @@ use minca_record::segment::{SegmentName, segment_versions};
 use crate::commands::explain::{claimed_id, is_access};
 
 /// A constitution and the paths of its space's segments.
-pub struct Bundle {
+pub(crate) struct Bundle {
     constitution: Constitution,
     segments: Vec<PathBuf>,
     skipped: usize,
-}
-
-/// Why a bundle cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum BundleError {
-    /// The constitution file is unreadable or invalid.
-    #[error("{}: {cause}", file.display())]
-    Constitution {
-        /// The file.
-        file: PathBuf,
-        /// The cause.
-        cause: SpaceFileError,
-    },
-    /// A file or folder cannot be read.
-    #[error("{}: {cause}", path.display())]
-    Io {
-        /// The file or folder.
-        path: PathBuf,
-        /// The cause.
-        cause: std::io::Error,
-    },
-    /// An explicitly listed file is not a valid segment.
-    #[error(
-        "{}: not a valid segment: expected at most {MAX_SEGMENT_BYTES} bytes and a name \
-         <counter>-<hash>.seg that matches the content",
-        .0.display()
-    )]
-    InvalidSegment(PathBuf),
 }
 
 impl Bundle {
     /// Collects segments from `paths`. A file must be a valid segment. A folder is searched
     /// recursively: files without a segment name are ignored, and segments whose content does not
     /// match their name are counted as skipped.
-    ///
-    /// # Errors
-    /// [`BundleError`].
-    pub fn open(constitution: &Path, paths: &[PathBuf]) -> Result<Bundle, BundleError> {
-        let constitution = space_file::read_constitution(constitution).map_err(|cause| {
-            BundleError::Constitution {
-                file: constitution.to_owned(),
-                cause,
-            }
-        })?;
+    pub(crate) fn open(constitution: &Path, paths: &[PathBuf]) -> Result<Bundle> {
+        let constitution =
+            space_file::read_constitution(constitution).map_err(with_path(constitution))?;
         let mut bundle = Bundle {
             constitution,
             segments: Vec::new(),
@@ -75,25 +42,22 @@ impl Bundle {
                 bundle.scan_folder(path)?;
                 continue;
             }
-            std::fs::metadata(path).map_err(|cause| BundleError::Io {
-                path: path.clone(),
-                cause,
-            })?;
-            if read_verified(path)?.is_none() {
-                return Err(BundleError::InvalidSegment(path.clone()));
-            }
+            std::fs::metadata(path).map_err(with_path(path))?;
+            ensure!(
+                read_verified(path)?.is_some(),
+                "{}: not a valid segment: expected at most {MAX_SEGMENT_BYTES} bytes and a name \
+                 <counter>-<hash>.seg that matches the content",
+                path.display()
+            );
             bundle.segments.push(path.clone());
         }
         Ok(bundle)
     }
 
-    fn scan_folder(&mut self, folder: &Path) -> Result<(), BundleError> {
+    fn scan_folder(&mut self, folder: &Path) -> Result<()> {
         let mut folders = vec![folder.to_owned()];
         while let Some(folder) = folders.pop() {
-            let io_error = |cause| BundleError::Io {
-                path: folder.clone(),
-                cause,
-            };
+            let io_error = with_path(&folder);
             let mut found = Vec::new();
             for entry in std::fs::read_dir(&folder).map_err(io_error)? {
                 let entry = entry.map_err(io_error)?;
@@ -118,25 +82,25 @@ impl Bundle {
     }
 
     /// The space's constitution.
-    pub fn constitution(&self) -> &Constitution {
+    pub(crate) fn constitution(&self) -> &Constitution {
         &self.constitution
     }
 
     /// The number of invalid segments that were skipped in folders.
-    pub fn skipped(&self) -> usize {
+    pub(crate) fn skipped(&self) -> usize {
         self.skipped
     }
 
-    pub(super) fn access_versions(&self) -> Result<Vec<Value>, BundleError> {
+    pub(super) fn access_versions(&self) -> Result<Vec<Value>> {
         self.find(is_access)
     }
 
-    pub(super) fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, BundleError> {
+    pub(super) fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>> {
         self.find(|version| claimed_id(version).is_some_and(|id| ids.contains(&id)))
     }
 
     /// Returns the copies that claim to belong to this space and satisfy `is_wanted`.
-    fn find(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<Vec<Value>, BundleError> {
+    fn find(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<Vec<Value>> {
         let space = self.constitution.id().to_string();
         let is_in_space = |version: &Value| {
             let claimed = version.as_object().and_then(|version| version.get("space"));
@@ -160,11 +124,8 @@ fn segment_name(path: &Path) -> Option<SegmentName> {
 }
 
 /// Reads a segment. `None` if it is too large or its content does not match its name (05 §16.4).
-fn read_verified(path: &Path) -> Result<Option<Vec<u8>>, BundleError> {
-    let io_error = |cause| BundleError::Io {
-        path: path.to_owned(),
-        cause,
-    };
+fn read_verified(path: &Path) -> Result<Option<Vec<u8>>> {
+    let io_error = with_path(path);
     let Some(name) = segment_name(path) else {
         return Ok(None);
     };
@@ -174,4 +135,8 @@ fn read_verified(path: &Path) -> Result<Option<Vec<u8>>, BundleError> {
     read.map_err(io_error)?;
     let is_valid = bytes.len() as u64 <= MAX_SEGMENT_BYTES && name.matches(&bytes);
     Ok(is_valid.then_some(bytes))
+}
+
+fn with_path<E: Display>(path: &Path) -> impl Fn(E) -> anyhow::Error + Copy {
+    move |cause| anyhow!("{}: {cause}", path.display())
 }

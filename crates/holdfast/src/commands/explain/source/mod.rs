@@ -3,42 +3,30 @@
 mod bundle;
 mod host;
 
-pub use bundle::{Bundle, BundleError};
-pub use host::{HostSource, HostSourceError, SpaceFiles};
+pub(super) use bundle::Bundle;
+pub(super) use host::HostSource;
 
+use anyhow::Result;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 
 use super::report::stall::StallReport;
+use crate::commands::explain::report::files::SpaceFiles;
 
 /// The place from which a space's versions are read.
-pub enum Source {
+pub(crate) enum Source {
     /// A host's database.
     Host(HostSource),
     /// A constitution file and segment files.
     Bundle(Box<Bundle>),
 }
 
-/// Why a space cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum SourceError {
-    /// Reading the host's database failed.
-    #[error(transparent)]
-    Host(#[from] HostSourceError),
-    /// Reading the files failed.
-    #[error(transparent)]
-    Bundle(#[from] BundleError),
-}
-
 impl Source {
     /// Returns the constitution and unverified copies of the access versions.
-    ///
-    /// # Errors
-    /// [`SourceError`].
-    pub async fn access_versions(&self) -> Result<(Constitution, Vec<Value>), SourceError> {
+    pub(crate) async fn access_versions(&self) -> Result<(Constitution, Vec<Value>)> {
         match self {
-            Source::Host(host) => Ok(host.access_versions().await?),
+            Source::Host(host) => host.access_versions().await,
             Source::Bundle(bundle) => {
                 Ok((bundle.constitution().clone(), bundle.access_versions()?))
             }
@@ -47,10 +35,7 @@ impl Source {
 
     /// Returns up to `limit` pending files and withheld versions each. `None` for a bundle, which
     /// does not record them.
-    ///
-    /// # Errors
-    /// [`SourceError`].
-    pub async fn files(&self, limit: usize) -> Result<Option<SpaceFiles>, SourceError> {
+    pub(crate) async fn files(&self, limit: usize) -> Result<Option<SpaceFiles>> {
         match self {
             Source::Host(host) => Ok(Some(host.files(limit).await?)),
             Source::Bundle(_) => Ok(None),
@@ -58,27 +43,21 @@ impl Source {
     }
 
     /// The versions that wait for a dependency. Segments have none.
-    ///
-    /// # Errors
-    /// [`SourceError`].
-    pub async fn stall(&self) -> Result<StallReport, SourceError> {
+    pub(crate) async fn stall(&self) -> Result<StallReport> {
         match self {
-            Source::Host(host) => Ok(host.stall().await?),
+            Source::Host(host) => host.stall().await,
             Source::Bundle(_) => Ok(StallReport::default()),
         }
     }
 
     /// Returns unverified copies of the given versions. Unknown ids are omitted.
-    ///
-    /// # Errors
-    /// [`SourceError`].
-    pub async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, SourceError> {
+    pub(crate) async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
         match self {
-            Source::Host(host) => Ok(host.versions(ids).await?),
-            Source::Bundle(bundle) => Ok(bundle.versions(ids)?),
+            Source::Host(host) => host.versions(ids).await,
+            Source::Bundle(bundle) => bundle.versions(ids),
         }
     }
 }

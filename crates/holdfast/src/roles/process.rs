@@ -1,0 +1,106 @@
+//! The state of a process that survives a restart of its [`Host`](super::Host).
+
+use std::sync::Arc;
+
+use bucket::Bucket;
+use instrumentation::Registry;
+use prometheus::IntCounter;
+use store::Holder;
+
+use super::HostError;
+use super::transport::LinkKind;
+use crate::config::Config;
+use crate::random::random;
+use crate::storage::database::Database;
+use crate::storage::ownership::Purpose;
+use crate::storage::{StorageError, recovery};
+
+#[derive(Clone)]
+pub(super) struct ProcessState {
+    holder: Holder,
+    link: LinkKind,
+    rollbacks: IntCounter,
+    start: Start,
+}
+
+impl ProcessState {
+    pub(super) fn new(link: LinkKind) -> Result<ProcessState, HostError> {
+        Ok(ProcessState {
+            holder: Holder(random().map_err(StorageError::from)?),
+            link,
+            rollbacks: IntCounter::new(
+                "minca_host_database_rollbacks_total",
+                "Times the database was found to have lost commits.",
+            )?,
+            start: Start::First,
+        })
+    }
+
+    /// Counts a rollback and returns the state for the restart.
+    pub(super) fn after_rollback(&self, was_paused: bool) -> ProcessState {
+        self.rollbacks.inc();
+        ProcessState {
+            start: Start::AfterRollback { was_paused },
+            ..self.clone()
+        }
+    }
+
+    /// Stays the same, so that a restarted host need not wait for its own leases to expire.
+    pub(super) fn holder(&self) -> Holder {
+        self.holder
+    }
+
+    pub(super) fn link(&self) -> LinkKind {
+        self.link
+    }
+
+    pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
+        registry.add(self.rollbacks.clone()).map(drop)
+    }
+
+    /// A running host may find its database rolled back to before its first use.
+    pub(super) fn purpose(&self) -> Purpose {
+        match self.start {
+            Start::First => Purpose::Serve,
+            Start::AfterRollback { .. } => Purpose::Restart,
+        }
+    }
+
+    /// Recovers the database if necessary. Returns the bucket with checkpoints enabled.
+    pub(super) async fn recover(
+        &self,
+        config: &Config,
+        database: &Database,
+        bucket: Bucket,
+    ) -> Result<Bucket, StorageError> {
+        let recovered = Box::pin(recovery::recover(config, database, &bucket)).await;
+        if let Some(restored) = recovered.map_err(StorageError::Recovery)? {
+            self.rollbacks.inc_by(u64::from(self.start == Start::First));
+            tracing::warn!(
+                spaces = restored.scheduled,
+                released_spaces = restored.released,
+                subscriptions = restored.restored_subscriptions,
+                unreadable_documents = restored.unreadable,
+                "database rollback detected: the database was older than the bucket, so spaces are \
+                 being restored from it; repeat any recent suspension or bucket pause"
+            );
+        }
+        if let Start::AfterRollback { was_paused: true } = self.start {
+            database.store().control().set_paused(true).await?;
+        }
+        let recovery = database.recovery();
+        if recovery.watermark().await?.checkpoint == 0 {
+            recovery.advance_checkpoint().await?;
+        }
+        Ok(bucket.with_checkpoints(Arc::clone(recovery), database.is_shared()))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    First,
+    AfterRollback {
+        /// Whether bucket maintenance was paused before the rollback.
+        was_paused: bool,
+    },
+}

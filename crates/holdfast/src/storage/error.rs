@@ -1,0 +1,107 @@
+//! The error of opening a host's storage, and which of its causes are temporary.
+
+use bucket::{BucketError, FlushError, OWNER_KEY, ProbeError};
+use store::StoreError;
+
+use super::bucket::OpenBucketError;
+use super::database::DatabaseError;
+use super::host_key::HostKeyError;
+
+/// Why the database, the bucket or the host key cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    /// The database cannot be opened.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// A database operation failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The bucket cannot be opened.
+    #[error("bucket: {0}")]
+    OpenBucket(#[from] OpenBucketError),
+    /// The bucket failed.
+    #[error("bucket: {0}")]
+    Bucket(#[from] BucketError),
+    /// The bucket lacks a required operation.
+    #[error("bucket check failed: {0}")]
+    Probe(#[from] ProbeError),
+    /// The host key is missing or invalid.
+    #[error(transparent)]
+    HostKey(#[from] HostKeyError),
+    /// The check for a database rollback failed, or the recovery from one.
+    #[error("the database could not be reconciled with the bucket: {0:#}")]
+    Recovery(anyhow::Error),
+    /// The database and the bucket do not belong together.
+    #[error(transparent)]
+    Ownership(#[from] OwnershipError),
+    /// The system random number generator failed.
+    #[error("the system random number generator failed: {0}")]
+    Randomness(#[from] getrandom::Error),
+}
+
+/// Why a database and a bucket must not be used together.
+#[derive(Debug, thiserror::Error)]
+pub enum OwnershipError {
+    /// The bucket's owner record names another database.
+    #[error(
+        "the bucket belongs to a {owner} database other than the configured {configured} one: check \
+         `store.url`, `data` and the bucket settings. To replace that database on purpose, see \
+         \"Changing the database\" in docs/operations/restore.md"
+    )]
+    OtherDatabase {
+        /// Kind of store that the bucket names.
+        owner: String,
+        /// Kind of store that the settings select.
+        configured: &'static str,
+    },
+    /// The database is empty and the bucket is not.
+    #[error(
+        "the database is empty, but the bucket has a host's data: check `store.url`, `data` and the bucket \
+         settings. Only if the previous database is permanently lost, run `holdfast restore`"
+    )]
+    EmptyDatabase,
+    /// The bucket is empty and the database is not.
+    #[error(
+        "the bucket is empty, but the database is already used with a bucket: check \
+         `bucket.url` or `bucket.folder`, and that its volume is mounted. Only if the previous bucket is \
+         permanently lost, run `holdfast verify --repair`"
+    )]
+    EmptyBucket,
+    /// The owner record cannot be parsed.
+    #[error(
+        "`{OWNER_KEY}` in the bucket is damaged: check that this is the right bucket, then delete that object"
+    )]
+    DamagedRecord,
+}
+
+impl StorageError {
+    /// Whether a retry may succeed with the same settings.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            StorageError::Store(error) => is_store_outage(error),
+            StorageError::Bucket(error) => is_bucket_outage(error),
+            // Every attempt starts with the probe, which detects a misconfiguration.
+            StorageError::Probe(error) => error.is_transient,
+            StorageError::Recovery(error) => match error.downcast_ref() {
+                Some(FlushError::Store(error)) => is_store_outage(error),
+                Some(FlushError::Bucket(error)) => is_bucket_outage(error),
+                _ => {
+                    error.downcast_ref().is_some_and(is_store_outage)
+                        || error.downcast_ref().is_some_and(is_bucket_outage)
+                }
+            },
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn is_store_outage(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced
+    )
+}
+
+fn is_bucket_outage(error: &BucketError) -> bool {
+    matches!(error, BucketError::Unavailable(_))
+}
