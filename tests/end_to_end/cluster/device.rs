@@ -14,7 +14,7 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 
 use super::TIMEOUT;
-use crate::support::kit::replica;
+use crate::support::{new_device, replica};
 
 /// Shorter than the real client's, to hit more of the moments around a takeover.
 const REDIAL_DELAY: Duration = Duration::from_millis(300);
@@ -30,7 +30,7 @@ impl Device {
     pub fn new(account: &Account, space: &Space, urls: &[NodeUrl], first: usize) -> Device {
         let mut urls = urls.to_vec();
         urls.rotate_left(first);
-        let replica = replica(space, account.new_device(&mut SystemRandomness).unwrap());
+        let replica = new_device(account, space);
         Device {
             replica,
             urls,
@@ -52,7 +52,11 @@ impl Device {
     }
 
     pub fn versions(&self) -> BTreeSet<ContentId> {
-        self.replica.store().versions().map(|it| it.id()).collect()
+        self.replica
+            .store()
+            .versions()
+            .map(|version| version.id())
+            .collect()
     }
 
     /// Redials until the host either admits the device or rejects it as a reader.
@@ -89,7 +93,8 @@ impl Device {
                     connection.push(replica, version).await?;
                 }
                 connection.sync_until_level(replica, TIMEOUT).await?;
-                let has_all = |it: &Replica| wanted.iter().all(|id| it.store().contains(id));
+                let has_all =
+                    |replica: &Replica| wanted.iter().all(|id| replica.store().contains(id));
                 connection.drive(replica, TIMEOUT, has_all).await
             };
             match syncing.await {

@@ -50,9 +50,9 @@ impl Load {
             .unwrap();
         let (sender, progress) = watch::channel(Progress::default());
         let report = move |second: IntervalReport| {
-            sender.send_modify(|it| {
-                it.stored += second.live.unwrap().stored;
-                it.disconnected = second.disconnected;
+            sender.send_modify(|progress| {
+                progress.stored += second.live.unwrap().stored;
+                progress.disconnected = second.disconnected;
             });
             Ok(())
         };
@@ -75,9 +75,9 @@ impl Load {
     /// Waits until more versions are acknowledged and at least `connected` devices are connected.
     pub async fn until_progress(&mut self, connected: usize) {
         let before = self.progress.borrow().stored;
-        let waiting = self
-            .progress
-            .wait_for(|it| it.stored > before && SPACES - it.disconnected as usize >= connected);
+        let waiting = self.progress.wait_for(|progress| {
+            progress.stored > before && SPACES - progress.disconnected as usize >= connected
+        });
         let waited = tokio::time::timeout(TIMEOUT, waiting).await;
         waited
             .expect("the load makes progress")

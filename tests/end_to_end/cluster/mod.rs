@@ -10,6 +10,8 @@ mod team;
 
 use std::time::Duration;
 
+use crate::support::now;
+
 /// Limit for anything that must happen eventually. Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -17,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints a line of the timeline, with a timestamp comparable to the servers' logs.
 fn log(event: impl std::fmt::Display) {
-    eprintln!("{} {event}", crate::support::kit::now());
+    eprintln!("{} {event}", now());
 }
 
 /// Like `eventually!`, but polls slowly enough for conditions that query a busy cluster.

@@ -19,8 +19,7 @@ use tokio::sync::watch;
 
 use super::device::Device;
 use super::{TIMEOUT, until};
-use crate::files::transfer::content;
-use crate::support::kit::{body, new_account_with_space, now, texts};
+use crate::support::{body, content, new_account_with_space, now, texts};
 
 /// Two chunks.
 const FILE_BYTES: usize = 270_000;
@@ -56,8 +55,11 @@ impl History {
 
     async fn commit(&mut self, device: &mut Device, versions: &[Version]) {
         device.sync(versions, &BTreeSet::new()).await;
-        self.0
-            .extend(versions.iter().map(|it| (it.id(), SystemTime::now())));
+        self.0.extend(
+            versions
+                .iter()
+                .map(|version| (version.id(), SystemTime::now())),
+        );
         tokio::time::sleep(THINK_TIME).await;
     }
 
@@ -86,7 +88,7 @@ pub struct Team {
 impl Team {
     pub async fn create(cluster: &Cluster, fronts: [NodeId; 2]) -> Box<Team> {
         let (account, space) = subscribe(&cluster[fronts[1]]).await;
-        let urls = fronts.map(|it| cluster[it].url()).to_vec();
+        let urls = fronts.map(|front| cluster[front].url()).to_vec();
         Box::new(Team {
             laptop: Device::new(&account, &space, &urls, 0),
             phone: Device::new(&account, &space, &urls, 1),

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use testkit::postgres_server::Server;
 
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::Kit;
-use crate::support::process::{holdfast, run_command};
+use crate::support::{
+    Kit, expect_success, holdfast, migrate_with_shards, run_command, slow_tests_enabled,
+};
 
 /// Asserts that every check printed one line and that exactly `failing` failed.
 #[track_caller]
@@ -24,14 +24,11 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
 /// All paths below `folder`, with the checksums of files.
 fn snapshot(folder: &Path) -> String {
     let script = "find . -print -type f -exec cksum {} + | sort";
-    run_command(
-        Command::new("sh").args(["-c", script]).current_dir(folder),
-        true,
-    )
+    expect_success(Command::new("sh").args(["-c", script]).current_dir(folder))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
+async fn doctor_passes_before_during_and_after_a_run_and_changes_nothing() {
     let new = tempfile::tempdir().unwrap();
     doctor(&new.path().join("data"), &[], &[]);
     assert_eq!(snapshot(new.path()), ".\n");
@@ -50,7 +47,7 @@ async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_reports_every_fault_and_does_not_migrate_postgres() {
+async fn doctor_reports_every_fault_and_does_not_migrate_postgres() {
     let server = Server::start();
     let data = tempfile::tempdir().unwrap();
     let store = format!("--store-url={}", server.url());
@@ -73,12 +70,12 @@ async fn it_reports_every_fault_and_does_not_migrate_postgres() {
 
 #[test]
 fn a_check_that_blocks_times_out() {
-    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+    if !slow_tests_enabled() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
     let pipe = data.path().join("pipe");
-    run_command(Command::new("mkfifo").arg(&pipe), true);
+    expect_success(Command::new("mkfifo").arg(&pipe));
     let flag = format!("--store-url-file={}", pipe.display());
     assert!(doctor(data.path(), &[&flag], &["database"]).contains("timed out"));
 }

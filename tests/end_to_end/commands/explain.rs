@@ -12,11 +12,12 @@ use minca_record::constitution::Visibility;
 use minca_record::files::ChunkList;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
+use testkit::eventually;
 use testkit::postgres_server::Server;
 
-use super::verify::tamper;
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::support::{
+    BINARY, Initiator, Kit, WAIT, body, migrate_with_shards, new_account_with_space, now, tamper,
+};
 
 /// Sends a version, and waits until the host acknowledges it.
 async fn send(kit: &Kit, connection: &mut Connection, from: &mut Replica, version: &Version) {
@@ -27,7 +28,7 @@ async fn send(kit: &Kit, connection: &mut Connection, from: &mut Replica, versio
 }
 
 async fn explain(arguments: &[&str]) -> Output {
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut program = tokio::process::Command::new(BINARY);
     program.arg("explain").args(arguments);
     program.output().await.unwrap()
 }
@@ -50,10 +51,10 @@ async fn a_running_host_a_stopped_host_and_the_bucket_give_the_same_explanation(
     let mut kit = Kit::start().await;
     let (alice, space) = new_account_with_space(Visibility::Private);
     let bob = Account::new(&mut SystemRandomness).unwrap();
-    kit.carry(&space).await;
-    kit.register_secret("what nobody is told");
-    let mut first = kit.device(&alice, &space, true);
-    let mut second = kit.device(&bob, &space, true);
+    kit.host_space(&space).await;
+    kit.register_secret("confidential text");
+    let mut first = kit.device(&alice, &space, Initiator::Device);
+    let mut second = kit.device(&bob, &space, Initiator::Device);
     let mut connection = kit.connect(&mut first).await;
     let assign = access::assign(&bob.did().to_string(), "editor");
     let assigned = first.write(assign, now()).unwrap();
@@ -61,7 +62,7 @@ async fn a_running_host_a_stopped_host_and_the_bucket_give_the_same_explanation(
 
     let mut joined = kit.connect(&mut second).await;
     joined.sync_until_level(&mut second, WAIT).await.unwrap();
-    let note = body("what nobody is told");
+    let note = body("confidential text");
     let record = second.create("app.note", note, now()).unwrap();
     joined.push(&mut second, &record).await.unwrap();
     assert_eq!(record.seen(), [assigned.id()]);
@@ -139,8 +140,8 @@ async fn a_running_host_a_stopped_host_and_the_bucket_give_the_same_explanation(
 /// Hosts a space with a record that references a file which no device has.
 async fn space_with_missing_file(kit: &mut Kit) -> (Space, Version) {
     let (alice, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut device = kit.device(&alice, &space, true);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&alice, &space, Initiator::Device);
     let mut connection = kit.connect(&mut device).await;
     let missing = ChunkList::from_file(b"nobody has it").unwrap();
     let mut entry = Object::new();
@@ -226,8 +227,8 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
 async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency() {
     let mut kit = Kit::start().await;
     let (alice, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut device = kit.device(&alice, &space, true);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&alice, &space, Initiator::Device);
     let mut connection = kit.connect(&mut device).await;
     let bob = Account::new(&mut SystemRandomness)
         .unwrap()
@@ -241,16 +242,12 @@ async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency()
     let host_args = ["--space", &space.id().to_string(), "--data", &data];
     let line = format!("{}  missing", change.id());
     let gauge = |count| format!("minca_host_stalled_spaces{{dependency=\"missing\"}} {count}");
-    testkit::eventually!(
-        String::from_utf8_lossy(&explain(&host_args).await.stdout).contains(&line)
-    );
-    testkit::eventually!(kit.metrics().await.contains(&gauge(1)));
+    eventually!(String::from_utf8_lossy(&explain(&host_args).await.stdout).contains(&line));
+    eventually!(kit.metrics().await.contains(&gauge(1)));
 
     send(&kit, &mut connection, &mut device, &change).await;
-    testkit::eventually!(
-        explain_json(&host_args).await.get("waitingVersions") == Some(&0u32.into())
-    );
-    testkit::eventually!(kit.metrics().await.contains(&gauge(0)));
+    eventually!(explain_json(&host_args).await.get("waitingVersions") == Some(&0u32.into()));
+    eventually!(kit.metrics().await.contains(&gauge(0)));
     connection.close(&mut device).await;
     kit.finish().await;
 }

@@ -13,14 +13,15 @@ use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresReader, SpaceReader, SqliteReader, Store};
 use testkit::postgres_server::Server;
 
-use super::verify::{PopulatedHost, populate, sync};
-use crate::files::transfer::{FileFixture, content};
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now, texts};
+use crate::support::{
+    BINARY, FileFixture, Initiator, Kit, PopulatedHost, WAIT, body, content,
+    new_account_with_space, now, populate, texts,
+};
 
 /// Runs the binary with the host's data folder and database.
 async fn holdfast(kit: &Kit, command: &[&str]) -> Output {
     let config = kit.config();
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut program = tokio::process::Command::new(BINARY);
     program.args(command).arg("--data").arg(&config.data);
     if let Some(url) = kit.flag("--store-url") {
         program.env("HOLDFAST_STORE_URL", url);
@@ -52,8 +53,8 @@ async fn stored_state(config: &Config, space: ContentId) -> (OpenedSpace, Vec<St
 
 /// Asserts that a new device of the account receives everything that the first device has.
 async fn assert_serves_all(kit: &mut Kit, source: &PopulatedHost) {
-    let mut other = kit.device(&source.account, &source.space, true);
-    sync(kit, &mut other).await;
+    let mut other = kit.device(&source.account, &source.space, Initiator::Device);
+    kit.sync(&mut other).await;
     assert_eq!(texts(&other), texts(&source.device));
     assert_eq!(other.store().len(), source.device.store().len());
 }
@@ -93,21 +94,10 @@ async fn a_space_exported_from_a_running_host_is_identical_after_import() {
         let exported = stored_state(&source.kit.config(), id).await;
         assert_eq!(imported.0, exported.0);
         assert_eq!(imported.1, exported.1);
-        let read_key = |carried: &[store::HostedSpace]| carried[0].read_key;
-        let hosted = target
-            .host()
-            .control()
-            .hosted_spaces(None, 9)
-            .await
-            .unwrap();
+        let read_key = |spaces: &[store::HostedSpace]| spaces[0].read_key;
+        let hosted = target.hosted_spaces().await;
         source.kit.restart().await;
-        let before = source
-            .kit
-            .host()
-            .control()
-            .hosted_spaces(None, 9)
-            .await
-            .unwrap();
+        let before = source.kit.hosted_spaces().await;
         assert_eq!(read_key(&hosted), read_key(&before));
         target.finish().await;
         source.kit.finish().await;
@@ -126,8 +116,8 @@ async fn an_import_is_merged_with_existing_versions() {
 
     // A second device wrote to the target host. The source host does not have that version.
     let mut target = Kit::start().await;
-    target.carry(&source.space).await;
-    let mut other = target.device(&source.account, &source.space, true);
+    target.host_space(&source.space).await;
+    let mut other = target.device(&source.account, &source.space, Initiator::Device);
     other.create("app.note", body("only there"), now()).unwrap();
     let mut connection = target.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
@@ -137,7 +127,7 @@ async fn an_import_is_merged_with_existing_versions() {
     // Connected devices are told to reconnect, and then receive the merged space.
     let ended = connection.drive(&mut other, WAIT, |_| false).await;
     assert!(ended.unwrap_err().to_string().contains("1013"));
-    sync(&target, &mut other).await;
+    target.sync(&mut other).await;
     let mut expected = texts(&source.device);
     expected.push("only there".to_owned());
     expected.sort();
@@ -145,7 +135,7 @@ async fn an_import_is_merged_with_existing_versions() {
     // Importing again changes nothing.
     run(&target, &["import", file]).await;
     target.restart().await;
-    sync(&target, &mut other).await;
+    target.sync(&mut other).await;
     assert_eq!(texts(&other), expected);
     target.finish().await;
     source.kit.restart().await;
@@ -161,7 +151,7 @@ async fn an_unpacked_export_from_postgres_can_be_restored_as_a_bucket() {
     let kit = Kit::start_with(&["--store-url", &url]).await;
     let mut source = populate(kit, Visibility::Private, 20).await;
     let (_, empty) = new_account_with_space(Visibility::Public);
-    source.kit.carry(&empty).await;
+    source.kit.host_space(&empty).await;
 
     let mut target = Kit::start().await;
     target.stop().await;
@@ -183,15 +173,10 @@ async fn an_unpacked_export_from_postgres_can_be_restored_as_a_bucket() {
         .await
         .unwrap()
         .unwrap();
-    let hosted = target
-        .host()
-        .control()
-        .hosted_spaces(None, 9)
-        .await
-        .unwrap();
+    let hosted = target.hosted_spaces().await;
     let hosted = hosted
         .iter()
-        .find(|it| it.space == source.space.id())
+        .find(|row| row.space == source.space.id())
         .unwrap();
     let summary = |row: &store::HostedSpace| (row.read_key, row.versions, row.bytes);
     assert_eq!(summary(hosted), summary(&stored.row));
@@ -224,7 +209,7 @@ async fn an_unknown_space_or_truncated_archive_is_rejected_without_side_effects(
     let output = holdfast(&kit, &export).await;
     assert!(!output.status.success() && !file.exists());
 
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     run(&kit, &export).await;
     let archive = std::fs::read(&file).unwrap();
     std::fs::write(&file, &archive[..archive.len() - 2048]).unwrap();
@@ -235,16 +220,7 @@ async fn an_unknown_space_or_truncated_archive_is_rejected_without_side_effects(
         !output.status.success() && text.contains("archive is incomplete"),
         "{text}"
     );
-    assert_eq!(
-        target
-            .host()
-            .control()
-            .hosted_spaces(None, 9)
-            .await
-            .unwrap()
-            .len(),
-        0
-    );
+    assert_eq!(target.hosted_spaces().await.len(), 0);
     target.finish().await;
     kit.finish().await;
 }

@@ -7,9 +7,7 @@ use testkit::cluster::{Cluster, Role};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use crate::support::process::{RunningHost, holdfast, run_command};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
+use crate::support::{BINARY, RunningHost, expect_failure, expect_success, holdfast};
 
 fn command(url: &str, flags: &str) -> std::process::Command {
     let mut command = std::process::Command::new(BINARY);
@@ -47,10 +45,7 @@ impl Load {
 
     fn interrupt(&self) {
         let pid = self.process.id().unwrap().to_string();
-        run_command(
-            std::process::Command::new("kill").args(["-INT", &pid]),
-            true,
-        );
+        expect_success(std::process::Command::new("kill").args(["-INT", &pid]));
     }
 
     async fn total(mut self, succeeds: bool) -> Value {
@@ -76,16 +71,16 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
         "--rate 60 --bulk-rate 100 --batch 30 --duration 2s --spaces 3 --grace 60s --account {}",
         folder.path().join("account").display()
     );
-    let refusal = run_command(&mut command(url, &flags), false);
+    let refusal = expect_failure(&mut command(url, &flags));
     let remedy = refusal.split("`holdfast ").nth(1).expect(&refusal);
     let remedy = remedy.trim().replace("DATE`", "2100-01-01");
-    run_command(&mut holdfast(folder.path(), &remedy), true);
+    expect_success(&mut holdfast(folder.path(), &remedy));
 
     for flags in [format!("{flags} --private"), flags] {
         let total = Load::start(url, &flags).total(true).await;
         for (kind, versions) in [("live", 120), ("bulk", 200)] {
             assert_eq!(total[kind]["stored"], versions, "{total}");
-            let [p50, max] = ["p50_ms", "max_ms"].map(|it| total[kind][it].as_f64().unwrap());
+            let [p50, max] = ["p50_ms", "max_ms"].map(|key| total[kind][key].as_f64().unwrap());
             assert!(0.0 < p50 && p50 <= max, "{total}");
         }
         assert_eq!(total["read_back"]["found"], 320, "{total}");
@@ -97,7 +92,7 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
 async fn unacknowledged_versions_are_resent_and_a_lost_one_fails_the_run_on_a_cluster() {
     let mut cluster = Cluster::new(BINARY, &["--lease-ttl=60s"]);
     let [first, second, worker] =
-        [Role::Front, Role::Front, Role::Worker].map(|it| cluster.define(it));
+        [Role::Front, Role::Front, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&[first, second, worker]).await;
     let flags = format!(
         "--url {} --rate 10 --duration 120s --connections 1",

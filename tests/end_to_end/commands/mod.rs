@@ -1,9 +1,9 @@
 //! The operator's commands.
 
-pub mod admin;
-pub mod doctor;
-pub mod explain;
-pub mod export_import;
-pub mod load;
-pub mod operator;
-pub mod verify;
+mod admin;
+mod doctor;
+mod explain;
+mod export_import;
+mod load;
+mod operator;
+mod verify;

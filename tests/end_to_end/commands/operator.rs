@@ -1,23 +1,9 @@
-//! Operator commands against a running and a stopped host.
-
-use std::path::Path;
-use std::process::Output;
+//! `holdfast carry` and `holdfast bucket pause` against a running and a stopped host.
 
 use member::raw::http;
 use minca_record::constitution::Visibility;
 
-use crate::support::kit::{Kit, WAIT, new_account_with_space};
-
-/// Runs the binary with `folder` as its data folder.
-async fn holdfast(folder: &Path, command: &[&str]) -> Output {
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    program.args(command).arg("--data").arg(folder);
-    program.output().await.unwrap()
-}
-
-fn output_text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
-}
+use crate::support::{Kit, RunningHost, WAIT, new_account_with_space, output_text, run_holdfast};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
@@ -30,22 +16,14 @@ async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
     std::fs::write(&file, space.constitution_json().canonical()).unwrap();
     let file = file.to_str().unwrap();
 
-    let added = holdfast(&folder, &["carry", "add", file]).await;
+    let added = run_holdfast(&folder, &["carry", "add", file]).await;
     assert!(
         added.status.success() && output_text(&added).contains(&id),
         "{}",
         output_text(&added)
     );
-    assert_eq!(
-        kit.host()
-            .control()
-            .hosted_spaces(None, 10)
-            .await
-            .unwrap()
-            .len(),
-        1
-    );
-    let again = holdfast(&folder, &["carry", "add", file]).await;
+    assert_eq!(kit.hosted_spaces().await.len(), 1);
+    let again = run_holdfast(&folder, &["carry", "add", file]).await;
     assert!(
         again.status.success(),
         "adding a space is idempotent: {}",
@@ -53,26 +31,18 @@ async fn spaces_are_added_and_removed_while_the_host_is_running_or_stopped() {
     );
     kit.stop().await;
 
-    let listed = holdfast(&folder, &["carry", "list"]).await;
+    let listed = run_holdfast(&folder, &["carry", "list"]).await;
     assert!(
         output_text(&listed).contains(&id),
         "{}",
         output_text(&listed)
     );
-    let removed = holdfast(&folder, &["carry", "remove", &id]).await;
+    let removed = run_holdfast(&folder, &["carry", "remove", &id]).await;
     assert!(removed.status.success(), "{}", output_text(&removed));
-    let removed_again = holdfast(&folder, &["carry", "remove", &id]).await;
+    let removed_again = run_holdfast(&folder, &["carry", "remove", &id]).await;
     assert!(!removed_again.status.success());
     kit.restart().await;
-    assert_eq!(
-        kit.host()
-            .control()
-            .hosted_spaces(None, 10)
-            .await
-            .unwrap()
-            .len(),
-        0
-    );
+    assert_eq!(kit.hosted_spaces().await.len(), 0);
     kit.finish().await;
 }
 
@@ -111,7 +81,7 @@ async fn an_invalid_space_file_is_rejected_with_a_reason() {
         (changed.canonical(), "constitution is invalid"),
     ] {
         std::fs::write(&file, bytes).unwrap();
-        let added = holdfast(&folder, &["carry", "add", file.to_str().unwrap()]).await;
+        let added = run_holdfast(&folder, &["carry", "add", file.to_str().unwrap()]).await;
         assert!(!added.status.success());
         assert!(
             output_text(&added).contains(expected),
@@ -121,7 +91,7 @@ async fn an_invalid_space_file_is_rejected_with_a_reason() {
     }
     std::fs::write(&file, space.constitution_json().canonical()).unwrap();
     let key = kit.host().did().to_string();
-    let added = holdfast(
+    let added = run_holdfast(
         &folder,
         &["carry", "add", file.to_str().unwrap(), "--read-key", &key],
     )
@@ -131,15 +101,7 @@ async fn an_invalid_space_file_is_rejected_with_a_reason() {
         "{}",
         output_text(&added)
     );
-    assert_eq!(
-        kit.host()
-            .control()
-            .hosted_spaces(None, 10)
-            .await
-            .unwrap()
-            .len(),
-        0
-    );
+    assert_eq!(kit.hosted_spaces().await.len(), 0);
     kit.finish().await;
 }
 
@@ -153,7 +115,7 @@ async fn a_bucket_pause_persists_across_restarts() {
             .contains("\nminca_host_maintenance_paused 1")
     };
     let run_bucket = async |verb: &str| {
-        let output = holdfast(&folder, &["bucket", verb]).await;
+        let output = run_holdfast(&folder, &["bucket", verb]).await;
         assert!(output.status.success(), "{}", output_text(&output));
     };
     assert!(!paused(&kit).await);
@@ -167,7 +129,7 @@ async fn a_bucket_pause_persists_across_restarts() {
     kit.stop().await;
 
     // A pause requested while the host is stopped applies at the next start.
-    let output = holdfast(&folder, &["bucket", "pause"]).await;
+    let output = run_holdfast(&folder, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", output_text(&output));
     kit.restart().await;
     assert!(paused(&kit).await);
@@ -178,9 +140,9 @@ async fn a_bucket_pause_persists_across_restarts() {
 async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
-    let host = crate::support::process::RunningHost::start(folder, &[]);
+    let host = RunningHost::start(folder, &[]);
     assert!(
-        holdfast(folder, &["bucket", "pause"])
+        run_holdfast(folder, &["bucket", "pause"])
             .await
             .status
             .success()
@@ -192,7 +154,7 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
     ] {
         std::fs::write(folder.join(file), content).unwrap();
         for command in ["bucket pause", "bucket resume", "carry list", "try"] {
-            let output = holdfast(folder, &Vec::from_iter(command.split(' '))).await;
+            let output = run_holdfast(folder, &Vec::from_iter(command.split(' '))).await;
             assert!(!output.status.success(), "{command}");
             assert!(
                 output_text(&output).contains(expected),
@@ -213,7 +175,7 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
     );
     host.kill();
     assert!(
-        holdfast(folder, &["bucket", "resume"])
+        run_holdfast(folder, &["bucket", "resume"])
             .await
             .status
             .success()

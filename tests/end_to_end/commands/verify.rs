@@ -1,120 +1,31 @@
 //! `holdfast verify` passes on intact data, and detects, reports and repairs each kind of damage.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use holdfast::commands::verify::{self, Report, VerifyArgs};
+use holdfast::commands::verify::Report;
 use holdfast::config::Config;
 use holdfast::roles::{Host, LinkKind};
-use member::access;
 use member::client::{Connection, Options};
-use member::identity::Account;
 use member::randomness::SystemRandomness;
-use member::replica::{Replica, Write};
-use member::space::Space;
+use member::replica::Replica;
 use minca_record::constitution::Visibility;
-use minca_record::json::{self, Object};
+use minca_record::json;
 use minca_record::url::NodeUrl;
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _, PgConnection};
+use sqlx::{Connection as _, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use tempfile::TempDir;
 use testkit::postgres_server::Server;
 
-use crate::support::kit::{
-    Kit, WAIT, body, config_from_flags, new_account_with_space, now, replica, texts,
+use crate::support::{
+    Kit, PopulatedHost, WAIT, config_from_flags, flip_bit, member, populate, replica, run_holdfast,
+    segment_files, tamper, texts, verify,
 };
-
-/// A host with a space that contains every kind of version.
-pub struct PopulatedHost {
-    pub kit: Kit,
-    pub account: Account,
-    pub space: Space,
-    pub device: Replica,
-}
-
-/// Connects the device, syncs it with the host, and disconnects.
-pub async fn sync(kit: &Kit, device: &mut Replica) {
-    let mut connection = kit.connect(device).await;
-    connection.sync_until_level(device, WAIT).await.unwrap();
-    connection.close(device).await;
-}
 
 /// Starts a host, populates it with [`populate`], and stops it.
 async fn populate_and_stop(visibility: Visibility, notes: usize) -> PopulatedHost {
     let mut populated = populate(Kit::start().await, visibility, notes).await;
     populated.kit.stop().await;
     populated
-}
-
-/// Defines a collection and writes notes, some of them retained. After a flush, edits or deletes
-/// some notes and removes a member who has also written. The host keeps running.
-pub async fn populate(mut kit: Kit, visibility: Visibility, notes: usize) -> PopulatedHost {
-    let (account, space) = new_account_with_space(visibility);
-    kit.carry(&space).await;
-    let bob = Account::new(&mut SystemRandomness).unwrap();
-    let mut device = kit.device(&account, &space, true);
-    let mut guest = kit.device(&bob, &space, false);
-
-    let define = Object::from([("name", "app.note")]);
-    device
-        .write(access::define_collection(define), now())
-        .unwrap();
-    let assign = access::assign(&bob.did().to_string(), "editor");
-    device.write(assign, now()).unwrap();
-    let mut keys = Vec::new();
-    for number in 0..notes {
-        let text = format!("note {number}");
-        let write = Write {
-            collection: "app.note".to_owned(),
-            key: None,
-            body: Some(body(&text)),
-            links: Vec::new(),
-            files: Vec::new(),
-            retain: number % 5 == 0,
-            seen: None,
-        };
-        let note = device.write(write, now()).unwrap();
-        keys.push(note.key().to_owned());
-    }
-    sync(&kit, &mut device).await;
-    sync(&kit, &mut guest).await;
-    for number in 0..10 {
-        let text = format!("guest's {number}");
-        guest.create("app.note", body(&text), now()).unwrap();
-    }
-    sync(&kit, &mut guest).await;
-    kit.host().control().flush().await.unwrap();
-
-    for (number, key) in keys.iter().enumerate() {
-        match number % 4 {
-            0 => drop(device.edit(key, body("edited"), now()).unwrap()),
-            1 => drop(device.delete(key, now()).unwrap()),
-            _ => {}
-        }
-    }
-    // Without a cutoff, all of the member's versions are withdrawn.
-    let remove = access::remove(&bob.did().to_string(), Object::new());
-    device.write(remove, now()).unwrap();
-    sync(&kit, &mut device).await;
-    PopulatedHost {
-        kit,
-        account,
-        space,
-        device,
-    }
-}
-
-/// Runs `holdfast verify` in this process and returns its report.
-pub async fn verify(config: &Config, flags: &[&str]) -> Report {
-    #[derive(clap::Parser)]
-    struct Flags {
-        #[command(flatten)]
-        verify: VerifyArgs,
-    }
-    let flags = ["verify"].iter().chain(flags);
-    let args = <Flags as clap::Parser>::parse_from(flags).verify;
-    verify::run(&args, config, &mut Vec::new()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,11 +50,7 @@ async fn an_intact_space_has_no_differences() {
 async fn the_exit_code_reports_whether_there_are_differences() {
     let mut populated = populate_and_stop(Visibility::Public, 10).await;
     let data = populated.kit.config().data;
-    let run = async || {
-        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
-        program.args(["verify", "--json", "--data"]).arg(&data);
-        program.output().await.unwrap()
-    };
+    let run = async || run_holdfast(&data, &["verify", "--json"]).await;
     let good = run().await;
     assert!(good.status.success());
     let text = json::from_slice(&good.stdout, json::MAX_MESSAGE_DEPTH).unwrap();
@@ -151,7 +58,7 @@ async fn the_exit_code_reports_whether_there_are_differences() {
     assert_eq!(text.get("spaces"), Some(&1_u32.into()));
     assert_eq!(text.get("inconsistent_spaces"), Some(&Vec::new().into()));
 
-    flip_bit(&segments(&data)[0]);
+    flip_bit(&segment_files(&data)[0]);
     let bad = run().await;
     assert!(!bad.status.success() && bad.stderr.is_empty());
     let text = String::from_utf8(bad.stdout).unwrap();
@@ -213,42 +120,6 @@ fn copy_data(populated: &PopulatedHost) -> (TempDir, Config) {
     let ports = ["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
     let config = config_from_flags(&[&["--data", data], &ports[..]].concat());
     (folder, config)
-}
-
-/// Runs SQL directly on the SQLite file, with foreign keys disabled.
-pub async fn tamper(folder: &Path, sql: &str) {
-    let options = SqliteConnectOptions::new()
-        .filename(folder.join("holdfast.sqlite"))
-        .foreign_keys(false);
-    let mut connection = options.connect().await.unwrap();
-    let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
-    let result = result.execute(&mut connection).await.unwrap();
-    assert!(result.rows_affected() > 0, "nothing was changed by {sql}");
-    connection.close().await.unwrap();
-}
-
-fn segments(folder: &Path) -> Vec<PathBuf> {
-    let (mut folders, mut found) = (vec![folder.join("bucket")], Vec::new());
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            match path.is_dir() {
-                true => folders.push(path),
-                false if path.extension().is_some_and(|it| it == "seg") => found.push(path),
-                false => {}
-            }
-        }
-    }
-    found.sort();
-    found
-}
-
-/// Flips one bit in the middle of a file.
-pub fn flip_bit(file: &Path) {
-    let mut bytes = std::fs::read(file).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    std::fs::write(file, bytes).unwrap();
 }
 
 /// Starts a host with `config` and asserts that it serves everything that the device has.
@@ -384,7 +255,7 @@ async fn bucket_damage_is_detected_and_repaired_from_the_database() {
     let segment = [("not-in-bucket", "store"), ("segment", "store")];
     for is_deleted in [false, true] {
         let (folder, config) = copy_data(&populated);
-        let all = segments(folder.path());
+        let all = segment_files(folder.path());
         match is_deleted {
             true => std::fs::remove_file(&all[0]).unwrap(),
             false => flip_bit(&all[0]),
@@ -416,7 +287,7 @@ async fn damage_to_both_copies_is_reported_and_left_untouched() {
         corrupt_column("body")
     );
     tamper(folder.path(), &sql).await;
-    for segment in segments(folder.path()) {
+    for segment in segment_files(folder.path()) {
         flip_bit(&segment);
     }
     let expected = [
@@ -436,7 +307,10 @@ async fn damage_to_both_copies_is_reported_and_left_untouched() {
     );
     let view = &remaining.inconsistent_spaces[0];
     assert_eq!(view.counts["damaged"]["devices"], 1);
-    let damaged = view.differences.iter().find(|it| it.kind == "damaged");
+    let damaged = view
+        .differences
+        .iter()
+        .find(|difference| difference.kind == "damaged");
     assert_eq!(damaged.unwrap().reason, Some("body-mismatch"));
 }
 
@@ -445,9 +319,9 @@ async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
     let mut kit = Kit::start().await;
     let folder = tempfile::tempdir().unwrap();
     let device = folder.path().join("device");
-    let url = format!("http://{}", kit.host().address());
+    let url = kit.http_url();
     for command in [&["init"][..], &["found", "Notes"], &["host", "use", &url]] {
-        crate::hosting::accounts::member(&device, command).await;
+        member(&device, command).await;
     }
     kit.stop().await;
     let config = kit.config();

@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use futures::future::join_all;
-use member::raw::{BINARY, RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
+use member::raw::{RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
 use minca_record::constitution::Visibility;
 use minca_record::signing::SigningKey;
 use minca_sync::handshake::Nonce;
 use testkit::eventually;
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::support::kit::{WAIT, new_account_with_space, scrape_metrics};
-use crate::support::process::{LOG, Process, RunningHost, holdfast, run_command};
+use crate::support::{
+    BINARY, LOG, Process, RunningHost, WAIT, add_space, expect_failure, expect_success, holdfast,
+    http_get, new_account_with_space, run_command, scrape_metrics,
+};
 
 /// A shell script that runs in `folder`, with the binary as `$0`.
 fn shell(folder: &Path, script: &str) -> Command {
     let mut command = Command::new("sh");
-    command
-        .current_dir(folder)
-        .args(["-ec", script, env!("CARGO_BIN_EXE_holdfast")]);
+    command.current_dir(folder).args(["-ec", script, BINARY]);
     command
 }
 
@@ -32,7 +32,7 @@ fn log(folder: &Path) -> String {
 
 /// `holdfast load`, which succeeds only if every version is stored.
 fn load(host: &RunningHost, flags: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut command = Command::new(BINARY);
     command.args(format!("load --duration 1s --grace 120s {flags}").split(' '));
     command.arg(format!(
         "--url=ws://{}/peer#{}",
@@ -56,7 +56,7 @@ fn pod(root: &Path, uid: u32, command: &str) -> Command {
     );
     let mut pod = Command::new("unshare");
     pod.current_dir(root)
-        .args(["-m", "sh", "-ec", &script, env!("CARGO_BIN_EXE_holdfast")]);
+        .args(["-m", "sh", "-ec", &script, BINARY]);
     pod
 }
 
@@ -64,7 +64,7 @@ fn pod(root: &Path, uid: u32, command: &str) -> Command {
 fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
-    let run = |script: &str| run_command(&mut shell(root, script), true);
+    let run = |script: &str| expect_success(&mut shell(root, script));
     if !shell(root, "unshare -m setpriv --reuid 54321 true")
         .status()
         .unwrap()
@@ -76,12 +76,12 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     run(
         "chmod 755 .; touch holdfast; mkdir -m 777 data bucket; mkdir -m 700 data/lost+found bucket/lost+found",
     );
-    run_command(&mut pod(root, 54321, "try --records 2"), true);
+    expect_success(&mut pod(root, 54321, "try --records 2"));
     let host = Process::spawn(pod(root, 54321, "serve"), root, &[]).until_serving();
-    run_command(&mut load(&host, "--bulk-rate 1000"), true);
+    expect_success(&mut load(&host, "--bulk-rate 1000"));
     host.kill();
 
-    let text = run_command(&mut pod(root, 54322, "serve"), false);
+    let text = expect_failure(&mut pod(root, 54322, "serve"));
     assert!(
         text.contains("uid 54322") && text.contains("fsGroup"),
         "{text}"
@@ -91,7 +91,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     Process::spawn(pod(root, 54322, "serve"), root, &[])
         .until_serving()
         .kill();
-    run_command(&mut pod(root, 54322, "verify"), true);
+    expect_success(&mut pod(root, 54322, "verify"));
 
     run(
         "mkdir -p secret/..2030; mv data/host.key secret/..2030; cd secret; chmod 755 . ..2030
@@ -124,14 +124,6 @@ async fn connect(to: SocketAddr, client: usize) -> TcpStream {
     socket.connect(to).await.unwrap()
 }
 
-async fn status(address: SocketAddr, path: &str) -> u16 {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
-    member::raw::http(address, request.as_bytes(), WAIT)
-        .await
-        .unwrap()
-        .status
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_cannot_exhaust_descriptors() {
     let data = tempfile::tempdir().unwrap();
@@ -158,7 +150,7 @@ async fn clients_cannot_exhaust_descriptors() {
         .await
         {
             Ok(socket) => sockets.push(socket),
-            Err(RawOpenError::Rejected(answer)) => assert_eq!(answer.status, 503),
+            Err(RawOpenError::Rejected(response)) => assert_eq!(response.status, 503),
             Err(error) => panic!("{error}"),
         }
     }
@@ -167,36 +159,31 @@ async fn clients_cannot_exhaust_descriptors() {
         idle.push(connect(host.address, client).await);
         idle.push(connect(host.metrics_address, client).await);
     }
-    assert_eq!(status(host.address, "/health").await, 503);
-    assert_eq!(status(host.metrics_address, "/live").await, 200);
-    carry(data);
+    assert_eq!(http_get(host.address, "/health").await.status, 503);
+    assert_eq!(http_get(host.metrics_address, "/live").await.status, 200);
+    add_public_space(data);
     assert!(!log(data).contains("Too many open files"));
 
     // If accepting fails anyway, that is logged once and the port recovers.
     let set_limit = |soft| {
-        run_command(
-            &mut shell(
-                data,
-                &format!("prlimit --pid {} --nofile={soft}:256", host.pid()),
-            ),
-            true,
-        )
+        expect_success(&mut shell(
+            data,
+            &format!("prlimit --pid {} --nofile={soft}:256", host.pid()),
+        ))
     };
     set_limit(3);
     idle.push(connect(host.address, 0).await);
     eventually!(log(data).contains("cannot accept"));
     drop((sockets, idle));
     set_limit(256);
-    eventually!(status(host.address, "/health").await == 200);
+    eventually!(http_get(host.address, "/health").await.status == 200);
     assert_eq!(log(data).matches("cannot accept").count(), 1);
 }
 
-/// Makes the running host carry a new public space, and returns its id.
-fn carry(data: &Path) -> String {
+/// Adds a new public space to the running host, and returns its id.
+fn add_public_space(data: &Path) -> String {
     let (_, space) = new_account_with_space(Visibility::Public);
-    let file = data.join("space.json");
-    fs::write(&file, space.constitution_json().canonical()).unwrap();
-    run_command(holdfast(data, "carry add").arg(file), true);
+    add_space(holdfast(data, "carry add"), &space);
     space.id().to_string()
 }
 
@@ -246,10 +233,10 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
         cgroup.0.display()
     );
     let mut host = Process::spawn(shell(data, &script), data, &[]).until_serving();
-    let space = carry(data);
+    let space = add_public_space(data);
 
     // 32 peers each send 14 MiB of a message and never finish it.
-    let frame = RawFrame::new(BINARY, vec![b' '; 15 << 20]).encode();
+    let frame = RawFrame::new(member::raw::BINARY, vec![b' '; 15 << 20]).encode();
     let mut peers = Vec::new();
     for client in 1..=32 {
         let stream = connect(host.address, client.into()).await;
@@ -257,8 +244,14 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
             .await
             .unwrap();
         let key = SigningKey::from_scalar(&[client; 32]).unwrap();
-        peer.handshake(WAIT, |it| {
-            RawHello::new(&space, &it.node, &it.nonce, &key, &Nonce([7; 16]))
+        peer.handshake(WAIT, |challenge| {
+            RawHello::new(
+                &space,
+                &challenge.node,
+                &challenge.nonce,
+                &key,
+                &Nonce([7; 16]),
+            )
         })
         .await
         .unwrap();
@@ -279,12 +272,9 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     );
     drop(peers);
 
-    run_command(
-        &mut load(
-            &host,
-            "--bulk-rate 800 --batch 10 --body-size 50000 --connections 4",
-        ),
-        true,
-    );
+    expect_success(&mut load(
+        &host,
+        "--bulk-rate 800 --batch 10 --body-size 50000 --connections 4",
+    ));
     assert!(log(data).contains("the memory limit is 256 MiB"));
 }

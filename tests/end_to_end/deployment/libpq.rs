@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use testkit::postgres_server::Server;
 
-use crate::support::process::holdfast;
+use crate::support::holdfast;
 
 #[derive(Clone, Copy)]
 enum Outcome {

@@ -3,10 +3,8 @@
 use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::{eventually, eventually_eq};
 
-use super::roles::Tenant;
-use crate::support::kit::scrape_metrics;
+use crate::support::{BINARY, Tenant, scrape_metrics, try_sync};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
 const REFERENCE: &str = "../../docs/reference/metrics.md";
 
 async fn metric(cluster: &Cluster, node: NodeId, name: &str) -> f64 {
@@ -75,8 +73,8 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
         let text = scrape_metrics(cluster[node].metrics_address()).await;
         assert!(text.contains(&format!("build_info{{role=\"{role}\"")));
         assert!(text.contains("database_operations_total{operation=\"audit\",result=\"error\"} 0"));
-        let declared = text.lines().filter_map(|it| it.strip_prefix("# TYPE "));
-        for name in declared.filter_map(|it| it.split(' ').next()) {
+        let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+        for name in declared.filter_map(|line| line.split(' ').next()) {
             let is_documented = reference.contains(&format!("`{name}`"));
             assert!(is_documented || name.starts_with("process_"), "{name}");
         }
@@ -95,7 +93,7 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
     let (url, mut device) = (cluster[front].url(), tenant.device());
     let failed = r#"link_requests_total{operation="lookup",result="error"} handshakes_waiting"#;
     tokio::select! {
-        _ = crate::deployment::roles::sync(&url, &mut device) => panic!("the handshake was not held"),
+        _ = try_sync(&url, &mut device) => panic!("the handshake was not held"),
         () = until_positive(&cluster, front, failed) => {}
     }
     // The client has given up, which is the host's fault.

@@ -5,11 +5,11 @@ use std::path::Path;
 use testkit::s3_server::{OWNER, S3Server};
 use testkit::tls_proxy::tls_proxy;
 
-use crate::support::process::RunningHost;
+use crate::support::{BINARY, RunningHost};
 
 /// Runs the binary in `folder` with only `variables` set. The error is its output.
 async fn run(folder: &Path, command: &str, variables: &[(&str, &str)]) -> Result<(), String> {
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut program = tokio::process::Command::new(BINARY);
     program.args(command.split_whitespace()).current_dir(folder);
     program.env_clear().envs(variables.iter().copied());
     let output = program.output().await.unwrap();

@@ -5,20 +5,21 @@ use std::process::Output;
 use std::time::Duration;
 
 use minca_record::constitution::Visibility;
-use store::postgres::{PostgresOptions, migrate};
+use store::postgres::PostgresOptions;
 use store::{AcquireOutcome, Holder, PostgresStore, Shard, Store};
 use testkit::postgres_server::Server;
 
-use super::readiness::responds_with;
-use crate::support::kit::{Kit, new_account_with_space};
-use crate::sync::offline::exchange_records_on;
+use crate::support::{
+    BINARY, Initiator, Kit, RunningHost, exchange_records_on, migrate_with_shards,
+    new_account_with_space, output_text, responds_with, scrape_metrics,
+};
 
 /// An environment variable, because the URL may contain a password.
 const STORE_URL_VAR: &str = "HOLDFAST_STORE_URL";
 
 /// Runs the binary with the given data folder and database.
 async fn holdfast(folder: &Path, server: &Server, command: &[&str]) -> Output {
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut program = tokio::process::Command::new(BINARY);
     program
         .args(command)
         .arg("--data")
@@ -26,17 +27,6 @@ async fn holdfast(folder: &Path, server: &Server, command: &[&str]) -> Output {
         .args(["--metrics-listen", "127.0.0.1:0"])
         .env(STORE_URL_VAR, server.url());
     program.output().await.unwrap()
-}
-
-fn output_text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
-}
-
-/// Migrates a new database with the given number of shards.
-pub async fn migrate_with_shards(server: &Server, shards: u32) {
-    let lease = Duration::from_secs(15);
-    let options = PostgresOptions::new(&server.url(), 2, lease).unwrap();
-    migrate(&options, Some(shards)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +37,7 @@ async fn two_devices_sync_through_a_host_on_postgres() {
     let mut kit = Kit::start_with(&["--store-url", &url]).await;
     kit.register_secret(url);
     assert!(!kit.config().data.join("holdfast.sqlite").exists());
-    exchange_records_on(kit, Visibility::Private, true).await;
+    exchange_records_on(kit, Visibility::Private, Initiator::Device).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,7 +118,7 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
     let url = server.url();
     let mut kit = Kit::start_with(&["--store-url", &url]).await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     kit.stop().await;
     let hour = Duration::from_secs(3_600);
     let store = PostgresStore::open(&PostgresOptions::new(&url, 2, hour).unwrap())
@@ -146,7 +136,7 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
             .contains("\nminca_host_shards_owned 0\n")
     );
     store.release_lease(&lease).await.unwrap();
-    let mut device = kit.device(&account, &space, true);
+    let mut device = kit.device(&account, &space, Initiator::Device);
     kit.connect(&mut device).await;
     kit.finish().await;
 }
@@ -159,9 +149,9 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let url = own.path().join("url");
     std::fs::write(&url, server.url()).unwrap();
     let flags = ["--lease-ttl=5s", "--store-url-file", url.to_str().unwrap()];
-    let host = crate::support::process::RunningHost::start(own.path(), &flags);
+    let host = RunningHost::start(own.path(), &flags);
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", output_text(&output));
-    let metrics = crate::support::kit::scrape_metrics(host.metrics_address).await;
+    let metrics = scrape_metrics(host.metrics_address).await;
     assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
 }

@@ -9,16 +9,10 @@ use minca_record::constitution::Visibility;
 use testkit::eventually;
 use testkit::postgres_server::{Server, free_port};
 
-use super::postgres::migrate_with_shards;
-use crate::support::kit::{Kit, WAIT, captured_logs, new_account_with_space};
-use crate::support::process::{Process, holdfast};
-
-/// Returns whether a GET of `path` responds with `status` and a body that contains `text`.
-pub async fn responds_with(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
-    let response = member::raw::http(address, request.as_bytes(), WAIT).await;
-    response.is_ok_and(|it| it.status == status && String::from_utf8_lossy(&it.body).contains(text))
-}
+use crate::support::{
+    Initiator, Kit, Process, captured_logs, holdfast, migrate_with_shards, new_account_with_space,
+    responds_with,
+};
 
 #[tokio::test]
 async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only() {
@@ -42,8 +36,8 @@ async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only()
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut notes = BufReader::new(migrate.stderr.take().unwrap()).lines();
-    assert!(notes.next().unwrap().unwrap().contains(DOWN));
+    let mut progress = BufReader::new(migrate.stderr.take().unwrap()).lines();
+    assert!(progress.next().unwrap().unwrap().contains(DOWN));
     let metrics = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let serve = command(&format!(
         "serve --listen 127.0.0.1:0 --metrics-listen {metrics}"
@@ -86,7 +80,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     kit.host().control().host_space(&row).await.unwrap_err();
     // The worker sees one brief failure, and from then on only its own probe writes.
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
-    let (url, mut device) = (kit.url(), kit.device(&account, &space, true));
+    let (url, mut device) = (kit.url(), kit.device(&account, &space, Initiator::Device));
     tokio::select! {
         _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
         () = async { eventually!(captured_logs().contains("does not match a statement")) } => {}
@@ -102,6 +96,6 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     server.run_sql("ALTER TABLE misplaced RENAME TO runs");
     server.free_small_disk();
     eventually!(responds_with(metrics, "/ready", 200, "").await);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     kit.finish_with_warnings().await;
 }

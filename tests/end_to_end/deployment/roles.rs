@@ -5,71 +5,14 @@ use std::process::Command;
 
 use futures::future::join_all;
 use holdfast::roles::{Host, LinkKind};
-use member::client::{Connection, Options};
-use member::identity::Account;
-use member::randomness::SystemRandomness;
-use member::replica::Replica;
-use member::space::Space;
-use minca_record::constitution::Visibility;
-use minca_record::url::NodeUrl;
 use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
 
-use super::postgres::migrate_with_shards;
-use crate::support::kit::{
-    WAIT, body, config_from_flags, new_account_with_space, now, replica, texts,
+use crate::support::{
+    BINARY, Process, Tenant, config_from_flags, expect_failure, expect_success, holdfast,
+    migrate_with_shards, responds_with, run_command, try_sync,
 };
-use crate::support::process::{Process, holdfast, run_command};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
-
-pub struct Tenant {
-    account: Account,
-    pub space: Space,
-}
-
-impl Tenant {
-    /// Hosts a new space with a `carry add` command.
-    pub fn add(mut carry_add: Command) -> Tenant {
-        let (account, space) = new_account_with_space(Visibility::Private);
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, space.constitution_json().canonical()).unwrap();
-        run_command(carry_add.arg(file.path()), true);
-        Tenant { account, space }
-    }
-
-    pub fn device(&self) -> Replica {
-        replica(
-            &self.space,
-            self.account.new_device(&mut SystemRandomness).unwrap(),
-        )
-    }
-
-    pub async fn write(&self, url: &NodeUrl, text: &str) -> Replica {
-        let mut device = self.device();
-        device.create("app.note", body(text), now()).unwrap();
-        // A handover may close the socket.
-        eventually!(sync(url, &mut device).await);
-        device
-    }
-
-    /// The texts that a new device receives, comma-separated.
-    pub async fn read(&self, url: &NodeUrl) -> String {
-        let mut device = self.device();
-        eventually!(sync(url, &mut device).await);
-        texts(&device).join(",")
-    }
-}
-
-pub async fn sync(url: &NodeUrl, device: &mut Replica) -> bool {
-    let Ok(mut connection) = Connection::open(url, device, Options::default()).await else {
-        return false;
-    };
-    let result = connection.sync_until_level(device, WAIT).await;
-    connection.close(device).await;
-    result.is_ok()
-}
 
 #[test]
 fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
@@ -87,7 +30,7 @@ fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
             "set all of",
         ),
     ] {
-        let text = run_command(&mut holdfast(&data, &format!("serve {flags}")), false);
+        let text = expect_failure(&mut holdfast(&data, &format!("serve {flags}")));
         assert!(text.contains(expected), "{text}");
     }
     assert!(!data.exists());
@@ -137,7 +80,7 @@ fn stateless(cluster: &Cluster, node: NodeId, arguments: &str) -> Command {
     if Command::new("unshare")
         .args(["-m", "true"])
         .status()
-        .is_ok_and(|it| it.success())
+        .is_ok_and(|status| status.success())
     {
         let script = r#"for path in /tmp /var/tmp; do mount --rbind $path $path; done
             for path in /tmp /var/tmp /; do mount -o remount,bind,ro $path; done
@@ -184,7 +127,7 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     );
     let hosts = start(logs.path());
     let has_route =
-        std::net::UdpSocket::bind("0.0.0.0:0").and_then(|it| it.connect("198.51.100.1:9"));
+        std::net::UdpSocket::bind("0.0.0.0:0").and_then(|socket| socket.connect("198.51.100.1:9"));
     if has_route.is_ok() {
         assert!(!run(nodes[0], "admin cluster", true).contains("127.0.0.1"));
     }
@@ -226,11 +169,10 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfiguration() {
-    use crate::deployment::readiness::responds_with;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Front);
     for flag in ["--bucket-url=s3://missing", "--bucket-key-id=unknown"] {
-        let text = run_command(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
+        let text = expect_failure(cluster.command(node, "serve").arg(flag).as_std_mut());
         assert!(text.contains("bucket check failed"), "{text}");
     }
     let metrics = cluster[node].metrics_address();
@@ -250,7 +192,6 @@ async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfigurat
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_worker_takes_no_shards_until_its_advertised_address_works() {
-    use crate::deployment::readiness::responds_with;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Worker);
     let metrics = cluster[node].metrics_address();
@@ -281,7 +222,7 @@ async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     assert!(std::net::TcpStream::connect(cluster[worker].address()).is_err());
 
     cluster[worker].proxy(Route::Link).reset();
-    let text = run_command(cluster.command(front, "doctor").as_std_mut(), false);
+    let text = expect_failure(cluster.command(front, "doctor").as_std_mut());
     assert!(text.contains("This is a loopback address"), "{text}");
     cluster[worker].proxy(Route::Link).heal();
 
@@ -297,14 +238,9 @@ async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     cluster[front].proxy(Route::Postgres).heal();
     eventually!(cluster[front].is_ready().await);
 
-    run_command(
-        Command::new("kill").arg(cluster[worker].pid().to_string()),
-        true,
-    );
+    expect_success(Command::new("kill").arg(cluster[worker].pid().to_string()));
     let metrics = cluster[worker].metrics_address();
-    eventually!(
-        crate::deployment::readiness::responds_with(metrics, "/ready", 503, "shutting down").await
-    );
+    eventually!(responds_with(metrics, "/ready", 503, "shutting down").await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -342,7 +278,7 @@ async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
     for node in nodes {
         eventually!(cluster[node].log().contains("serving again"));
     }
-    eventually!(sync(&url, &mut device).await);
+    eventually!(try_sync(&url, &mut device).await);
     eventually_eq!(tenants[0].read(&cluster[nodes[1]].url()).await, "a,b");
     for tenant in &tenants[1..] {
         eventually_eq!(tenant.read(&url).await, "a");

@@ -9,7 +9,7 @@ use testkit::tls_proxy::{SelfSigned, self_signed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::process::{LOG, RunningHost, holdfast, run_command};
+use crate::support::{BINARY, LOG, RunningHost, expect_failure, expect_success, holdfast};
 
 /// A mounted Kubernetes Secret: `current` is a symbolic link that each update swaps.
 struct Secret(TempDir);
@@ -64,10 +64,10 @@ async fn is_healthy(client: &reqwest::Client, host: &RunningHost) -> bool {
 }
 
 fn member(folder: &Path, arguments: &str) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let mut command = Command::new(BINARY);
     command.arg("member").args(arguments.split(' '));
     command.current_dir(folder);
-    run_command(command.env("SSL_CERT_FILE", "current/tls.crt"), true)
+    expect_success(command.env("SSL_CERT_FILE", "current/tls.crt"))
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
     member(&format!("--folder second file get {key} copy"));
     assert!(std::fs::read(secret.path("copy")).unwrap() == content);
     let mut command = holdfast(&secret.path("data"), "try");
-    assert!(run_command(command.args(secret.flags()), false).contains("--url wss://"));
+    assert!(expect_failure(command.args(secret.flags())).contains("--url wss://"));
     assert!(host.stop());
 }
 
@@ -156,7 +156,7 @@ fn serve_and_doctor_refuse_unusable_files_before_creating_a_host() {
         for command in ["serve", "doctor"] {
             let mut command = holdfast(&secret.path("data"), command);
             command.args(["--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0"]);
-            let output = run_command(command.args(flags), false);
+            let output = expect_failure(command.args(flags));
             assert!(output.contains(expected), "{output}");
             assert!(!output.contains("BEGIN"), "{output}");
         }

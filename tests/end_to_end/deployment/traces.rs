@@ -17,8 +17,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
-use super::roles::Tenant;
-use crate::support::process::{LOG, Process, RunningHost, holdfast};
+use crate::support::{LOG, Process, RunningHost, Tenant, holdfast};
 
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<ExportTraceServiceRequest>>>);
@@ -57,8 +56,9 @@ impl Collector {
     /// The names from each span's root down to it, such as `receive/parse`.
     fn paths(&self) -> BTreeSet<String> {
         fn path(span: &Span, all: &[Span]) -> String {
-            let is_parent =
-                |it: &&Span| it.span_id == span.parent_span_id && it.trace_id == span.trace_id;
+            let is_parent = |other: &&Span| {
+                other.span_id == span.parent_span_id && other.trace_id == span.trace_id
+            };
             match all.iter().find(is_parent) {
                 Some(parent) => format!("{}/{}", path(parent, all), span.name),
                 None => span.name.clone(),
@@ -79,10 +79,10 @@ async fn write_to_host(folder: &Path, endpoint: &str, ratio: &str) -> (RunningHo
         &format!("--tracing-otlp-endpoint={endpoint}"),
         &format!("--tracing-sample-ratio={ratio}"),
     ];
-    let served = Process::spawn(serve, folder, &flags).until_serving();
+    let host = Process::spawn(serve, folder, &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder, "carry add"));
-    tenant.write(&served.url, "a secret body").await;
-    (served, tenant)
+    tenant.write(&host.url, "a secret body").await;
+    (host, tenant)
 }
 
 fn log(folder: &Path) -> String {
@@ -98,8 +98,8 @@ async fn the_write_path_is_exported_over_tls_at_shutdown_without_tenant_data() {
     let server = Server::builder().tls_config(ServerTlsConfig::new().identity(identity));
     let (collector, port) = Collector::start(server.unwrap());
     let endpoint = format!("https://localhost:{port}");
-    let (served, tenant) = write_to_host(folder.path(), &endpoint, "1").await;
-    assert!(served.stop());
+    let (host, tenant) = write_to_host(folder.path(), &endpoint, "1").await;
+    assert!(host.stop());
 
     let expected = [
         "flush",
@@ -122,7 +122,10 @@ async fn the_write_path_is_exported_over_tls_at_shutdown_without_tenant_data() {
     for span in collector.spans() {
         assert!(span.events.is_empty(), "{span:?}");
         for attribute in &span.attributes {
-            assert!(allowed.split(' ').any(|it| it == attribute.key), "{span:?}");
+            assert!(
+                allowed.split(' ').any(|key| key == attribute.key),
+                "{span:?}"
+            );
         }
     }
     let exported = format!("{:?}", collector.0.lock());
@@ -145,8 +148,8 @@ async fn the_sample_ratio_decides_whether_traces_are_exported() {
         let folder = tempfile::tempdir().unwrap();
         let (collector, port) = Collector::start(Server::builder());
         let endpoint = format!("http://127.0.0.1:{port}");
-        let (served, _) = write_to_host(folder.path(), &endpoint, ratio).await;
-        assert!(served.stop());
+        let (host, _) = write_to_host(folder.path(), &endpoint, ratio).await;
+        assert!(host.stop());
         assert_eq!(!collector.spans().is_empty(), is_exported);
     }
 }
@@ -165,12 +168,12 @@ async fn a_hanging_collector_affects_neither_writes_nor_shutdown() {
         "--tracing-otlp-endpoint",
         &endpoint,
     ];
-    let served = Process::spawn(serve, folder.path(), &flags).until_serving();
+    let host = Process::spawn(serve, folder.path(), &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder.path(), "carry add"));
-    tenant.write(&served.url, "one").await;
-    tenant.write(&served.url, "two").await;
-    assert_eq!(tenant.read(&served.url).await, "one,two");
-    assert!(served.stop());
+    tenant.write(&host.url, "one").await;
+    tenant.write(&host.url, "two").await;
+    assert_eq!(tenant.read(&host.url).await, "one,two");
+    assert!(host.stop());
     assert!(log(folder.path()).contains("the last traces could not be exported"));
 }
 
@@ -183,10 +186,10 @@ async fn an_unreachable_collector_is_logged() {
         "--tracing-sample-ratio=1",
         "--tracing-otlp-endpoint=http://127.0.0.1:1",
     ];
-    let served = Process::spawn(serve, folder.path(), &flags).until_serving();
+    let host = Process::spawn(serve, folder.path(), &flags).until_serving();
     let tenant = Tenant::add(holdfast(folder.path(), "carry add"));
-    tenant.write(&served.url, "one").await;
+    tenant.write(&host.url, "one").await;
     eventually!(log(folder.path()).contains("trace export failed"));
-    assert!(served.stop());
+    assert!(host.stop());
     assert_eq!(log(folder.path()).matches("trace export failed").count(), 1);
 }

@@ -6,22 +6,12 @@ use member::identity::Account;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
+use testkit::eventually;
 
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now, texts};
-
-/// Deletes the SQLite files and nothing else.
-pub fn delete_database(kit: &Kit) {
-    let mut is_deleted = false;
-    for entry in std::fs::read_dir(kit.config().data).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_name().unwrap().to_str().unwrap();
-        if name.contains(".db") || name.contains(".sqlite") {
-            std::fs::remove_file(&path).unwrap();
-            is_deleted = true;
-        }
-    }
-    assert!(is_deleted, "no database file was found");
-}
+use crate::support::{
+    Initiator, Kit, WAIT, body, captured_logs, delete_database, new_account_with_space, now,
+    run_holdfast, texts,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_database_is_restored_from_the_bucket_and_serves_immediately() {
@@ -37,9 +27,9 @@ async fn a_lost_database_is_restored_from_a_bucket_on_garage() {
 async fn assert_restores(mut kit: Kit) {
     let (account, space) = new_account_with_space(Visibility::Private);
     let (_, quiet) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    kit.carry(&quiet).await;
-    let mut device = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    kit.host_space(&quiet).await;
+    let mut device = kit.device(&account, &space, Initiator::Device);
     let mut connection = kit.connect(&mut device).await;
     let first = device
         .create("app.note", body("superseded"), now())
@@ -73,10 +63,10 @@ async fn assert_restores(mut kit: Kit) {
     assert_eq!((again.listed, again.scheduled), (2, 0));
 
     kit.restart().await;
-    let mut other = kit.device(&account, &space, false);
+    let mut other = kit.device(&account, &space, Initiator::Host);
     let mut connection = kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
-    testkit::eventually!(crate::support::kit::captured_logs().contains("all spaces are restored"));
+    eventually!(captured_logs().contains("all spaces are restored"));
     // A device may be admitted before the restore has finished.
     let has_all = |other: &Replica| {
         other.store().len() == device.store().len() && texts(other) == texts(&device)
@@ -102,7 +92,7 @@ async fn assert_restores(mut kit: Kit) {
 async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
     let mut kit = Kit::start().await;
     for _ in 0..2 {
-        kit.carry(&new_account_with_space(Visibility::Public).1)
+        kit.host_space(&new_account_with_space(Visibility::Public).1)
             .await;
     }
     kit.stop().await;
@@ -114,9 +104,7 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
             OwnershipError::EmptyDatabase
         )))
     ));
-    let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    program.args(["verify", "--data"]).arg(kit.config().data);
-    let output = program.output().await.unwrap();
+    let output = run_holdfast(&kit.config().data, &["verify"]).await;
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(
         !output.status.success() && stdout.contains("2 spaces missing from the database"),
@@ -133,15 +121,10 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
 async fn stopped_with_a_note() -> (Kit, Account, Space) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut device = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&account, &space, Initiator::Device);
     device.create("app.note", body("kept"), now()).unwrap();
-    let mut connection = kit.connect(&mut device).await;
-    connection
-        .sync_until_level(&mut device, WAIT)
-        .await
-        .unwrap();
-    connection.close(&mut device).await;
+    kit.sync(&mut device).await;
     kit.stop().await;
     (kit, account, space)
 }
@@ -169,7 +152,7 @@ async fn a_space_hosted_again_during_its_deletion_is_restored() {
     assert!(!marker.exists());
     kit.restart().await;
     kit.until_restored(1).await;
-    let mut other = kit.device(&account, &space, false);
+    let mut other = kit.device(&account, &space, Initiator::Host);
     let mut connection = kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     assert_eq!(texts(&other), ["kept"]);
@@ -191,7 +174,7 @@ async fn a_deletion_in_progress_is_resumed_after_a_restore() {
     assert_eq!(restored.deleting, 0, "the marker is incomplete");
     let writers = std::fs::read_dir(kit.bucket().join(&id)).unwrap();
     let writers: Vec<_> = writers
-        .map(|it| it.unwrap().file_name().into_string().unwrap())
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     let complete = serde_json::json!({ "v": 1, "writers": writers });
     std::fs::write(host.join(format!("purge/{id}.json")), complete.to_string()).unwrap();
@@ -204,14 +187,10 @@ async fn a_deletion_in_progress_is_resumed_after_a_restore() {
     let has_segments =
         || std::fs::read_dir(&segments).is_ok_and(|mut entries| entries.next().is_some());
     let marker = host.join(format!("purge/{id}.json"));
-    let started = std::time::Instant::now();
-    while has_segments() || marker.exists() {
-        assert!(started.elapsed() < WAIT, "it was not deleted");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    eventually!(!has_segments() && !marker.exists());
     let warnings = kit.finish_with_warnings().await;
     assert!(
-        matches!(&warnings[..], [it] if it.contains("host/purge/")),
+        matches!(&warnings[..], [warning] if warning.contains("host/purge/")),
         "{warnings:?}"
     );
 }

@@ -15,32 +15,13 @@ use minca_record::did::Did;
 use minca_record::files::CHUNK_SIZE;
 use minca_record::url::NodeUrl;
 
-use crate::files::transfer::content;
-use crate::support::kit::{WAIT, body, new_account_with_space, now, replica};
-use crate::support::process::{RunningHost, holdfast};
-
-/// The number of kills per test. Higher with `HOLDFAST_SLOW_TESTS=1`.
-pub fn kill_count() -> usize {
-    match std::env::var_os("HOLDFAST_SLOW_TESTS").is_some_and(|value| value == "1") {
-        true => 200,
-        false => 12,
-    }
-}
+use crate::support::{
+    RunningHost, WAIT, add_space, body, content, holdfast, kill_count, new_account_with_space,
+    new_device, now,
+};
 
 fn serve(folder: &Path) -> RunningHost {
     RunningHost::start(folder, &["--bucket-flush-interval", "1s"])
-}
-
-/// Adds a space to the stopped host in `folder`.
-fn carry(folder: &Path, space: &Space) {
-    let file = folder.join("space.json");
-    std::fs::write(&file, space.constitution_json().canonical()).unwrap();
-    let added = holdfast(folder, "carry add")
-        .arg(&file)
-        .stdout(Stdio::null())
-        .status()
-        .unwrap();
-    assert!(added.success());
 }
 
 /// Pushes records, kills the host once `should_kill` returns true, and returns the acknowledged
@@ -81,7 +62,7 @@ async fn write_until_killed(
 
 /// Syncs a new, empty device from the host.
 async fn sync_new_device(url: &NodeUrl, account: &Account, space: &Space) -> Replica {
-    let mut device = replica(space, account.new_device(&mut SystemRandomness).unwrap());
+    let mut device = new_device(account, space);
     let mut connection = Connection::open(url, &mut device, Options::default())
         .await
         .unwrap();
@@ -96,12 +77,12 @@ async fn sync_new_device(url: &NodeUrl, account: &Account, space: &Space) -> Rep
 async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
     let folder = tempfile::tempdir().unwrap();
     let (account, space) = new_account_with_space(Visibility::Private);
-    carry(folder.path(), &space);
+    add_space(holdfast(folder.path(), "carry add"), &space);
     let mut acknowledged: Vec<ContentId> = Vec::new();
     for kill in 0..kill_count() {
         let host = serve(folder.path());
         let url = host.url.clone();
-        let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
+        let mut device = new_device(&account, &space);
         let started = std::time::Instant::now();
         let stored = write_until_killed(
             &url,
@@ -128,7 +109,7 @@ async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
     }
     assert!(
         acknowledged.len() >= kill_count(),
-        "the kills came before anything was acknowledged"
+        "too few versions were acknowledged before the kills"
     );
 }
 
@@ -155,8 +136,8 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
     const MEBIBYTE: usize = 1 << 20;
     let folder = tempfile::tempdir().unwrap();
     let (account, space) = new_account_with_space(Visibility::Private);
-    carry(folder.path(), &space);
-    let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
+    add_space(holdfast(folder.path(), "carry add"), &space);
+    let mut device = new_device(&account, &space);
     let film = content(40 * MEBIBYTE);
     let film = device.write_file("app.file", "a film", &mut &film[..], now());
     let (_, film) = film.unwrap();
@@ -183,8 +164,8 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
                 killed += 1;
             }
         };
-        let kept = connection.serve_until_stored(&mut device, film.reference, WAIT, watch);
-        is_stored = kept.await.is_ok();
+        let stored = connection.serve_until_stored(&mut device, film.reference, WAIT, watch);
+        is_stored = stored.await.is_ok();
         served += served_here;
         if let Some(host) = host.take() {
             host.kill();
@@ -202,9 +183,8 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
 fn a_missing_host_key_is_not_regenerated_when_data_exists() {
     let folder = tempfile::tempdir().unwrap();
     let (_, space) = new_account_with_space(Visibility::Public);
-    carry(folder.path(), &space);
-    let served = serve(folder.path());
-    served.kill();
+    add_space(holdfast(folder.path(), "carry add"), &space);
+    serve(folder.path()).kill();
     std::fs::remove_file(folder.path().join("host.key")).unwrap();
     let again = holdfast(folder.path(), "serve")
         .args(["--listen", "127.0.0.1:0"])

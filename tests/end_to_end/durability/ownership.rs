@@ -7,9 +7,10 @@ use minca_record::constitution::Visibility;
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
 
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::{Kit, config_from_flags, new_account_with_space};
-use crate::support::process::{holdfast, run_command};
+use crate::support::{
+    Kit, config_from_flags, expect_failure, expect_success, holdfast, migrate_with_shards,
+    new_account_with_space,
+};
 
 /// Starts and stops a host. Returns why it refused to start, or an empty string.
 async fn refusal(data: &Path, flags: &[&str]) -> String {
@@ -36,7 +37,7 @@ async fn refusal(data: &Path, flags: &[&str]) -> String {
 /// A stopped host with one space, and the flags that name its key and its bucket.
 async fn used_host(flags: &[&str]) -> (Kit, String, String) {
     let mut kit = Kit::start_with(flags).await;
-    kit.carry(&new_account_with_space(Visibility::Public).1)
+    kit.host_space(&new_account_with_space(Visibility::Public).1)
         .await;
     kit.stop().await;
     let key = format!("--host-key={}", kit.config().host_key_file().display());
@@ -56,7 +57,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
 
     // With a new data folder, only the bucket can tell.
     let pod = tempfile::tempdir().unwrap();
-    let run = |command| run_command(holdfast(pod.path(), command).args([&key, &bucket]), false);
+    let run = |command| expect_failure(holdfast(pod.path(), command).args([&key, &bucket]));
     for text in [
         refusal(pod.path(), &[&key, &bucket]).await,
         run("restore"),
@@ -73,10 +74,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
     // A deliberate move, as documented. It retires the old database.
     let moved = tempfile::tempdir().unwrap();
     std::fs::remove_file(kit.bucket().join(bucket::OWNER_KEY)).unwrap();
-    run_command(
-        holdfast(moved.path(), "restore").args([&key, &bucket]),
-        true,
-    );
+    expect_success(holdfast(moved.path(), "restore").args([&key, &bucket]));
     assert_eq!(refusal(moved.path(), &[&key, &bucket]).await, "");
     assert!(
         refusal(&data, &[&store])
@@ -97,10 +95,7 @@ async fn a_wrong_bucket_or_key_is_refused() {
     );
 
     let new = tempfile::tempdir().unwrap();
-    let text = run_command(
-        holdfast(new.path(), "restore").args([&other_key, &bucket]),
-        false,
-    );
+    let text = expect_failure(holdfast(new.path(), "restore").args([&other_key, &bucket]));
     assert!(text.contains("check `host-key`"), "{text}");
 
     let empty = format!("--bucket-folder={}/empty", new.path().display());
@@ -109,7 +104,7 @@ async fn a_wrong_bucket_or_key_is_refused() {
             .await
             .contains("the bucket is empty")
     );
-    run_command(holdfast(&data, "verify --repair").arg(&empty), true);
+    expect_success(holdfast(&data, "verify --repair").arg(&empty));
     assert_eq!(refusal(&data, &[&empty]).await, "");
 }
 

@@ -8,35 +8,23 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::segment::{SegmentName, segment_versions};
 use minca_record::version::check;
+use testkit::eventually;
 use testkit::s3_server::{OWNER, S3Server};
 
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::support::{Initiator, Kit, WAIT, body, new_account_with_space, now, segment_files};
 
 /// Reads every segment below `folder`, checking each name against the content.
 fn segments(folder: &Path) -> Vec<Vec<Value>> {
-    let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> = vec![folder.to_owned()];
-    while let Some(next) = folders.pop() {
-        for entry in std::fs::read_dir(&next).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if let Some(name) = path
-                .file_name()
-                .unwrap()
-                .to_str()
-                .filter(|name| name.ends_with(".seg"))
-            {
-                let bytes = std::fs::read(&path).unwrap();
-                assert!(
-                    SegmentName::parse(name).unwrap().matches(&bytes),
-                    "a segment is named by its bytes"
-                );
-                found.push(segment_versions(&bytes));
-            }
-        }
-    }
-    found
+    let read = |path: PathBuf| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let bytes = std::fs::read(&path).unwrap();
+        assert!(
+            SegmentName::parse(name).unwrap().matches(&bytes),
+            "the segment's name does not match its content"
+        );
+        segment_versions(&bytes)
+    };
+    segment_files(folder).into_iter().map(read).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,8 +50,8 @@ async fn a_flush_stops_early_when_the_bucket_fails_and_succeeds_later() {
     let mut kit = with_bucket_on(&server, &secret).await;
     for _ in 0..SPACES {
         let (account, space) = new_account_with_space(Visibility::Public);
-        kit.carry(&space).await;
-        let mut device = kit.device(&account, &space, true);
+        kit.host_space(&space).await;
+        let mut device = kit.device(&account, &space, Initiator::Device);
         let mut connection = kit.connect(&mut device).await;
         device.create("app.note", body("one"), now()).unwrap();
         connection
@@ -111,8 +99,8 @@ async fn with_bucket_on(server: &S3Server, secret: &tempfile::NamedTempFile) -> 
 /// Writes versions, stops the host, asserts that they are all in the bucket, and restarts it.
 async fn assert_stop_flushes_everything(bucket: &Path, mut kit: Kit) {
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut device = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&account, &space, Initiator::Device);
     let mut connection = kit.connect(&mut device).await;
     let first = device
         .create("app.note", body("superseded"), now())
@@ -147,8 +135,8 @@ async fn assert_stop_flushes_everything(bucket: &Path, mut kit: Kit) {
 async fn versions_are_flushed_after_the_flush_interval() {
     let mut kit = Kit::start_with(&["--bucket-flush-interval", "1s"]).await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut device = kit.device(&account, &space, false);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&account, &space, Initiator::Host);
     let mut connection = kit.connect(&mut device).await;
     device.create("app.note", body("one"), now()).unwrap();
     connection
@@ -157,11 +145,7 @@ async fn versions_are_flushed_after_the_flush_interval() {
         .unwrap();
     connection.close(&mut device).await;
     let folder = kit.bucket().join(space.id().to_string());
-    let started = std::time::Instant::now();
-    while !folder.exists() || segments(&folder).is_empty() {
-        assert!(started.elapsed() < WAIT, "no segment was flushed");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    eventually!(!segments(&folder).is_empty());
     assert_eq!(segments(&folder).concat().len(), 1);
     kit.finish().await;
 }
@@ -170,7 +154,7 @@ async fn versions_are_flushed_after_the_flush_interval() {
 async fn the_bucket_has_metadata_for_exactly_the_hosted_spaces() {
     let mut kit = Kit::start().await;
     let (_, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let document = kit
         .bucket()
         .join(format!("host/carried/{}.json", space.id()));

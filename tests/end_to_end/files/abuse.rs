@@ -18,8 +18,7 @@ use minca_sync::handshake::Nonce;
 use minca_sync::message::{PartSelection, RequestId, write_want_file};
 use tokio::task::JoinHandle;
 
-use super::transfer::{FileFixture, content};
-use crate::support::kit::{WAIT, body, now, texts};
+use crate::support::{FileFixture, Initiator, WAIT, body, content, now, texts};
 
 /// Copies a file's chunks from one device to another.
 fn copy_file(file: &FileRef, from: &mut Replica, to: &mut Replica) {
@@ -45,7 +44,9 @@ fn serve_in_background(mut device: Replica, mut connection: Connection) -> JoinH
 
 /// Asserts that a well-behaved device can upload a file and a note, and that another receives both.
 async fn assert_others_make_progress(fixture: &mut FileFixture, text: &str) {
-    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    let mut other = fixture
+        .kit
+        .device(&fixture.account, &fixture.space, Initiator::Host);
     let mut connection = fixture.kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     let bytes = content(6 << 20);
@@ -57,7 +58,7 @@ async fn assert_others_make_progress(fixture: &mut FileFixture, text: &str) {
         .unwrap();
     let pushed = fixture.connection.push(&mut fixture.device, &note);
     pushed.await.unwrap();
-    let has_note = |other: &Replica| texts(other).iter().any(|it| it == text);
+    let has_note = |other: &Replica| texts(other).iter().any(|received| received == text);
     connection.drive(&mut other, WAIT, has_note).await.unwrap();
     connection.close(&mut other).await;
 }
@@ -68,7 +69,9 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
     let mut serving = Vec::new();
     let mut corrupted = None;
     for behavior in [ServeMode::Trickle, ServeMode::Silent, ServeMode::Corrupt] {
-        let mut device = fixture.kit.device(&fixture.account, &fixture.space, true);
+        let mut device = fixture
+            .kit
+            .device(&fixture.account, &fixture.space, Initiator::Device);
         device.sync_mut().set_serve_mode(behavior);
         let mut connection = fixture.kit.connect(&mut device).await;
         for _ in 0..3 {
@@ -98,17 +101,19 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
 
 /// Opens a low-level connection on which the test controls what is sent and read.
 async fn open_raw_connection(fixture: &mut FileFixture) -> (Replica, Pusher, ResponseReader) {
-    let mut device = fixture.kit.device(&fixture.account, &fixture.space, true);
+    let mut device = fixture
+        .kit
+        .device(&fixture.account, &fixture.space, Initiator::Device);
     let note = device.note(now()).unwrap();
     let id = fixture.space.id().to_string();
-    let caller = DialParams {
+    let params = DialParams {
         space: &id,
         session: device.device().key(),
         read_keys: fixture.space.read_keys().collect(),
         nonce: Nonce(random_bytes(&mut SystemRandomness).unwrap()),
         extra_roots: Vec::new(),
     };
-    let opened = push_only::open(&fixture.kit.url(), &caller, note.as_ref()).await;
+    let opened = push_only::open(&fixture.kit.url(), &params, note.as_ref()).await;
     let (pusher, responses) = opened.unwrap();
     (device, pusher, responses)
 }
@@ -147,7 +152,9 @@ async fn devices_that_abuse_file_requests_do_not_block_others() {
     let receiver = tokio::spawn(async move { while responses.next_stored().await.is_ok() {} });
     // One disconnects in the middle of a chunk.
     for _ in 0..3 {
-        let mut leaver = fixture.kit.device(&fixture.account, &fixture.space, false);
+        let mut leaver = fixture
+            .kit
+            .device(&fixture.account, &fixture.space, Initiator::Host);
         let mut connection = fixture.kit.connect(&mut leaver).await;
         let synced = connection.sync_until_level(&mut leaver, WAIT);
         synced.await.unwrap();
@@ -175,7 +182,9 @@ async fn a_removed_member_receives_no_further_chunks() {
     let file = fixture.upload(&content(40 << 20)).await;
 
     let account = Account::new(&mut SystemRandomness).unwrap();
-    let mut member = fixture.kit.device(&account, &fixture.space, true);
+    let mut member = fixture
+        .kit
+        .device(&account, &fixture.space, Initiator::Device);
     let mut connection = fixture.kit.connect(&mut member).await;
     connection
         .sync_until_level(&mut member, WAIT)

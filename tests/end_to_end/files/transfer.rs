@@ -1,125 +1,23 @@
 //! File upload to the host, storage in its bucket, and download by other devices (05 §16.6).
 
 use std::io::{Cursor, Read, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast::storage::recovery;
-use member::client::Connection;
-use member::files::{DiskFileStore, SealedFile};
-use member::identity::Account;
+use member::files::DiskFileStore;
 use member::replica::Replica;
-use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
-use minca_record::version::Version;
 use store::{SqliteReader, Store};
 use testkit::{eventually, eventually_eq};
 
-use crate::commands::verify::{flip_bit, verify};
-use crate::durability::database_restore::delete_database;
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::support::{
+    FileFixture, Initiator, Kit, WAIT, body, content, delete_database, flip_bit,
+    new_account_with_space, now, restart_after_sql, slow_tests_enabled, verify,
+};
 
 /// Counts the file bytes written to the bucket.
 const STORED_FILE_BYTES: &str = "minca_host_file_bytes_total{direction=\"in\"}";
-
-/// Deterministic file content.
-pub fn content(length: usize) -> Vec<u8> {
-    (0..length).map(|at| (at / 251 + at) as u8).collect()
-}
-
-/// A host with a connected device that uploads files.
-pub struct FileFixture {
-    pub kit: Kit,
-    pub account: Account,
-    pub space: Space,
-    pub device: Replica,
-    pub connection: Connection,
-}
-
-impl FileFixture {
-    pub async fn start(flags: &[&str]) -> FileFixture {
-        FileFixture::start_on(Kit::start_with(flags).await).await
-    }
-
-    async fn start_on(mut kit: Kit) -> FileFixture {
-        let (account, space) = new_account_with_space(Visibility::Private);
-        kit.carry(&space).await;
-        let mut device = kit.device(&account, &space, true);
-        let connection = kit.connect(&mut device).await;
-        FileFixture {
-            kit,
-            account,
-            space,
-            device,
-            connection,
-        }
-    }
-
-    /// Writes a record with a file, and waits until the host has the file.
-    pub async fn upload(&mut self, mut bytes: &[u8]) -> SealedFile {
-        let written = self
-            .device
-            .write_file("app.file", "a file", &mut bytes, now());
-        let (version, file) = written.unwrap();
-        self.push(&version, &file).await;
-        file
-    }
-
-    /// Pushes a version that references a file, and waits until the host has the file.
-    async fn push(&mut self, version: &Version, file: &SealedFile) {
-        self.kit.register_secret(file.reference.id.to_string());
-        self.connection
-            .push(&mut self.device, version)
-            .await
-            .unwrap();
-        self.until_stored(file).await;
-    }
-
-    /// Reconnects the device and waits until the host has the file.
-    async fn resume_upload(&mut self, file: &SealedFile) {
-        self.connection = self.kit.connect(&mut self.device).await;
-        self.until_stored(file).await;
-    }
-
-    async fn until_stored(&mut self, file: &SealedFile) {
-        self.connection
-            .serve_until_stored(&mut self.device, file.reference, WAIT, |_| {})
-            .await
-            .unwrap();
-    }
-
-    /// Downloads and decrypts a file on a new device.
-    pub async fn download(&mut self, file: &SealedFile) -> Vec<u8> {
-        let mut other = self.kit.device(&self.account, &self.space, false);
-        let mut connection = self.kit.connect(&mut other).await;
-        connection.sync_until_level(&mut other, WAIT).await.unwrap();
-        let fetched = connection.fetch_file(&mut other, file.reference, None, WAIT, |_| {});
-        fetched.await.unwrap();
-        let mut out = Vec::new();
-        let length = member::files::content_length(file.reference.size);
-        other.read_file(file, &(0..length), &mut out).unwrap();
-        connection.close(&mut other).await;
-        out
-    }
-
-    /// The files in the bucket's folder, without their chunk lists.
-    fn bucket_files(&self) -> Vec<PathBuf> {
-        let mut folders = vec![self.kit.bucket().join("files")];
-        let mut files = Vec::new();
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder).into_iter().flatten() {
-                let path = entry.unwrap().path();
-                match path.is_dir() {
-                    true => folders.push(path),
-                    false if path.extension().is_none() => files.push(path),
-                    false => {}
-                }
-            }
-        }
-        files
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_of_every_size_round_trip() {
@@ -246,8 +144,8 @@ async fn a_file_is_not_served_through_another_space() {
     let mut fixture = FileFixture::start(&[]).await;
     let file = fixture.upload(&content(300_000)).await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    fixture.kit.carry(&space).await;
-    let mut stranger = fixture.kit.device(&account, &space, true);
+    fixture.kit.host_space(&space).await;
+    let mut stranger = fixture.kit.device(&account, &space, Initiator::Device);
     let mut connection = fixture.kit.connect(&mut stranger).await;
     // The stranger references the same file, which it cannot upload, and then requests it.
     let write = member::replica::Write {
@@ -267,7 +165,9 @@ async fn a_file_is_not_served_through_another_space() {
 async fn a_download_does_not_block_record_sync() {
     let mut fixture = FileFixture::start(&[]).await;
     let file = fixture.upload(&content(40 << 20)).await;
-    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    let mut other = fixture
+        .kit
+        .device(&fixture.account, &fixture.space, Initiator::Host);
     let mut connection = fixture.kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     let node = fixture.kit.host().did();
@@ -276,7 +176,9 @@ async fn a_download_does_not_block_record_sync() {
     download
         .await
         .expect_err("the download outlasts the timeout");
-    let note = other.create("app.note", body("meanwhile"), now()).unwrap();
+    let note = other
+        .create("app.note", body("during the download"), now())
+        .unwrap();
     connection.push(&mut other, &note).await.unwrap();
     let is_stored = |other: &Replica| other.store().is_stored_by(&note.id(), &node);
     connection.drive(&mut other, WAIT, is_stored).await.unwrap();
@@ -315,7 +217,7 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
     stored.await.unwrap();
     let twelve_hours_later = "UPDATE files SET since = since - 43200;
         UPDATE spaces SET files_to_delete_since = files_to_delete_since - 43200";
-    crate::hosting::expiry::restart_after_sql(&mut fixture.kit, twelve_hours_later).await;
+    restart_after_sql(&mut fixture.kit, twelve_hours_later).await;
     eventually_eq!(fixture.bucket_files().len(), 1);
     fixture.kit.finish().await;
 }
@@ -323,7 +225,7 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
 /// The maximum file size is 2 GiB, as stored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_file_round_trips() {
-    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+    if !slow_tests_enabled() {
         return;
     }
     // Effectively disables the read rate limits.
@@ -349,7 +251,9 @@ async fn the_largest_file_round_trips() {
     fixture.connection = fixture.kit.connect(&mut fixture.device).await;
     fixture.push(&version, &file).await;
 
-    let mut other = fixture.kit.device(&fixture.account, &fixture.space, false);
+    let mut other = fixture
+        .kit
+        .device(&fixture.account, &fixture.space, Initiator::Host);
     store_files_in(&mut other, "other");
     let mut connection = fixture.kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();

@@ -3,14 +3,12 @@
 use std::path::Path;
 
 use api::hosting::SweepReport;
-use clap::Parser;
 use holdfast::admin::client::AdminClient;
 use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
 use hosting::constants::PASSES;
 use hyper::Method;
 use member::client::{Connection, Options};
-use member::commands::{MemberArgs, run};
 use member::entry::Purpose;
 use member::folder::MemberFolder;
 use member::hosts::account_spaces;
@@ -20,43 +18,13 @@ use member::hosts::registry::list_hosts;
 use member::replica::Replica;
 use minca_record::json::Object;
 
-use crate::durability::database_restore::delete_database;
-use crate::support::kit::{Kit, WAIT, now};
-
-#[derive(Parser)]
-struct Cli {
-    #[command(flatten)]
-    member: MemberArgs,
-}
-
-pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> {
-    let start = ["member", "--folder", folder.to_str().unwrap()];
-    let line = start.iter().chain(line);
-    let mut out = Vec::new();
-    run(Cli::try_parse_from(line)?.member, &mut out).await?;
-    Ok(String::from_utf8(out)?)
-}
-
-pub async fn member(folder: &Path, line: &[&str]) -> String {
-    let result = try_member(folder, line).await;
-    result.unwrap_or_else(|error| panic!("{line:?}: {error:#}"))
-}
-
-/// Registers the device's DIDs, space ids and read keys as strings that must not be logged.
-pub fn register_secrets(kit: &mut Kit, folder: &Path) {
-    let folder = MemberFolder::open(folder).unwrap();
-    kit.register_secret(folder.account().did().to_string());
-    kit.register_secret(folder.device().did().to_string());
-    for entry in folder.spaces().unwrap() {
-        kit.register_secret(entry.space.id().to_string());
-        let read_key = entry.space.read_key().unwrap();
-        kit.register_secret(read_key.did().to_string());
-    }
-}
+use crate::support::{
+    FREE_HOSTING, Kit, WAIT, delete_database, member, now, register_secrets, sweep, try_member,
+};
 
 async fn sync_two_devices(link: LinkKind) {
     let mut kit = Kit::start_with_link(link, &[]).await;
-    let url = format!("http://{}", kit.host().address());
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();
@@ -105,25 +73,10 @@ async fn devices_never_online_together_sync_over_a_grpc_link() {
     sync_two_devices(LinkKind::Grpc).await;
 }
 
-/// Requests a sweep, retrying until the host runs it or [`WAIT`] elapses.
-pub async fn sweep(kit: &Kit) -> SweepReport {
-    let deadline = tokio::time::Instant::now() + WAIT;
-    loop {
-        let client = AdminClient::new(&kit.config().data);
-        let report = client.call(Method::POST, "/admin/sweep", Vec::new()).await;
-        let report: SweepReport = report.unwrap();
-        if report.ran || tokio::time::Instant::now() > deadline {
-            return report;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();
@@ -163,7 +116,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     let [used] = &list_hosts(&registry)[..] else {
         panic!("expected one host");
     };
-    let client = HostClient::new(&format!("http://{}", kit.host().address()));
+    let client = HostClient::new(&kit.http_url());
     let response = client
         .subscription(used.host, used.subscription_key())
         .status()
@@ -173,7 +126,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     assert_eq!(status.spaces, 2);
 
     kit.until_restored(3).await;
-    let node = format!("ws://{}/peer#{}", kit.host().address(), kit.host().did());
+    let node = kit.node_url();
     member(&second, &["join", card]).await;
     member(&second, &["sync", "--node", &node]).await;
     assert!(member(&second, &["list"]).await.contains("kept"));
@@ -186,9 +139,8 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_a_host_with_paid_time_left_requires_a_flag() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;
@@ -223,16 +175,20 @@ async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Repli
     let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
         .await
         .unwrap();
-    let is_stored = |it: &Replica| it.store().unconfirmed(&it.device().did()).is_empty();
+    let is_stored = |replica: &Replica| {
+        replica
+            .store()
+            .unconfirmed(&replica.device().did())
+            .is_empty()
+    };
     connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
     connection.close(&mut carry).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spaces_with_unreadable_passes_survive_a_restore() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;
@@ -254,24 +210,15 @@ async fn spaces_with_unreadable_passes_survive_a_restore() {
     kit.restart().await;
     assert!(sweep(&kit).await.ran);
     // The registry, the carry space and the notes.
-    assert_eq!(
-        kit.host()
-            .control()
-            .hosted_spaces(None, 9)
-            .await
-            .unwrap()
-            .len(),
-        3
-    );
+    assert_eq!(kit.hosted_spaces().await.len(), 3);
     register_secrets(&mut kit, &device);
     kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;
@@ -281,8 +228,8 @@ async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
         let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), generation)
             .unwrap()
             .id();
-        let hosted = kit.host().control().hosted_spaces(None, 9).await.unwrap();
-        assert!(hosted.iter().any(|it| it.space == carry), "{generation}");
+        let hosted = kit.hosted_spaces().await;
+        assert!(hosted.iter().any(|row| row.space == carry), "{generation}");
     };
     use_host(0).await;
     // Closed without the registry knowing, as by another device.

@@ -10,7 +10,7 @@ use hosting::subscription::{State, SubscriptionId};
 use member::raw::{HttpResponse, http};
 use minca_record::derive::identity_key;
 
-use crate::support::kit::{Kit, WAIT};
+use crate::support::{FREE_HOSTING, Kit, WAIT, config_from_flags};
 
 async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpResponse {
     let signed = signed.map(|signed| format!("Authorization: {signed}\r\n"));
@@ -23,8 +23,7 @@ async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpResponse {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_discovers_the_host_and_gets_a_signed_empty_status() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
     let described = get(&kit, "/.well-known/minca-host", None).await;
     let described = ParsedDescription::parse(&described.body).unwrap();
     assert_eq!(described.did, kit.host().did());
@@ -61,7 +60,7 @@ async fn subscription_routes_are_absent_when_hosting_is_disabled() {
 async fn a_public_free_host_refuses_to_start_and_creates_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let config = crate::support::kit::config_from_flags(&[
+    let config = config_from_flags(&[
         "--data",
         data.to_str().unwrap(),
         "--listen",

@@ -6,11 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast::admin::client::AdminClient;
 use hyper::Method;
 use serde_json::{Value, json};
-use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{ConnectOptions, Connection};
+use testkit::eventually;
 
-use super::accounts::{member, register_secrets, sweep, try_member};
-use crate::support::kit::{Kit, WAIT};
+use crate::support::{Kit, member, register_secrets, restart_after_sql, sweep, try_member};
 
 const DAY: i64 = 86_400;
 
@@ -31,20 +29,16 @@ async fn state(device: &Path) -> Value {
     output["state"].clone()
 }
 
-fn url(kit: &Kit) -> String {
-    format!("http://{}", kit.host().address())
-}
-
 /// Runs `host use` after a delay. Two calls within one second would send identical requests, and
 /// the host would treat the second as a replay.
 async fn use_host(kit: &Kit, device: &Path) {
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    member(device, &["host", "use", &url(kit)]).await;
+    member(device, &["host", "use", &kit.http_url()]).await;
 }
 
 /// Expects `host use` to fail for lack of payment, and returns the subscription named in the error.
 async fn expect_payment_required(kit: &mut Kit, device: &Path) -> String {
-    let refused = try_member(device, &["host", "use", &url(kit)]).await;
+    let refused = try_member(device, &["host", "use", &kit.http_url()]).await;
     let refused = refused.unwrap_err().to_string();
     let (_, named) = refused.split_once("Pay for the subscription ").unwrap();
     let (subscription, _) = named.split_once(' ').unwrap();
@@ -52,21 +46,9 @@ async fn expect_payment_required(kit: &mut Kit, device: &Path) -> String {
     subscription.to_owned()
 }
 
-/// Stops the host, runs a statement on its database, and restarts it.
-pub async fn restart_after_sql(kit: &mut Kit, statement: &'static str) {
-    kit.stop().await;
-    let file = kit.config().data.join("holdfast.sqlite");
-    let options = SqliteConnectOptions::new().filename(file);
-    let mut database = options.connect().await.unwrap();
-    let changed = sqlx::query(statement).execute(&mut database).await;
-    assert!(changed.unwrap().rows_affected() > 0);
-    database.close().await.unwrap();
-    kit.restart().await;
-}
-
 /// Syncs with the host at its current address, and returns the device's record list.
 async fn sync_and_list(kit: &Kit, device: &Path) -> anyhow::Result<String> {
-    let node = format!("ws://{}/peer#{}", kit.host().address(), kit.host().did());
+    let node = kit.node_url();
     try_member(device, &["sync", "--node", &node, "--timeout", "5"]).await?;
     try_member(device, &["list"]).await
 }
@@ -135,12 +117,8 @@ async fn an_unpaid_subscription_has_a_grace_period_and_can_be_renewed() {
         "UPDATE spaces SET delete_at = 1 WHERE delete_at IS NOT NULL",
     )
     .await;
-    let started = std::time::Instant::now();
     let deleted = "\nminca_host_deletions_total{kind=\"space\"} 3\n";
-    while !kit.metrics().await.contains(deleted) {
-        assert!(started.elapsed() < WAIT, "the spaces were not deleted");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually!(kit.metrics().await.contains(deleted));
     // The device uploads everything again. It uses a new subscription, because the host's address
     // changed with the restart.
     let subscription = &expect_payment_required(&mut kit, &first).await;

@@ -7,8 +7,7 @@ use hosting::device::ParsedDescription;
 use member::raw::{HttpResponse, http};
 use minca_record::derive::identity_key;
 
-use crate::support::kit::{Kit, WAIT, config_from_flags};
-use crate::support::process::holdfast;
+use crate::support::{Kit, WAIT, config_from_flags, holdfast};
 
 const DESCRIBE: &str = "GET /.well-known/minca-host";
 

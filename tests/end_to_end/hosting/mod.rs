@@ -1,10 +1,10 @@
 //! Subscriptions, quotas and expiry (part 08).
 
-pub mod accounts;
-pub mod discovery;
-pub mod expiry;
-pub mod local;
-pub mod quota;
-pub mod replicas;
-pub mod space_subscriptions;
-pub mod wrong_clock;
+mod accounts;
+mod discovery;
+mod expiry;
+mod local;
+mod quota;
+mod replicas;
+mod space_subscriptions;
+mod wrong_clock;

@@ -7,8 +7,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;
 
-use super::accounts::{member, register_secrets, try_member};
-use crate::support::kit::Kit;
+use crate::support::{FREE_HOSTING, Kit, member, register_secrets, try_member};
 
 /// The subscription's status, as signed by the host.
 async fn status(device: &Path) -> Value {
@@ -41,10 +40,9 @@ async fn assert_file_refused(device: &Path, content: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_account_over_quota_is_told_so_and_recovers_by_deleting() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
     member(&device, &["init"]).await;

@@ -3,20 +3,14 @@
 use holdfast::storage::recovery;
 use member::folder::MemberFolder;
 
-use super::accounts::{member, register_secrets, sweep, try_member};
-use crate::commands::admin::Operator;
-use crate::durability::database_restore::delete_database;
-use crate::support::kit::Kit;
-
-fn node_url(kit: &Kit) -> String {
-    format!("ws://{}/peer#{}", kit.host().address(), kit.host().did())
-}
+use crate::support::{
+    FREE_HOSTING, Kit, Operator, delete_database, member, register_secrets, sweep, try_member,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(&flags).await;
-    let url = format!("http://{}", kit.host().address());
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, third, card] =
         ["first", "second", "third", "card"].map(|name| temporary.path().join(name));
@@ -34,7 +28,7 @@ async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
     member(&first, &["sync"]).await;
 
     member(&second, &["join", card]).await;
-    member(&second, &["sync", "--node", &node_url(&kit)]).await;
+    member(&second, &["sync", "--node", &kit.node_url()]).await;
     assert!(member(&second, &["list"]).await.contains("kept"));
 
     kit.stop().await;
@@ -54,7 +48,7 @@ async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
     );
     kit.until_restored(1).await;
     member(&third, &["join", card]).await;
-    member(&third, &["sync", "--node", &node_url(&kit)]).await;
+    member(&third, &["sync", "--node", &kit.node_url()]).await;
     assert!(member(&third, &["list"]).await.contains("kept"));
     for folder in [&first, &second, &third] {
         register_secrets(&mut kit, folder);
@@ -65,7 +59,7 @@ async fn a_space_with_its_own_subscription_is_served_and_survives_a_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
     let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
-    let url = format!("http://{}", kit.host().address());
+    let url = kit.http_url();
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("first");
     member(&folder, &["init"]).await;

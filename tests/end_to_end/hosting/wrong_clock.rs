@@ -1,6 +1,6 @@
 //! The binary under libfaketime. SQLite runs in the process, so host and database share the wrong clock.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
@@ -12,9 +12,9 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection};
 use testkit::{eventually, eventually_eq};
 
-use super::accounts::{member, try_member};
-use crate::support::kit::scrape_metrics;
-use crate::support::process::{LOG, Process, RunningHost, holdfast};
+use crate::support::{
+    LOG, Process, RunningHost, holdfast, member, scrape_metrics, segment_files, try_member,
+};
 
 const DAY: i64 = 86_400;
 
@@ -82,7 +82,7 @@ impl Machine {
         value.unwrap()
     }
 
-    /// Stands in for a week of running.
+    /// Ends the current retention period, as a week of running would.
     async fn end_period(&self) {
         self.query("UPDATE retention_clock SET period_end = 0, version = version + 1 RETURNING id")
             .await;
@@ -159,7 +159,7 @@ async fn a_forward_jump_deletes_nothing_until_it_has_lasted() {
 }
 
 #[tokio::test]
-async fn a_deadline_set_by_a_wrong_clock_is_neither_early_nor_out_of_reach() {
+async fn a_deadline_set_by_a_wrong_clock_is_neither_early_nor_unreachable() {
     for days in [-400, 400] {
         let machine = Machine::new();
         let host = machine.serve(0);
@@ -190,18 +190,6 @@ async fn a_deadline_set_by_a_wrong_clock_is_neither_early_nor_out_of_reach() {
     }
 }
 
-/// Overwrites every segment below `folder`.
-fn damage_segments(folder: &Path) {
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            damage_segments(&path);
-        } else if path.extension().is_some_and(|it| it == "seg") {
-            std::fs::write(path, "damaged").unwrap();
-        }
-    }
-}
-
 #[tokio::test]
 async fn no_deadline_is_set_for_spaces_whose_passes_could_not_be_restored() {
     let machine = Machine::new();
@@ -213,7 +201,9 @@ async fn no_deadline_is_set_for_spaces_whose_passes_could_not_be_restored() {
         .await
         .unwrap();
     host.kill();
-    damage_segments(&machine.path("data"));
+    for segment in segment_files(&machine.path("data")) {
+        std::fs::write(segment, "damaged").unwrap();
+    }
     machine.rebuild_database();
     let _host = machine.serve(0);
     machine.sweep().await;

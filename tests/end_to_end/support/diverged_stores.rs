@@ -47,7 +47,7 @@ pub(crate) async fn differ_by_one(
 }
 
 fn write(replica: &mut Replica, collection: usize) -> Version {
-    let body: Value = Object::from([("text", "as long as a note often is")]).into();
+    let body: Value = Object::from([("text", "a note of a typical length")]).into();
     let collection = format!("app.far{collection:02}");
     replica.create(&collection, body, UnixTime::now()).unwrap()
 }

@@ -1,46 +1,29 @@
-//! The test harness: an in-process host, helpers for devices, and log capture.
+//! [`Kit`]: a host that runs in the test's process.
 //!
 //! [`Kit::finish`] fails the test if a log line or metric contains an id, DID or body that the test
 //! created. It also fails on any warning or error, because a peer must not be able to cause one.
 
 use std::io::Write;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
 use api::space_file;
-use clock::UnixTime;
-use holdfast::config::{Config, LoadedConfig};
+use holdfast::config::Config;
 use holdfast::roles::{Host, LinkKind};
 use member::client::{Connection, Options};
-use member::identity::{Account, Device};
-use member::local_store::LocalStore;
+use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
-use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
+use store::HostedSpace;
 use tempfile::{NamedTempFile, TempDir};
 use testkit::eventually;
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::MakeWriter;
 
-/// Timeout for operations that should complete quickly.
-pub const WAIT: Duration = Duration::from_secs(20);
-
-/// Captures the host's logs at every level. Excludes the client's WebSocket library and the test S3
-/// server, which log payloads but are not part of a host. `h2` logs many lines per frame of the
-/// link, which slows file transfers.
-pub const LOG_FILTER: &str =
-    "trace,h2=info,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
-
-/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC and
-/// a spawned process uses a channel, so that one run covers both.
-pub fn link_override() -> Option<String> {
-    std::env::var("TEST_LINK").ok()
-}
+use super::devices::{Initiator, new_account_with_space, replica};
+use super::logs::{assert_no_secrets, capture_logs, captured_logs, is_warning_or_error};
+use super::requests::scrape_metrics;
+use super::settings::{WAIT, config_from_flags, link_override};
 
 /// An in-process host, and the strings that must not appear in its logs or metrics.
 pub struct Kit {
@@ -132,12 +115,25 @@ impl Kit {
 
     /// The host's WebSocket URL, with its DID pinned.
     pub fn url(&self) -> NodeUrl {
-        let host = self.host();
-        NodeUrl::parse(&format!("ws://{}/peer#{}", host.address(), host.did())).unwrap()
+        NodeUrl::parse(&self.node_url()).unwrap()
+    }
+
+    /// Like [`Kit::url`], as a command-line argument.
+    pub fn node_url(&self) -> String {
+        format!("ws://{}/peer#{}", self.host().address(), self.host().did())
+    }
+
+    /// The base URL of the hosting API.
+    pub fn http_url(&self) -> String {
+        format!("http://{}", self.host().address())
+    }
+
+    pub async fn hosted_spaces(&self) -> Vec<HostedSpace> {
+        self.host().control().hosted_spaces(None, 10).await.unwrap()
     }
 
     /// Hosts a space, as `holdfast carry add` does.
-    pub async fn carry(&mut self, space: &Space) {
+    pub async fn host_space(&mut self, space: &Space) {
         let json = space.constitution_json().canonical();
         let space = space_file::parse(&json, None).unwrap();
         self.host().control().host_space(&space).await.unwrap();
@@ -146,13 +142,12 @@ impl Kit {
             .extend(space.read_key.map(|key| key.to_string()));
     }
 
-    /// Creates a device of `account`. If `initiates`, its DID sorts before the host's, which makes
-    /// it the initiator of reconciliation.
-    pub fn device(&mut self, account: &Account, space: &Space, initiates: bool) -> Replica {
+    /// Creates a device of `account` whose DID makes `initiator` start reconciliation.
+    pub fn device(&mut self, account: &Account, space: &Space, initiator: Initiator) -> Replica {
         let host = self.host().did().to_string();
         let device = loop {
             let device = account.new_device(&mut SystemRandomness).unwrap();
-            if (device.did().to_string() < host) == initiates {
+            if (device.did().to_string() < host) == (initiator == Initiator::Device) {
                 break device;
             }
         };
@@ -171,6 +166,13 @@ impl Kit {
         Connection::open(&self.url(), replica, Options::default())
             .await
             .unwrap()
+    }
+
+    /// Connects a device, syncs it with the host, and disconnects.
+    pub async fn sync(&self, device: &mut Replica) {
+        let mut connection = self.connect(device).await;
+        connection.sync_until_level(device, WAIT).await.unwrap();
+        connection.close(device).await;
     }
 
     /// The host's metrics, as text.
@@ -215,11 +217,11 @@ pub struct ConnectedDevice {
 }
 
 impl ConnectedDevice {
-    pub async fn start(visibility: Visibility, initiates: bool) -> ConnectedDevice {
+    pub async fn start(visibility: Visibility, initiator: Initiator) -> ConnectedDevice {
         let mut kit = Kit::start().await;
         let (account, space) = new_account_with_space(visibility);
-        kit.carry(&space).await;
-        let mut device = kit.device(&account, &space, initiates);
+        kit.host_space(&space).await;
+        let mut device = kit.device(&account, &space, initiator);
         let mut connection = kit.connect(&mut device).await;
         connection
             .sync_until_level(&mut device, WAIT)
@@ -240,131 +242,5 @@ impl ConnectedDevice {
             .drive(&mut self.device, WAIT, |_| false)
             .await;
         driven.unwrap_err().to_string()
-    }
-}
-
-/// A host's metrics, as text.
-pub async fn scrape_metrics(address: SocketAddr) -> String {
-    let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-    let response = member::raw::http(address, request, WAIT).await.unwrap();
-    String::from_utf8_lossy(&response.body).into_owned()
-}
-
-/// Builds a configuration from command-line flags, ignoring the environment.
-pub fn config_from_flags(flags: &[&str]) -> Config {
-    LoadedConfig::from_flags(flags).unwrap().config
-}
-
-/// Creates an account and a space founded by it.
-pub fn new_account_with_space(visibility: Visibility) -> (Account, Space) {
-    let account = Account::new(&mut SystemRandomness).unwrap();
-    let space = new_space_for(&account, visibility);
-    (account, space)
-}
-
-/// Creates another space founded by `account`.
-pub fn new_space_for(account: &Account, visibility: Visibility) -> Space {
-    let founder = account.did().to_string();
-    let founded = Space::found(
-        "Test",
-        visibility,
-        &founder,
-        UnixTime::now(),
-        &mut SystemRandomness,
-    );
-    founded.unwrap()
-}
-
-/// Creates an empty in-memory replica.
-pub fn replica(space: &Space, device: Device) -> Replica {
-    Replica::new(
-        space.clone(),
-        device,
-        LocalStore::in_memory(),
-        Box::new(SystemRandomness),
-    )
-}
-
-/// A record body with a single `text` field.
-pub fn body(text: &str) -> Value {
-    Object::from([("text", text)]).into()
-}
-
-/// The sorted texts of a device's records, excluding deleted ones.
-pub fn texts(replica: &Replica) -> Vec<String> {
-    let mut texts: Vec<String> = replica
-        .records(None)
-        .into_iter()
-        .filter_map(|record| match record.body {
-            member::space::OpenedBody::Body(body) => {
-                Some(body.as_object()?.get("text")?.as_str()?.to_owned())
-            }
-            _ => None,
-        })
-        .collect();
-    texts.sort();
-    texts
-}
-
-pub fn now() -> UnixTime {
-    UnixTime::now()
-}
-
-/// Asserts that neither the log nor the metrics contain any of `secrets`.
-pub fn assert_no_secrets(secrets: &[String], logged: &str, metrics: &str) {
-    for secret in secrets {
-        assert!(secret.len() > 3);
-        let line = logged.lines().find(|line| line.contains(secret.as_str()));
-        assert_eq!(line, None, "a log line contains a secret");
-        assert!(
-            !metrics.contains(secret.as_str()),
-            "a metric contains a secret"
-        );
-    }
-}
-
-pub fn is_warning_or_error(line: &str) -> bool {
-    line.contains(" WARN ") || line.contains(" ERROR ")
-}
-
-/// Everything logged in this process so far.
-pub fn captured_logs() -> String {
-    String::from_utf8_lossy(&log_buffer().lock().unwrap()).into_owned()
-}
-
-fn log_buffer() -> &'static Arc<Mutex<Vec<u8>>> {
-    static BUFFER: OnceLock<Arc<Mutex<Vec<u8>>>> = OnceLock::new();
-    BUFFER.get_or_init(Arc::default)
-}
-
-/// Captures all logs of this process. nextest runs each test in its own process.
-fn capture_logs() {
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(LOG_FILTER))
-        .with_ansi(false)
-        .with_writer(CaptureWriter)
-        .finish();
-    // Fails harmlessly if the test has already started another host.
-    let _ = tracing::subscriber::set_global_default(subscriber);
-}
-
-struct CaptureWriter;
-
-impl<'a> MakeWriter<'a> for CaptureWriter {
-    type Writer = CaptureWriter;
-
-    fn make_writer(&'a self) -> CaptureWriter {
-        CaptureWriter
-    }
-}
-
-impl Write for CaptureWriter {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        log_buffer().lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
     }
 }

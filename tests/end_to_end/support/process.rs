@@ -9,7 +9,9 @@ use std::process::{Child, Command, Stdio};
 
 use minca_record::url::NodeUrl;
 
-use super::kit::is_warning_or_error;
+use super::binary::holdfast;
+use super::logs::is_warning_or_error;
+use super::settings::link_override;
 
 /// The name of the log file in the host's data folder.
 pub const LOG: &str = "log";
@@ -33,7 +35,7 @@ impl Process {
         let log_file = File::options().create(true).append(true).open(&log);
         let child = serve
             .args(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"])
-            .args(crate::support::kit::link_override().map(|link| format!("--local-link={link}")))
+            .args(link_override().map(|link| format!("--local-link={link}")))
             .args(flags)
             .stdout(Stdio::piped())
             .stderr(log_file.unwrap())
@@ -140,7 +142,10 @@ impl RunningHost {
             let mut bytes = vec![0; usize::try_from(to - from).unwrap()];
             // Unreadable mappings belong to the kernel.
             let is_read = memory.read_exact_at(&mut bytes, from).is_ok();
-            is_read && bytes.windows(text.len()).any(|it| it == text.as_bytes())
+            is_read
+                && bytes
+                    .windows(text.len())
+                    .any(|window| window == text.as_bytes())
         })
     }
 
@@ -158,21 +163,4 @@ fn signal(process: &Child, signal: &str) {
     let id = process.id().to_string();
     let sent = Command::new("kill").args([signal, &id]).status();
     assert!(sent.unwrap().success());
-}
-
-/// Builds a command of the binary with `folder` as its data folder.
-pub fn holdfast(folder: &Path, command: &str) -> Command {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    program.args(command.split(' ')).arg("--data").arg(folder);
-    program.stderr(Stdio::null());
-    program
-}
-
-/// Runs a command, asserts whether it succeeds, and returns its stdout and stderr.
-#[track_caller]
-pub fn run_command(command: &mut Command, succeeds: bool) -> String {
-    let output = command.stderr(Stdio::piped()).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.success(), succeeds, "{text}");
-    text
 }

@@ -9,7 +9,9 @@ use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_sync::handshake::Nonce;
 
-use crate::support::kit::{ConnectedDevice, Kit, WAIT, body, new_account_with_space, now, replica};
+use crate::support::{
+    ConnectedDevice, Initiator, Kit, WAIT, body, new_account_with_space, now, replica,
+};
 
 /// Sends a hello that must be rejected, and returns the host's response.
 async fn rejection(
@@ -25,14 +27,14 @@ async fn rejection(
         .handshake(WAIT, hello)
         .await
         .unwrap_err()
-        .expect("an answer")
+        .expect("a response")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_space_a_missing_proof_and_a_bad_signature_get_the_same_refusal() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
     let read_key = space.read_key().unwrap().clone();
     let id = space.id().to_string();
@@ -48,22 +50,28 @@ async fn an_unknown_space_a_missing_proof_and_a_bad_signature_get_the_same_refus
     let refused = SocketEvent::Close(Some(4003), "not a reader of this space".to_owned());
     let (_, other) = new_account_with_space(Visibility::Private);
     let other_id = other.id().to_string();
-    let not_hosted = rejection(&kit, &other_id, |it| {
-        hello(&other_id, it).with_read_key(&read_key)
+    let not_hosted = rejection(&kit, &other_id, |challenge| {
+        hello(&other_id, challenge).with_read_key(&read_key)
     })
     .await;
     assert_eq!(not_hosted, refused);
-    let invalid_id = rejection(&kit, "not-a-space", |it| hello("not-a-space", it)).await;
+    let invalid_id = rejection(&kit, "not-a-space", |challenge| {
+        hello("not-a-space", challenge)
+    })
+    .await;
     assert_eq!(invalid_id, refused);
-    assert_eq!(rejection(&kit, &id, |it| hello(&id, it)).await, refused);
     assert_eq!(
-        rejection(&kit, &id, |it| hello(&id, it)
+        rejection(&kit, &id, |challenge| hello(&id, challenge)).await,
+        refused
+    );
+    assert_eq!(
+        rejection(&kit, &id, |challenge| hello(&id, challenge)
             .with_read_key(other.read_key().unwrap()))
         .await,
         refused
     );
-    let forged = rejection(&kit, &id, |it| {
-        hello(&id, it)
+    let forged = rejection(&kit, &id, |challenge| {
+        hello(&id, challenge)
             .with_read_key(&read_key)
             .set("sig", base64url::encode(&[1; 64]))
     });
@@ -74,7 +82,9 @@ async fn an_unknown_space_a_missing_proof_and_a_bad_signature_get_the_same_refus
         .await
         .unwrap();
     let welcome = socket
-        .handshake(WAIT, |it| hello(&id, it).with_read_key(&read_key))
+        .handshake(WAIT, |challenge| {
+            hello(&id, challenge).with_read_key(&read_key)
+        })
         .await
         .unwrap();
     assert!(
@@ -88,7 +98,7 @@ async fn an_unknown_space_a_missing_proof_and_a_bad_signature_get_the_same_refus
 async fn a_malformed_late_or_oversized_hello_has_its_own_close_code() {
     let mut kit = Kit::start_with(&["--limits-handshake-timeout", "1s"]).await;
     let (_, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let address = kit.host().address();
     let close_frame = async |upgrade: UpgradeRequest, text: Option<String>| {
         let mut socket = RawSocket::open(address, &upgrade, WAIT).await.unwrap();
@@ -126,15 +136,22 @@ async fn a_malformed_late_or_oversized_hello_has_its_own_close_code() {
 async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
     let id = space.id().to_string();
     let upgrade = UpgradeRequest::for_space(&id);
     let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
         .await
         .unwrap();
-    let hello =
-        |it: &RawChallenge| RawHello::new(&id, &it.node, &it.nonce, device.key(), &Nonce([7; 16]));
+    let hello = |challenge: &RawChallenge| {
+        RawHello::new(
+            &id,
+            &challenge.node,
+            &challenge.nonce,
+            device.key(),
+            &Nonce([7; 16]),
+        )
+    };
     socket.handshake(WAIT, hello).await.unwrap();
     socket
         .send_text(r#"{"type":"sync","payload":{"v":8,"type":"want","id":1,"ids":[]}}"#)
@@ -145,7 +162,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
         socket.send(&frame).await.unwrap();
     }
     loop {
-        let SocketEvent::Binary(response) = socket.recv(WAIT).await.expect("an answer").event
+        let SocketEvent::Binary(response) = socket.recv(WAIT).await.expect("a response").event
         else {
             continue;
         };
@@ -163,7 +180,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_socket_of_one_device_replaces_the_older() {
-    let mut older = ConnectedDevice::start(Visibility::Private, true).await;
+    let mut older = ConnectedDevice::start(Visibility::Private, Initiator::Device).await;
     let mut second = replica(&older.space, older.device.device().clone());
     let mut newer = older.kit.connect(&mut second).await;
     let ended = older.until_closed().await;
@@ -175,7 +192,7 @@ async fn a_newer_socket_of_one_device_replaces_the_older() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_are_disconnected_when_their_space_is_no_longer_hosted() {
-    let mut host = ConnectedDevice::start(Visibility::Public, true).await;
+    let mut host = ConnectedDevice::start(Visibility::Public, Initiator::Device).await;
     let space = host.space.id();
     assert!(host.kit.host().control().unhost_space(space).await.unwrap());
     let ended = host.until_closed().await;
@@ -184,7 +201,7 @@ async fn peers_are_disconnected_when_their_space_is_no_longer_hosted() {
     assert!(refused.is_err_and(|error| error.to_string().contains("4003")));
 
     // Once the space is hosted again, its data is still there.
-    host.kit.carry(&host.space).await;
+    host.kit.host_space(&host.space).await;
     let mut connection = host.kit.connect(&mut host.device).await;
     connection
         .sync_until_level(&mut host.device, WAIT)
@@ -201,7 +218,7 @@ async fn shutdown_closes_sockets_with_1001() {
         mut device,
         mut connection,
         ..
-    } = ConnectedDevice::start(Visibility::Private, false).await;
+    } = ConnectedDevice::start(Visibility::Private, Initiator::Host).await;
     let (_, ended) = tokio::join!(kit.stop(), connection.drive(&mut device, WAIT, |_| false));
     let ended = ended.unwrap_err().to_string();
     assert!(ended.contains("1001"), "{ended}");
@@ -211,7 +228,7 @@ async fn shutdown_closes_sockets_with_1001() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hundred_and_first_malformed_message_closes_the_socket() {
-    let mut host = ConnectedDevice::start(Visibility::Public, true).await;
+    let mut host = ConnectedDevice::start(Visibility::Public, Initiator::Device).await;
     for _ in 0..100 {
         host.connection
             .send(&mut host.device, b"no json".to_vec())
@@ -236,7 +253,7 @@ async fn the_hundred_and_first_malformed_message_closes_the_socket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_that_replaces_its_own_socket_repeatedly_is_throttled() {
-    let host = ConnectedDevice::start(Visibility::Public, true).await;
+    let host = ConnectedDevice::start(Visibility::Public, Initiator::Device).await;
     let device = host.device.device().clone();
     let mut open = Vec::new();
     let error = loop {
@@ -256,7 +273,7 @@ async fn a_device_that_replaces_its_own_socket_repeatedly_is_throttled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_message_size_limit_is_exactly_sixteen_mebibytes() {
-    let mut host = ConnectedDevice::start(Visibility::Public, true).await;
+    let mut host = ConnectedDevice::start(Visibility::Public, Initiator::Device).await;
     let padded = |bytes: usize| {
         let mut message = br#"{"type":"other","pad":""#.to_vec();
         message.resize(bytes - 2, b'x');
@@ -291,9 +308,9 @@ async fn the_message_size_limit_is_exactly_sixteen_mebibytes() {
 async fn a_peer_that_never_reads_does_not_block_others() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut writer = kit.device(&account, &space, true);
-    let mut silent = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut writer = kit.device(&account, &space, Initiator::Device);
+    let mut silent = kit.device(&account, &space, Initiator::Device);
     let mut connection = kit.connect(&mut writer).await;
     let mut never_read = kit.connect(&mut silent).await;
     for n in 0..40 {
@@ -309,7 +326,7 @@ async fn a_peer_that_never_reads_does_not_block_others() {
         let ids: Vec<String> = writer
             .store()
             .current_versions()
-            .map(|it| format!("\"{}\"", it.id()))
+            .map(|version| format!("\"{}\"", version.id()))
             .collect();
         format!(
             r#"{{"type":"sync","payload":{{"v":8,"type":"want","id":{n},"ids":[{}]}}}}"#,
@@ -322,7 +339,7 @@ async fn a_peer_that_never_reads_does_not_block_others() {
             .await
             .unwrap();
     }
-    let mut late = kit.device(&account, &space, false);
+    let mut late = kit.device(&account, &space, Initiator::Host);
     let mut to_late = kit.connect(&mut late).await;
     to_late.sync_until_level(&mut late, WAIT).await.unwrap();
     assert_eq!(late.store().len(), 40);
@@ -337,15 +354,14 @@ async fn a_peer_that_never_reads_does_not_block_others() {
 async fn a_host_sends_an_empty_who_and_then_its_hello() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut device = kit.device(&account, &space, true);
-    let received = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    kit.host_space(&space).await;
+    let mut device = kit.device(&account, &space, Initiator::Device);
+    let received = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
     let watched = received.clone();
     let watch = move |_: Duration, seen: &ConnectionEvent| {
         if let ConnectionEvent::Received(message) = seen {
             watched
                 .lock()
-                .unwrap()
                 .push(String::from_utf8(message.clone()).unwrap());
         }
     };
@@ -361,7 +377,7 @@ async fn a_host_sends_an_empty_who_and_then_its_hello() {
         .await
         .unwrap();
     connection.close(&mut device).await;
-    let received = received.lock().unwrap().clone();
+    let received = received.lock().clone();
     assert!(
         received[0].starts_with(r#"{"type":"who","#) && received[0].ends_with(r#""payload":{}}"#),
         "{}",

@@ -4,27 +4,23 @@ use std::path::Path;
 
 use tempfile::tempdir;
 
-use crate::hosting::accounts::member;
-use crate::support::process::RunningHost;
+use crate::support::{FREE_HOSTING, RunningHost, files_below, member};
 
 /// Returns whether any file below `folder` contains `text`.
 fn any_file_contains(folder: &Path, text: &str) -> bool {
-    let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
-    entries.into_iter().any(|entry| {
-        if entry.file_type().unwrap().is_dir() {
-            return any_file_contains(&entry.path(), text);
-        }
+    files_below(folder).iter().any(|file| {
         // The running host may have renamed a temporary file.
-        let bytes = std::fs::read(entry.path()).unwrap_or_default();
-        bytes.windows(text.len()).any(|it| it == text.as_bytes())
+        let bytes = std::fs::read(file).unwrap_or_default();
+        bytes
+            .windows(text.len())
+            .any(|window| window == text.as_bytes())
     })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plaintext_is_in_neither_the_memory_nor_the_disk_of_a_host() {
     let (data, temporary) = (tempdir().unwrap(), tempdir().unwrap());
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let host = RunningHost::start(data.path(), &flags);
+    let host = RunningHost::start(data.path(), FREE_HOSTING);
     let url = format!("http://{}", host.address);
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
     let card = card.to_str().unwrap();

@@ -5,22 +5,21 @@ use std::time::Duration;
 use minca_record::constitution::Visibility;
 use testkit::postgres_server::Server;
 
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::{Kit, body, new_account_with_space, now};
+use crate::support::{Initiator, Kit, body, migrate_with_shards, new_account_with_space, now};
 
 const VERSIONS: usize = 2_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn round_trip(mut kit: Kit) {
-    for client_initiates in [true, false] {
+    for initiator in Initiator::BOTH {
         let (account, space) = new_account_with_space(Visibility::Private);
-        kit.carry(&space).await;
-        let mut writer = kit.device(&account, &space, client_initiates);
+        kit.host_space(&space).await;
+        let mut writer = kit.device(&account, &space, initiator);
         let first = writer.create("app.note", body("first"), now()).unwrap();
         for _ in 1..VERSIONS {
             writer.edit(first.key(), body("edited"), now()).unwrap();
         }
-        let reader = kit.device(&account, &space, client_initiates);
+        let reader = kit.device(&account, &space, initiator);
         for mut device in [writer, reader] {
             let mut connection = kit.connect(&mut device).await;
             connection

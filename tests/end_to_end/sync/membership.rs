@@ -10,7 +10,7 @@ use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::version::Version;
 
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now, texts};
+use crate::support::{Initiator, Kit, WAIT, body, new_account_with_space, now, texts};
 
 async fn push_all(connection: &mut Connection, replica: &mut Replica, versions: &[Version]) {
     for version in versions {
@@ -40,8 +40,8 @@ async fn until_notes_are(connection: &mut Connection, replica: &mut Replica, not
 async fn join_and_remove(link: LinkKind) {
     let mut kit = Kit::start_with_link(link, &[]).await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut founder = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut founder = kit.device(&account, &space, Initiator::Device);
     let mut to_founder = kit.connect(&mut founder).await;
     let secret = random_bytes(&mut SystemRandomness).unwrap();
     let invite = invite_key(&secret).did().to_string();
@@ -49,9 +49,9 @@ async fn join_and_remove(link: LinkKind) {
     write_access_change(&mut to_founder, &mut founder, opened).await;
 
     let mut members = Vec::new();
-    for initiates in [true, false] {
+    for initiator in Initiator::BOTH {
         let account = Account::new(&mut SystemRandomness).unwrap();
-        let mut member = kit.device(&account, &space, initiates);
+        let mut member = kit.device(&account, &space, initiator);
         let mut connection = kit.connect(&mut member).await;
         connection
             .sync_until_level(&mut member, WAIT)
@@ -65,9 +65,14 @@ async fn join_and_remove(link: LinkKind) {
     }
     let (mut leaver, mut to_leaver) = members.pop().unwrap();
     let (mut remaining, mut to_remaining) = members.pop().unwrap();
-    write_note(&mut to_leaver, &mut leaver, "by one who leaves").await;
-    until_notes_are(&mut to_founder, &mut founder, &["by one who leaves"]).await;
-    until_notes_are(&mut to_remaining, &mut remaining, &["by one who leaves"]).await;
+    write_note(&mut to_leaver, &mut leaver, "by the removed member").await;
+    until_notes_are(&mut to_founder, &mut founder, &["by the removed member"]).await;
+    until_notes_are(
+        &mut to_remaining,
+        &mut remaining,
+        &["by the removed member"],
+    )
+    .await;
 
     let removed = leaver.device().account().did();
     let cutoff = cutoff::for_account(&founder, &removed);
@@ -89,10 +94,14 @@ async fn join_and_remove(link: LinkKind) {
     assert!(refused.contains("4003"), "{refused}");
 
     write_note(&mut to_founder, &mut founder, "under the new key").await;
-    let both = ["by one who leaves", "under the new key"];
+    let both = ["by the removed member", "under the new key"];
     until_notes_are(&mut to_remaining, &mut remaining, &both).await;
     write_note(&mut to_remaining, &mut remaining, "with the new key").await;
-    let all = ["by one who leaves", "under the new key", "with the new key"];
+    let all = [
+        "by the removed member",
+        "under the new key",
+        "with the new key",
+    ];
     until_notes_are(&mut to_founder, &mut founder, &all).await;
     to_remaining.close(&mut remaining).await;
     to_founder.close(&mut founder).await;
@@ -101,7 +110,7 @@ async fn join_and_remove(link: LinkKind) {
     // restart.
     kit.restart().await;
     let card = founder.space().clone();
-    let mut second = kit.device(&account, &card, true);
+    let mut second = kit.device(&account, &card, Initiator::Device);
     let mut to_second = kit.connect(&mut second).await;
     to_second.sync_until_level(&mut second, WAIT).await.unwrap();
     assert_eq!(texts(&second), all);
@@ -123,8 +132,8 @@ async fn members_join_and_are_removed_over_a_grpc_link() {
 async fn a_host_many_key_changes_behind_admits_a_member() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut founder = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut founder = kit.device(&account, &space, Initiator::Device);
     // In the second round the host's key is neither the oldest nor among the newest.
     for changes in [1, 7] {
         for _ in 0..changes {

@@ -1,10 +1,10 @@
 //! Admission and record sync between devices and one host.
 
-pub mod admission;
-pub mod confidentiality;
-pub mod long_histories;
-pub mod membership;
-pub mod offline;
-pub mod shallow;
-pub mod slow_links;
-pub mod version_limits;
+mod admission;
+mod confidentiality;
+mod long_histories;
+mod membership;
+mod offline;
+mod shallow;
+mod slow_links;
+mod version_limits;

@@ -9,21 +9,21 @@ use minca_sync::item::Item;
 use minca_sync::negentropy::{SortedItems, initiate};
 use serde_json::{Value, json};
 
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::support::{Initiator, Kit, WAIT, body, new_account_with_space, now};
 
-/// Sends a sync message and returns the first message that `is_answer` accepts.
-async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -> bool) -> Value {
+/// Sends a sync message and returns the first message that `is_response` accepts.
+async fn request(socket: &mut RawSocket, payload: Value, is_response: fn(&Value) -> bool) -> Value {
     let message = json!({"type": "sync", "from": "", "payload": payload}).to_string();
     socket.send_binary(message.as_bytes()).await.unwrap();
     loop {
         match socket.recv(WAIT).await.unwrap().event {
             SocketEvent::Binary(bytes) => {
                 let payload = serde_json::from_slice::<Value>(&bytes).unwrap()["payload"].take();
-                if is_answer(&payload) {
+                if is_response(&payload) {
                     return payload;
                 }
             }
-            other => panic!("no answer: {other:?}"),
+            other => panic!("no response: {other:?}"),
         }
     }
 }
@@ -32,8 +32,8 @@ async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -
 async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_restart() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut writer = kit.device(&account, &space, true);
+    kit.host_space(&space).await;
+    let mut writer = kit.device(&account, &space, Initiator::Device);
     let first = writer.create("app.note", body("first"), now()).unwrap();
     let mut connection = kit.connect(&mut writer).await;
     let mut current = first.item();
@@ -50,7 +50,7 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
     let items = [first.item(), current].map(|(timestamp, id)| Item { timestamp, id });
     let items = SortedItems::from_iter(items);
 
-    let (id, agent) = (
+    let (id, device) = (
         space.id().to_string(),
         account.new_device(&mut SystemRandomness).unwrap(),
     );
@@ -59,13 +59,19 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
         let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
             .await
             .unwrap();
-        let entering = socket.handshake(WAIT, |it| {
-            RawHello::new(&id, &it.node, &it.nonce, agent.key(), &Nonce([7; 16]))
+        let handshake = socket.handshake(WAIT, |challenge| {
+            RawHello::new(
+                &id,
+                &challenge.node,
+                &challenge.nonce,
+                device.key(),
+                &Nonce([7; 16]),
+            )
         });
-        entering.await.unwrap();
+        handshake.await.unwrap();
 
         let hello = json!({"v": 8, "type": "hello", "sums": {}, "shallow": true});
-        let reply = request(&mut socket, hello, |it| it["reply"] == true).await;
+        let reply = request(&mut socket, hello, |message| message["reply"] == true).await;
         assert_eq!(
             reply["sums"]["app.note"],
             hex::encode(&items.total().fingerprint())
@@ -76,9 +82,12 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
             "v": 8, "type": "reconcile", "id": 1,
             "collection": "app.note", "message": "YQAAAgA", "shallow": true,
         });
-        let answer = request(&mut socket, round, |it| it["type"] == "reconciled").await;
+        let response = request(&mut socket, round, |message| {
+            message["type"] == "reconciled"
+        })
+        .await;
         assert_eq!(
-            answer["message"],
+            response["message"],
             base64url::encode(&initiate(&items).unwrap())
         );
         drop(socket);

@@ -12,9 +12,10 @@ use minca_sync::message::{Message, write_want_file};
 use testkit::file_client::FileClient;
 use testkit::wan_proxy::{WanProxy, WanTraffic};
 
-use crate::files::transfer::{FileFixture, content};
-use crate::support::diverged_stores;
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now, replica, texts};
+use crate::support::{
+    FileFixture, Initiator, Kit, WAIT, body, content, diverged_stores, new_account_with_space, now,
+    replica, slow_tests_enabled, texts,
+};
 
 const LATENCY: Duration = Duration::from_millis(50);
 
@@ -23,14 +24,14 @@ const LATENCY: Duration = Duration::from_millis(50);
 const ROUND_TRIP_COUNTING_LATENCY: Duration = Duration::from_millis(250);
 
 /// A device keeps writing while its link is cut repeatedly, at varying byte offsets.
-async fn sync_over_flaky_link(initiates: bool) {
+async fn sync_over_flaky_link(initiator: Initiator) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let link = WanProxy::start(kit.host().address()).await;
     link.set_latency(Duration::from_millis(5));
-    let mut near = kit.device(&account, &space, !initiates);
-    let mut far = kit.device(&account, &space, initiates);
+    let mut near = kit.device(&account, &space, initiator.other());
+    let mut far = kit.device(&account, &space, initiator);
     let url = link.url(&kit.url());
     let mut written = 0;
     for bytes in (1_000..120_000).step_by(7_001) {
@@ -41,9 +42,7 @@ async fn sync_over_flaky_link(initiates: bool) {
                 device.create("app.note", body(&text), now()).unwrap();
             }
         }
-        let mut connection = kit.connect(&mut near).await;
-        connection.sync_until_level(&mut near, WAIT).await.unwrap();
-        connection.close(&mut near).await;
+        kit.sync(&mut near).await;
 
         link.cut_after(bytes);
         if let Ok(mut connection) = Connection::open(&url, &mut far, Options::default()).await {
@@ -68,8 +67,8 @@ async fn sync_over_flaky_link(initiates: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_on_a_slow_flaky_link_converges_without_losing_versions() {
-    sync_over_flaky_link(true).await;
-    sync_over_flaky_link(false).await;
+    sync_over_flaky_link(Initiator::Device).await;
+    sync_over_flaky_link(Initiator::Host).await;
 }
 
 /// A device's first connection attempt stalls, and completes only after its second one.
@@ -77,10 +76,10 @@ async fn a_device_on_a_slow_flaky_link_converges_without_losing_versions() {
 async fn a_delayed_connection_that_replaces_a_newer_one_loses_no_version() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
+    kit.host_space(&space).await;
     let link = WanProxy::start(kit.host().address()).await;
     let url = link.url(&kit.url());
-    let mut device = kit.device(&account, &space, true);
+    let mut device = kit.device(&account, &space, Initiator::Device);
 
     link.stall_next();
     let mut before = replica(&space, device.device().clone());
@@ -106,10 +105,8 @@ async fn a_delayed_connection_that_replaces_a_newer_one_loses_no_version() {
     let mut third = kit.connect(&mut device).await;
     third.sync_until_level(&mut device, WAIT).await.unwrap();
     third.close(&mut device).await;
-    let mut other = kit.device(&account, &space, false);
-    let mut connection = kit.connect(&mut other).await;
-    connection.sync_until_level(&mut other, WAIT).await.unwrap();
-    connection.close(&mut other).await;
+    let mut other = kit.device(&account, &space, Initiator::Host);
+    kit.sync(&mut other).await;
     assert_eq!(texts(&other), ["kept"]);
     kit.finish().await;
 }
@@ -117,16 +114,16 @@ async fn a_delayed_connection_that_replaces_a_newer_one_loses_no_version() {
 /// Measures the traffic needed to sync a device that differs from the host by one version per
 /// collection. Returns the totals for the whole connection and for the part after the handshake.
 async fn measure_sync(
-    initiates: bool,
+    initiator: Initiator,
     (collections, per_collection): (usize, usize),
     host_has_extra: impl Fn(usize) -> bool,
     latency: Duration,
 ) -> (WanTraffic, WanTraffic) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
-    kit.carry(&space).await;
-    let mut writer = kit.device(&account, &space, initiates);
-    let mut remote = kit.device(&account, &space, initiates);
+    kit.host_space(&space).await;
+    let mut writer = kit.device(&account, &space, initiator);
+    let mut remote = kit.device(&account, &space, initiator);
     let stores = (&mut writer, &mut remote);
     diverged_stores::differ_by_one(
         &kit.url(),
@@ -158,13 +155,13 @@ async fn measure_sync(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_collections_that_differ_by_one_sync_within_five_round_trips() {
-    for initiates in [true, false] {
+    for initiator in Initiator::BOTH {
         let differ = |number| number % 2 == 0;
         let (_, sync_traffic) =
-            measure_sync(initiates, (50, 40), differ, ROUND_TRIP_COUNTING_LATENCY).await;
+            measure_sync(initiator, (50, 40), differ, ROUND_TRIP_COUNTING_LATENCY).await;
         assert!(
             sync_traffic.trips <= 10,
-            "the device initiates: {initiates}, {sync_traffic:?}"
+            "{initiator:?} initiates, {sync_traffic:?}"
         );
     }
 }
@@ -172,19 +169,21 @@ async fn fifty_collections_that_differ_by_one_sync_within_five_round_trips() {
 /// Counts every byte of the connection, including the handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_version_among_two_thousand_costs_less_than_eight_kilobytes() {
-    for (initiates, host_has_extra) in [(true, true), (true, false), (false, true), (false, false)]
+    for (initiator, host_has_extra) in Initiator::BOTH
+        .into_iter()
+        .flat_map(|side| [(side, true), (side, false)])
     {
-        let (total, _) = measure_sync(initiates, (1, 2_000), |_| host_has_extra, LATENCY).await;
+        let (total, _) = measure_sync(initiator, (1, 2_000), |_| host_has_extra, LATENCY).await;
         assert!(
             total.bytes() < 8_000,
-            "the device initiates: {initiates}, the host has it: {host_has_extra}, {total:?}"
+            "{initiator:?} initiates, host has the extra version: {host_has_extra}, {total:?}"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
-    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+    if !slow_tests_enabled() {
         return;
     }
     let mut host = FileFixture::start(&[]).await;
@@ -198,8 +197,8 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
     let mut socket = RawSocket::open(link.address(), &UpgradeRequest::for_space(&id), WAIT)
         .await
         .unwrap();
-    let hello = |it: &RawChallenge| {
-        RawHello::new(&id, &it.node, &it.nonce, key, &Nonce([7; 16]))
+    let hello = |challenge: &RawChallenge| {
+        RawHello::new(&id, &challenge.node, &challenge.nonce, key, &Nonce([7; 16]))
             .with_read_key(host.space.read_key().unwrap())
     };
     socket.handshake(WAIT, hello).await.unwrap();

@@ -8,22 +8,22 @@ use minca_record::json::{Object, Value};
 use minca_record::version::{MAX_DEPTH, MAX_VERSION_BYTES, Version};
 use testkit::postgres_server::Server;
 
-use crate::deployment::postgres::migrate_with_shards;
-use crate::durability::database_restore::delete_database;
-use crate::support::kit::{Kit, WAIT, body, new_account_with_space, now};
+use crate::support::{
+    Initiator, Kit, body, delete_database, migrate_with_shards, new_account_with_space, now,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
     let mut kit = Kit::start().await;
     let (writer, versions) = upload(&mut kit).await;
-    assert_served(&mut kit, &writer, &versions, false).await;
+    assert_served(&mut kit, &writer, &versions, Initiator::Host).await;
     kit.stop().await;
 
     delete_database(&kit);
     recovery::restore(&kit.config(), false).await.unwrap();
     kit.restart().await;
     kit.until_restored(1).await;
-    assert_served(&mut kit, &writer, &versions, true).await;
+    assert_served(&mut kit, &writer, &versions, Initiator::Device).await;
     kit.finish().await;
 }
 
@@ -35,14 +35,14 @@ async fn extreme_versions_round_trip_through_postgres() {
     let (writer, versions) = upload(&mut kit).await;
     kit.stop().await;
     kit.restart().await;
-    assert_served(&mut kit, &writer, &versions, true).await;
+    assert_served(&mut kit, &writer, &versions, Initiator::Device).await;
     kit.finish().await;
 }
 
 async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
     let (account, space) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    let mut writer = kit.device(&account, &space, false);
+    kit.host_space(&space).await;
+    let mut writer = kit.device(&account, &space, Initiator::Host);
     let mut create = |name: &str, body| writer.create(name, body, now()).unwrap();
 
     let overhead = create("app.a", body("")).canonical().len();
@@ -59,10 +59,10 @@ async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
     let names = ["", "a", "a\0", "a\0b", r"a\000", r"\x", "é\n\"😀", &long];
     let firsts = names.map(|name| create(name, body("first")));
     let mut versions = vec![largest, deepest, with_lenient_members(&mut writer)];
-    sync(kit, &mut writer).await;
+    kit.sync(&mut writer).await;
     // A second commit has to find the collections that the first one created.
     versions.extend(firsts.map(|first| writer.edit(first.key(), body("edited"), now()).unwrap()));
-    sync(kit, &mut writer).await;
+    kit.sync(&mut writer).await;
     kit.host().control().flush().await.unwrap();
     (writer, versions)
 }
@@ -84,17 +84,16 @@ fn with_lenient_members(writer: &mut Replica) -> Version {
     version
 }
 
-async fn assert_served(kit: &mut Kit, writer: &Replica, versions: &[Version], initiates: bool) {
-    let mut reader = kit.device(writer.device().account(), writer.space(), initiates);
-    sync(kit, &mut reader).await;
+async fn assert_served(
+    kit: &mut Kit,
+    writer: &Replica,
+    versions: &[Version],
+    initiator: Initiator,
+) {
+    let mut reader = kit.device(writer.device().account(), writer.space(), initiator);
+    kit.sync(&mut reader).await;
     for version in versions {
         let served = reader.store().current(version.key()).unwrap();
         assert_eq!(**served, *version);
     }
-}
-
-async fn sync(kit: &Kit, replica: &mut Replica) {
-    let mut connection = kit.connect(replica).await;
-    connection.sync_until_level(replica, WAIT).await.unwrap();
-    connection.close(replica).await;
 }

@@ -1,4 +1,6 @@
-//! The tests. nextest runs tests in modules of this name one at a time.
+//! The cluster tests: random faults, fencing, rolling restarts and link authentication.
+//!
+//! nextest runs the tests in modules named `processes` one at a time.
 
 mod one_host;
 mod prometheus;
@@ -7,7 +9,6 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use member::client::{Connection, ConnectionError, Options};
-use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use minca_record::hex;
 use sqlx::AssertSqlSafe;
@@ -23,9 +24,7 @@ use super::load::{Load, SPACES, assert_readable};
 use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
 use super::team::{Team, subscribe};
 use super::{TIMEOUT, log, until};
-use crate::support::kit::{body, now, replica};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
+use crate::support::{BINARY, body, new_device, now};
 
 const TEAMS: usize = 4;
 
@@ -81,7 +80,10 @@ async fn random_faults_break_no_invariant() {
     audit.check_terms().await.unwrap();
 
     // The checks above mean little unless the faults hit a working cluster.
-    let written = receipts.iter().filter(|it| !it.ids().is_empty()).count();
+    let written = receipts
+        .iter()
+        .filter(|receipt| !receipt.ids().is_empty())
+        .count();
     let terms = audit
         .count("(SELECT DISTINCT shard, term FROM audit.writes) t")
         .await;
@@ -160,7 +162,7 @@ async fn the_checker_fails_with_fencing_disabled() {
     let violation = format!("{} wrote versions", cluster[node].process_name());
     until("the checker reports the stale write", async || {
         let checked = audit.check_terms().await;
-        checked.is_err_and(|all| all.iter().any(|it| it.starts_with(&violation)))
+        checked.is_err_and(|all| all.iter().any(|line| line.starts_with(&violation)))
     })
     .await;
 }
@@ -169,7 +171,7 @@ async fn the_checker_fails_with_fencing_disabled() {
 async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
     const SHARD_LOCKS: i32 = i32::from_be_bytes(*b"shrd");
     let (account, space) = subscribe(&cluster[node]).await;
-    let mut device = replica(&space, account.new_device(&mut SystemRandomness).unwrap());
+    let mut device = new_device(&account, &space);
     let url = cluster[node].url();
     let mut connection = Connection::open(&url, &mut device, Options::default())
         .await
@@ -209,7 +211,7 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
     .await;
 
     let host = connection.node();
-    let is_stored = |it: &Replica| it.store().is_stored_by(&version.id(), &host);
+    let is_stored = |replica: &Replica| replica.store().is_stored_by(&version.id(), &host);
     let outcome = connection.drive(&mut device, TIMEOUT, is_stored).await;
     assert!(!matches!(outcome, Err(ConnectionError::TimedOut { .. })));
 }

@@ -6,8 +6,6 @@ use member::client::{Connection, Options};
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::passes::{KnownSpace, update_passes};
-use member::identity::Account;
-use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
@@ -17,8 +15,9 @@ use testkit::cluster::{Cluster, Node, Role};
 
 use crate::cluster::device::Device;
 use crate::cluster::until;
-use crate::files::transfer::content;
-use crate::support::kit::{WAIT, body, new_account_with_space, new_space_for, now, replica};
+use crate::support::{
+    BINARY, WAIT, body, content, new_account_with_space, new_device, new_space_for, now, replica,
+};
 
 /// A device that dials once, so that every refusal and close code is visible.
 struct Peer {
@@ -47,17 +46,13 @@ impl Peer {
     }
 }
 
-fn device(account: &Account, space: &Space) -> Replica {
-    replica(space, account.new_device(&mut SystemRandomness).unwrap())
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_made_at_one_process_take_effect_at_the_others() {
     Box::pin(scenario()).await;
 }
 
 async fn scenario() {
-    let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_holdfast"), &["--lease-ttl=30s"]);
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=30s"]);
     let nodes =
         [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;
@@ -72,14 +67,15 @@ async fn scenario() {
     let map = store.cluster_snapshot().await.unwrap();
     let owner = |space: &Space| map.owner(store.shard_of(&space.id())).unwrap().info.id;
     let mut others = std::iter::repeat_with(|| new_space_for(&account, Visibility::Private));
-    let other = others.find(|it| owner(it) != owner(&shared)).unwrap();
-    let join =
-        async |space: &Space| Box::pin(Peer::connect(&cluster[b], device(&account, space))).await;
+    let other = others.find(|space| owner(space) != owner(&shared)).unwrap();
+    let join = async |space: &Space| {
+        Box::pin(Peer::connect(&cluster[b], new_device(&account, space))).await
+    };
     let assert_refused = async |space: &Space, code: &str| {
-        let (url, mut replica) = (cluster[b].url(), device(&account, space));
+        let (url, mut replica) = (cluster[b].url(), new_device(&account, space));
         let opened = Box::pin(Connection::open(&url, &mut replica, Options::default())).await;
         assert_eq!(
-            opened.err().map(|it| it.to_string().contains(code)),
+            opened.err().map(|error| error.to_string().contains(code)),
             Some(true)
         );
     };
@@ -92,7 +88,7 @@ async fn scenario() {
     );
     let subscriber = client.subscription(host, key.clone());
     let carry_space = account_spaces::carry_space(&account, &host, 0).unwrap();
-    let mut carry = device(&account, &carry_space);
+    let mut carry = new_device(&account, &carry_space);
     let invite =
         account_spaces::create_invite(&mut carry, carry_space.current_key().unwrap(), now());
     subscriber

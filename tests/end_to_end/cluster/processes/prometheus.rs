@@ -14,9 +14,10 @@ use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use super::{BINARY, flush};
+use super::flush;
 use crate::cluster::team::Team;
 use crate::cluster::{POLL_INTERVAL, TIMEOUT, log, until};
+use crate::support::BINARY;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../helm/holdfast");
 
@@ -87,7 +88,9 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
     for file in fs::read_dir(format!("{CHART}/dashboards")).unwrap() {
         let dashboard: Value =
             serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
-        for variable in items(&dashboard["templating"]["list"]).filter(|it| it["type"] == "query") {
+        for variable in
+            items(&dashboard["templating"]["list"]).filter(|item| item["type"] == "query")
+        {
             let query = text(&variable["query"]);
             let (metric, label) = between(query, "label_values(", ")")
                 .next()
@@ -98,7 +101,7 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
                 .query(metric)
                 .await
                 .iter()
-                .any(|it| it["metric"][label] == JOB)
+                .any(|series| series["metric"][label] == JOB)
             {
                 problems.push(format!("{query} does not offer {JOB}"));
             }

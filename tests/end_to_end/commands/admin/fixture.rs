@@ -12,7 +12,7 @@ use store::{
     SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 
-use crate::support::kit::{Kit, new_account_with_space};
+use crate::support::{Kit, new_account_with_space};
 
 /// Created at the start of 2026 and paid until October 2096.
 pub const SUBSCRIPTION: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
@@ -23,7 +23,7 @@ pub const ACCOUNT: &str = "did:key:zDnaerx9CtbPJ1q36T5Ln5wYt3MQYeGRG5ehnPAmxcf5m
 pub struct SubscribedHost {
     pub kit: Kit,
     pub carry_space: NewSpace,
-    pub carried: NewSpace,
+    pub hosted: NewSpace,
     /// Not hosted yet, because the quota is used up.
     pub waiting: NewSpace,
 }
@@ -31,14 +31,14 @@ pub struct SubscribedHost {
 pub async fn subscribed_host() -> SubscribedHost {
     let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
     kit.stop().await;
-    let [carry_space, carried, waiting] = [(); 3].map(|()| new_space());
+    let [carry_space, hosted, waiting] = [(); 3].map(|()| new_space());
     let store = SqliteStore::open(&kit.config().data).await.unwrap();
     attach(&store, &carry_space).await;
-    write_passes(&store, &carry_space, [(&carried, false), (&waiting, true)]).await;
+    write_passes(&store, &carry_space, [(&hosted, false), (&waiting, true)]).await;
     store.close().await;
     drop(store);
     kit.restart().await;
-    for space in [&carry_space, &carried, &waiting] {
+    for space in [&carry_space, &hosted, &waiting] {
         kit.register_secret(space.space.to_string());
     }
     kit.register_secret(SUBSCRIPTION);
@@ -46,7 +46,7 @@ pub async fn subscribed_host() -> SubscribedHost {
     SubscribedHost {
         kit,
         carry_space,
-        carried,
+        hosted,
         waiting,
     }
 }

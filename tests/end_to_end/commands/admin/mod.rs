@@ -5,49 +5,13 @@ mod openapi;
 mod processes;
 mod schema;
 
-use std::path::PathBuf;
 use std::slice;
 
-use member::raw::http;
 use serde_json::{Value, json};
 use store::NewSpace;
 
-use crate::support::kit::{Kit, WAIT};
+use crate::support::{Kit, Operator, http_get};
 use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, subscribed_host};
-
-/// Runs `holdfast admin` commands against one host.
-pub struct Operator {
-    folder: PathBuf,
-}
-
-impl Operator {
-    pub fn new(kit: &Kit) -> Operator {
-        Operator {
-            folder: kit.config().data,
-        }
-    }
-
-    /// Returns the command's stdout, or its stderr if it fails.
-    pub async fn run(&self, command: &[&str]) -> Result<String, String> {
-        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
-        program.arg("admin").args(command);
-        program.arg("--data").arg(&self.folder);
-        let output = program.output().await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        match output.status.success() {
-            true => Ok(text(output.stdout)),
-            false => Err(text(output.stderr)),
-        }
-    }
-
-    /// Runs the command with `--json` and parses each line of its output.
-    async fn run_json(&self, command: &[&str]) -> Vec<Value> {
-        let command = [command, &["--json"]].concat();
-        let output = self.run(&command).await.unwrap();
-        let lines = output.lines().map(serde_json::from_str);
-        lines.collect::<Result<_, _>>().unwrap()
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
@@ -141,7 +105,7 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
     let SubscribedHost {
         kit,
         carry_space,
-        carried,
+        hosted,
         waiting,
     } = subscribed_host().await;
     let operator = Operator::new(&kit);
@@ -150,7 +114,7 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
     for expected in [
         format!("Account:      {ACCOUNT}\n"),
         format!("Carry space:  {}\n", carry_space.space),
-        format!("{}  0 B  frozen", carried.space),
+        format!("{}  0 B  frozen", hosted.space),
         format!(
             "{}  0 B  waiting: the storage quota is used up",
             waiting.space
@@ -170,7 +134,7 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
     };
     for (subject, is_hosted, expected_references) in [
         (&carry_space, true, references(true, false)),
-        (&carried, true, references(false, false)),
+        (&hosted, true, references(false, false)),
         (&waiting, false, references(false, true)),
     ] {
         let space_info = space(subject).await;
@@ -184,22 +148,18 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
     let account = json!({ "kind": "account", "id": ACCOUNT });
     let suspended = operator.run_json(&["suspend", SUBSCRIPTION]).await;
     assert_eq!(suspended, slice::from_ref(&account));
-    assert_eq!(space(&carried).await["is_hosted"], false);
+    assert_eq!(space(&hosted).await["is_hosted"], false);
     let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
     assert!(shown.unwrap().contains("The account is suspended"));
     assert_eq!(operator.run_json(&["resume", ACCOUNT]).await, [account]);
-    assert_eq!(space(&carried).await["is_hosted"], true);
+    assert_eq!(space(&hosted).await["is_hosted"], true);
     kit.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspended_address_is_rejected_until_it_is_resumed() {
     let SubscribedHost { mut kit, .. } = subscribed_host().await;
-    let health = async |kit: &Kit| {
-        let request = b"GET /health HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-        let response = http(kit.host().address(), request, WAIT).await;
-        response.unwrap().status
-    };
+    let health = async |kit: &Kit| http_get(kit.host().address(), "/health").await.status;
     let address = json!({ "kind": "address", "id": "127.0.0.1" });
     for command in ["suspend", "suspend"] {
         let result = Operator::new(&kit).run_json(&[command, "127.0.0.1"]).await;

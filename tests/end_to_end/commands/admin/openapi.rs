@@ -8,13 +8,13 @@ use store::NewSpace;
 
 use super::fixture::{SUBSCRIPTION, SubscribedHost, subscribed_host};
 use super::schema::matches_schema;
-use crate::support::kit::{Kit, WAIT, new_account_with_space};
+use crate::support::{Kit, WAIT, new_account_with_space};
 
 /// Returns the path parameter and the request body for an operation.
 fn example_arguments(
     operation: &str,
     space: &Space,
-    carried: &NewSpace,
+    hosted: &NewSpace,
     worker: &str,
 ) -> (String, Value) {
     let id = space.id().to_string();
@@ -25,7 +25,7 @@ fn example_arguments(
         }
         "remove_space" | "suspend" | "lift_suspension" => (id, Value::Null),
         "get_cluster" | "drain_worker" | "undrain_worker" => (worker.to_owned(), Value::Null),
-        "get_space" => (carried.space.to_string(), Value::Null),
+        "get_space" => (hosted.space.to_string(), Value::Null),
         "get_subscription" | "reset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (
@@ -84,7 +84,7 @@ fn assert_documented(document: &Value, operation: &Value, response: &HttpRespons
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_matches_the_openapi_document_and_mutations_are_audited() {
     let SubscribedHost {
-        mut kit, carried, ..
+        mut kit, hosted, ..
     } = subscribed_host().await;
     let token = std::fs::read_to_string(kit.config().data.join("admin.token")).unwrap();
     let (_, space) = new_account_with_space(Visibility::Private);
@@ -107,12 +107,12 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
                 let response = call(&kit, method, path, &token, &Value::Null).await;
                 assert_eq!(
                     response.status, 405,
-                    "{method} {path} isn't in the document"
+                    "{method} {path} is not in the document"
                 );
                 continue;
             };
             let id = operation["operationId"].as_str().unwrap();
-            let (parameter, body) = example_arguments(id, &space, &carried, worker);
+            let (parameter, body) = example_arguments(id, &space, &hosted, worker);
             let target = match path.split_once('{') {
                 Some((before, after)) => {
                     format!("{before}{parameter}{}", after.split_once('}').unwrap().1)

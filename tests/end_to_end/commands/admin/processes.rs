@@ -4,9 +4,11 @@ use api::admin::{ClusterView, WorkerView};
 use testkit::cluster::{Cluster, Role, SHARDS};
 use testkit::eventually;
 
+use crate::support::BINARY;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_drains_its_leader_and_returns_it_to_service_through_a_front_end() {
-    let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_holdfast"), &[]);
+    let mut cluster = Cluster::new(BINARY, &[]);
     let nodes = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;

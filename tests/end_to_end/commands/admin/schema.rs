@@ -22,7 +22,9 @@ pub fn matches_schema(document: &Value, schema: &Value, value: &Value) -> bool {
                 name => has_type(value, name),
             },
             "enum" => rule.as_array().unwrap().contains(value),
-            "minimum" => value.as_i64().is_none_or(|it| it >= rule.as_i64().unwrap()),
+            "minimum" => value
+                .as_i64()
+                .is_none_or(|number| number >= rule.as_i64().unwrap()),
             "items" => value.as_array().is_none_or(|elements| {
                 let mut elements = elements.iter();
                 elements.all(|element| matches_schema(document, rule, element))

@@ -15,8 +15,8 @@ use store::postgres::{PostgresOptions, migrate};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 
-use crate::support::kit::{
-    Kit, WAIT, body, captured_logs, is_warning_or_error, new_account_with_space, now,
+use crate::support::{
+    Initiator, Kit, WAIT, body, captured_logs, is_warning_or_error, new_account_with_space, now,
 };
 
 pub(super) const OUTAGE_LOG: &str = "database operations are failing; retrying";
@@ -59,8 +59,8 @@ impl OutageFixture {
         let mut kit = Kit::start_with(&flags).await;
         kit.register_secret(url);
         let (account, space) = new_account_with_space(Visibility::Private);
-        kit.carry(&space).await;
-        let mut device = kit.device(&account, &space, true);
+        kit.host_space(&space).await;
+        let mut device = kit.device(&account, &space, Initiator::Device);
         let connection = kit.connect(&mut device).await;
         // This connection is not the host's, so its slow statements must not be logged.
         let admin = PgConnectOptions::from_str(&server.url()).unwrap();
@@ -95,8 +95,8 @@ impl OutageFixture {
 
     pub(super) fn acknowledged_count(&self) -> usize {
         let node = self.connection.node();
-        let holdings = self.device.store();
-        let is_stored = |id: &&ContentId| holdings.is_stored_by(id, &node);
+        let store = self.device.store();
+        let is_stored = |id: &&ContentId| store.is_stored_by(id, &node);
         self.written.iter().filter(is_stored).count()
     }
 
@@ -104,8 +104,8 @@ impl OutageFixture {
         let node = self.connection.node();
         let written = &self.written;
         let driven = self.connection.drive(&mut self.device, WAIT, |device| {
-            let holdings = device.store();
-            written.iter().all(|id| holdings.is_stored_by(id, &node))
+            let store = device.store();
+            written.iter().all(|id| store.is_stored_by(id, &node))
         });
         driven.await.unwrap();
     }
@@ -163,7 +163,7 @@ impl OutageFixture {
     /// Asserts that a new device receives every version, that each outage logged one error, and
     /// that the only other warnings are the `expected` ones.
     pub(super) async fn finish(mut self, outages: usize, expected: &[&str]) {
-        let mut other = self.kit.device(&self.account, &self.space, false);
+        let mut other = self.kit.device(&self.account, &self.space, Initiator::Host);
         let mut connection = self.kit.connect(&mut other).await;
         connection.sync_until_level(&mut other, WAIT).await.unwrap();
         assert!(self.written.iter().all(|id| other.store().contains(id)));

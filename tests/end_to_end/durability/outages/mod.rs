@@ -15,7 +15,7 @@ use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use testkit::postgres_server::Server;
 
-use crate::support::kit::{WAIT, body, captured_logs, now};
+use crate::support::{Initiator, WAIT, body, captured_logs, now, slow_tests_enabled};
 use fixture::{OUTAGE_LOG, OutageFixture, logged_warnings};
 
 const PAUSED: &str = "leases could not be renewed in time";
@@ -26,11 +26,6 @@ const TERMINATE_BLOCKED_COMMIT: &str = "SELECT pg_terminate_backend(pid) FROM pg
 const TERMINATE_OTHER_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
 const STOP_FAILING_COMMITS: &str = "DROP TRIGGER refuses ON spaces";
-
-/// Whether to run slow cases, such as waiting for a lease to expire.
-fn slow_tests_enabled() -> bool {
-    std::env::var_os("HOLDFAST_SLOW_TESTS").is_some()
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_after_a_database_restart() {
@@ -237,7 +232,9 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
     const MESSAGES: usize = 60;
     const BYTES: usize = 100_000;
     let mut fixture = OutageFixture::start(&[]).await;
-    let mut device = fixture.kit.device(&fixture.account, &fixture.space, true);
+    let mut device = fixture
+        .kit
+        .device(&fixture.account, &fixture.space, Initiator::Device);
     let did = device.device().did();
     let mut pushed = Vec::new();
     let mut messages = Vec::new();
@@ -248,14 +245,14 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
         messages.push(live_push(&did, &version.canonical()));
     }
     let id = fixture.space.id().to_string();
-    let caller = DialParams {
+    let params = DialParams {
         space: &id,
         session: device.device().key(),
         read_keys: fixture.space.read_keys().collect(),
         nonce: Nonce(random_bytes(&mut SystemRandomness).unwrap()),
         extra_roots: Vec::new(),
     };
-    let (mut pusher, mut responses) = push_only::open(&fixture.kit.url(), &caller, None)
+    let (mut pusher, mut responses) = push_only::open(&fixture.kit.url(), &params, None)
         .await
         .unwrap();
     fixture.proxy.freeze();

@@ -1,4 +1,4 @@
-//! The database goes back in time.
+//! Recovery after the database is rolled back to an earlier state.
 
 mod running;
 mod stopped;

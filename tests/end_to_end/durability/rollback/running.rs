@@ -3,7 +3,6 @@
 use api::admin::CarriedView;
 use holdfast::admin::client::AdminClient;
 use member::client::{Connection, Options};
-use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use minca_record::constitution::Visibility;
 use tempfile::TempDir;
@@ -11,9 +10,10 @@ use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
 
 use super::ROLLBACKS;
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::{WAIT, body, new_account_with_space, now, replica, scrape_metrics};
-use crate::support::process::{LOG, RunningHost, holdfast};
+use crate::support::{
+    LOG, RunningHost, WAIT, add_space, body, expect_success, holdfast, migrate_with_shards,
+    new_account_with_space, new_device, now, scrape_metrics,
+};
 
 struct Deployment {
     host: RunningHost,
@@ -40,13 +40,10 @@ impl Deployment {
     /// Hosts a new space and returns a device in it.
     async fn add_space(&self) -> Replica {
         let (account, space) = new_account_with_space(Visibility::Private);
-        let file = self.folder.path().join("space.json");
-        std::fs::write(&file, space.constitution_json().canonical()).unwrap();
-        let added = holdfast(self.folder.path(), "carry add").arg(file).output();
-        assert!(added.unwrap().status.success());
+        add_space(holdfast(self.folder.path(), "carry add"), &space);
         let document = format!("bucket/host/carried/{}.json", space.id());
         eventually!(self.folder.path().join(&document).exists());
-        replica(&space, account.new_device(&mut SystemRandomness).unwrap())
+        new_device(&account, &space)
     }
 
     /// Waits until the host has written this many segments.
@@ -85,7 +82,7 @@ impl Deployment {
     async fn versions(&self) -> Option<u64> {
         let client = AdminClient::new(self.folder.path());
         let spaces = client.get::<Vec<CarriedView>>("/admin/spaces");
-        Some(spaces.await.ok()?.iter().map(|it| it.versions).sum())
+        Some(spaces.await.ok()?.iter().map(|space| space.versions).sum())
     }
 
     async fn assert_rollbacks(&self, count: u32) {
@@ -110,13 +107,10 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
     deployment.resync(&mut device).await;
     deployment.assert_rollbacks(0).await;
 
-    crate::support::process::run_command(
-        &mut holdfast(deployment.folder.path(), "bucket pause"),
-        true,
-    );
+    expect_success(&mut holdfast(deployment.folder.path(), "bucket pause"));
     for (count, roll_back) in (1..).zip([Server::revert_to_snapshot, Server::fail_over]) {
         roll_back(&mut deployment.server);
-        // The first sync that succeeds must be truthful.
+        // The first sync that succeeds must have uploaded the lost version.
         deployment.resync(&mut device).await;
         assert_eq!(deployment.versions().await, Some(2));
         deployment.assert_rollbacks(count).await;

@@ -12,11 +12,10 @@ use sqlx::{ConnectOptions, Connection as _};
 use testkit::eventually;
 
 use super::ROLLBACKS;
-use crate::commands::verify::{sync, verify};
-use crate::durability::database_restore::delete_database;
-use crate::files::transfer::{FileFixture, content};
-use crate::hosting::accounts::{member, sweep};
-use crate::support::kit::{Kit, body, new_account_with_space, now};
+use crate::support::{
+    FileFixture, Initiator, Kit, body, content, delete_database, member, new_account_with_space,
+    now, sweep, verify,
+};
 
 async fn execute(kit: &Kit, statement: String) {
     let file = kit.config().data.join("holdfast.sqlite");
@@ -63,7 +62,7 @@ async fn versions_files_and_spaces_are_recovered_each_time_a_backup_is_restored(
     let file = fixture.upload(&content(2_000)).await;
     fixture
         .kit
-        .carry(&new_account_with_space(Visibility::Public).1)
+        .host_space(&new_account_with_space(Visibility::Public).1)
         .await;
     for _ in 0..2 {
         roll_back(&mut fixture.kit).await;
@@ -126,7 +125,7 @@ async fn an_interrupted_recovery_is_resumed() {
     back_up(&fixture.kit).await;
     fixture.upload(&content(10)).await;
     let kit = &mut fixture.kit;
-    kit.carry(&new_account_with_space(Visibility::Public).1)
+    kit.host_space(&new_account_with_space(Visibility::Public).1)
         .await;
     for step in [
         "UPDATE OF to_restore ON spaces",
@@ -183,24 +182,24 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     let (_, removed) = new_account_with_space(Visibility::Public);
-    kit.carry(&space).await;
-    kit.carry(&removed).await;
+    kit.host_space(&space).await;
+    kit.host_space(&removed).await;
     let guest = Account::new(&mut SystemRandomness).unwrap();
-    let mut founder = kit.device(&account, &space, true);
-    let mut device = kit.device(&guest, &space, true);
+    let mut founder = kit.device(&account, &space, Initiator::Device);
+    let mut device = kit.device(&guest, &space, Initiator::Device);
     let did = guest.did().to_string();
     founder
         .write(access::assign(&did, "editor"), now())
         .unwrap();
-    sync(&kit, &mut founder).await;
-    sync(&kit, &mut device).await;
+    kit.sync(&mut founder).await;
+    kit.sync(&mut device).await;
     back_up(&kit).await;
 
     let cutoff = cutoff::for_account(&founder, &guest.did());
     founder.write(access::remove(&did, cutoff), now()).unwrap();
     founder.change_key(now()).unwrap();
     founder.create("app.note", body("later"), now()).unwrap();
-    sync(&kit, &mut founder).await;
+    kit.sync(&mut founder).await;
     assert!(
         kit.host()
             .control()
@@ -214,7 +213,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     let refused = Connection::open(&kit.url(), &mut device, Options::default()).await;
     assert!(refused.is_err_and(|error| error.is_admission_denied()));
     kit.until_restored(1).await;
-    sync(&kit, &mut founder).await;
+    kit.sync(&mut founder).await;
     assert_consistent(&mut kit, (1, founder.store().len() as u64, 0)).await;
 }
 
@@ -224,7 +223,7 @@ async fn a_subscription_made_after_the_backup_is_recovered() {
     back_up(&kit).await;
     let folder = tempfile::tempdir().unwrap();
     let device = folder.path().join("device");
-    let url = format!("http://{}", kit.host().address());
+    let url = kit.http_url();
     member(&device, &["init"]).await;
     member(&device, &["found", "Notes"]).await;
     member(&device, &["host", "use", &url]).await;
@@ -233,15 +232,7 @@ async fn a_subscription_made_after_the_backup_is_recovered() {
     kit.restart().await;
     kit.until_restored(3).await;
     assert!(sweep(&kit).await.ran);
-    assert_eq!(
-        kit.host()
-            .control()
-            .hosted_spaces(None, 9)
-            .await
-            .unwrap()
-            .len(),
-        3
-    );
+    assert_eq!(kit.hosted_spaces().await.len(), 3);
     assert!(kit.finish_with_warnings().await[0].contains("subscriptions=1"));
 }
 

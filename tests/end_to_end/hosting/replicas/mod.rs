@@ -29,11 +29,10 @@ use tempfile::TempDir;
 use testkit::eventually;
 use testkit::postgres_server::Server;
 
-use crate::deployment::postgres::migrate_with_shards;
-use crate::support::kit::{
-    LOG_FILTER, WAIT, assert_no_secrets, body, new_space_for, now, replica, scrape_metrics,
+use crate::support::{
+    LOG, LOG_FILTER, Process, RunningHost, WAIT, assert_no_secrets, body, migrate_with_shards,
+    new_device, new_space_for, now, scrape_metrics,
 };
-use crate::support::process::{LOG, Process, RunningHost};
 use subscriber::Subscriber;
 
 /// One for each of two processes.
@@ -89,8 +88,8 @@ impl Deployment {
         let first = self.start("first", LEASE_SECONDS).until_serving();
         let id = snapshot().await.workers[0].info.id;
         let second = self.start("second", LEASE_SECONDS).until_serving();
-        for served in [&first, &second] {
-            eventually!(metric(served, "minca_host_shards_owned").await == 1);
+        for process in [&first, &second] {
+            eventually!(metric(process, "minca_host_shards_owned").await == 1);
         }
         let snapshot = snapshot().await;
         assert_eq!(snapshot.leader.unwrap().lease.holder, id);
@@ -122,9 +121,9 @@ impl Deployment {
             logged += &std::fs::read_to_string(log).unwrap_or_default();
         }
         assert!(!logged.is_empty(), "no logs were captured");
-        for served in serving {
-            secrets.push(host_did(served).to_string());
-            let metrics = scrape_metrics(served.metrics_address).await;
+        for process in serving {
+            secrets.push(host_did(process).to_string());
+            let metrics = scrape_metrics(process.metrics_address).await;
             assert_no_secrets(&secrets, &logged, &metrics);
         }
     }
@@ -162,14 +161,14 @@ impl Deployment {
         let mut spaces = (0..)
             .map(|generation| account_spaces::carry_space(&account, &host, generation).unwrap());
         let space = spaces
-            .find(|it| self.store.shard_of(&it.id()) == shard)
+            .find(|space| self.store.shard_of(&space.id()) == shard)
             .unwrap();
         let id = SubscriptionId::Account(key.did());
         self.pay(id, now().seconds() + 24 * 60 * 60).await;
         Subscriber {
             id,
             key,
-            carry: device(&account, &space),
+            carry: new_device(&account, &space),
             account,
         }
     }
@@ -185,25 +184,20 @@ impl Deployment {
     }
 }
 
-fn host_did(served: &RunningHost) -> Did {
-    served.url.pin().unwrap()
+fn host_did(process: &RunningHost) -> Did {
+    process.url.pin().unwrap()
 }
 
-/// A new device of an account.
-fn device(account: &Account, space: &Space) -> Replica {
-    replica(space, account.new_device(&mut SystemRandomness).unwrap())
-}
-
-async fn send(served: &RunningHost, call: &[u8]) -> HttpResponse {
-    http(served.address, call, WAIT).await.unwrap()
+async fn send(process: &RunningHost, request: &[u8]) -> HttpResponse {
+    http(process.address, request, WAIT).await.unwrap()
 }
 
 /// Retries until the device is admitted. A pass may still be unprocessed, or a lease not yet
 /// expired.
-async fn connect(served: &RunningHost, device: &mut Replica) -> Connection {
+async fn connect(process: &RunningHost, device: &mut Replica) -> Connection {
     let mut connection = None;
     until("a device is admitted", async || {
-        match Connection::open(&served.url, device, Options::default()).await {
+        match Connection::open(&process.url, device, Options::default()).await {
             Ok(opened) => connection = Some(opened),
             Err(error) if error.is_admission_denied() => {}
             Err(error) => assert!(error.to_string().contains("1013"), "{error}"),
@@ -224,11 +218,11 @@ async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
 }
 
 /// Syncs a new device of `account` from one process.
-async fn sync_new_device(served: &RunningHost, account: &Account, space: &Space) -> Replica {
-    let mut device = device(account, space);
-    let mut connection = connect(served, &mut device).await;
-    let level = connection.sync_until_level(&mut device, WAIT).await;
-    level.unwrap();
+async fn sync_new_device(process: &RunningHost, account: &Account, space: &Space) -> Replica {
+    let mut device = new_device(account, space);
+    let mut connection = connect(process, &mut device).await;
+    let synced = connection.sync_until_level(&mut device, WAIT).await;
+    synced.unwrap();
     connection.close(&mut device).await;
     device
 }
@@ -249,8 +243,8 @@ async fn write(connection: &mut Connection, device: &mut Replica, text: &str) ->
 }
 
 /// The value of a metric, or 0 if it is absent.
-async fn metric(served: &RunningHost, name: &str) -> u64 {
-    let metrics = scrape_metrics(served.metrics_address).await;
+async fn metric(process: &RunningHost, name: &str) -> u64 {
+    let metrics = scrape_metrics(process.metrics_address).await;
     let mut values = metrics.lines().filter_map(|line| line.strip_prefix(name));
     let values = values.find_map(|rest| rest.strip_prefix(' '));
     values.map_or(0, |count| count.parse().unwrap())

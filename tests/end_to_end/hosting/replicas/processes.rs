@@ -6,21 +6,22 @@ use minca_record::derive::identity_key;
 use store::SubscriptionStore;
 
 use super::{
-    Deployment, LEASE_SECONDS, connect, device, host_did, push_until_stored, send, sync_new_device,
-    until, write,
+    Deployment, LEASE_SECONDS, connect, host_did, push_until_stored, send, sync_new_device, until,
+    write,
 };
-use crate::durability::kills::kill_count;
-use crate::support::kit::{WAIT, body, now, texts};
+use crate::support::{WAIT, body, http_get, kill_count, new_device, now, texts};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_processes_see_a_change_and_a_replay_at_the_other_has_no_effect() {
     let deployment = Deployment::prepare().await;
     let [first, second] = deployment.start_two().await;
-    let describe =
-        b"GET /.well-known/minca-host HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
-    let described = send(&first, describe).await;
+    let describe = "/.well-known/minca-host";
+    let described = http_get(first.address, describe).await;
     assert_eq!(described.status, 200);
-    assert_eq!(send(&second, describe).await.body, described.body);
+    assert_eq!(
+        http_get(second.address, describe).await.body,
+        described.body
+    );
 
     for (one, other) in [(&first, &second), (&second, &first)] {
         let mut subscriber = deployment
@@ -65,17 +66,17 @@ async fn a_space_is_served_until_its_last_subscriber_detaches_at_the_other_proce
         .subscriber(host_did(&first), deployment.shard(1))
         .await;
     let space = deployment.new_space_in(deployment.shard(1), &founder.account);
-    for (subscriber, served) in [(&mut founder, &first), (&mut friend, &second)] {
+    for (subscriber, process) in [(&mut founder, &first), (&mut friend, &second)] {
         let attach = subscriber.attach_request();
         subscriber.request(&first, &attach).await;
         subscriber.write_passes(std::slice::from_ref(&space));
-        subscriber.sync_carry_space(served).await;
+        subscriber.sync_carry_space(process).await;
         until("the space is hosted", async || {
             subscriber.status(&first).await.spaces == 1
         })
         .await;
     }
-    let mut member = device(&founder.account, &space);
+    let mut member = new_device(&founder.account, &space);
     let mut connection = connect(&second, &mut member).await;
     write(&mut connection, &mut member, "for both").await;
 
@@ -113,7 +114,7 @@ async fn the_survivor_of_a_kill_takes_over_subscription_jobs_and_all_spaces() {
     let spaces = [0, 1].map(|shard| deployment.new_space_in(deployment.shard(shard), &account));
     subscriber.write_passes(&spaces);
     subscriber.sync_carry_space(&first).await;
-    let [mut at_first, mut at_second] = spaces.each_ref().map(|space| device(&account, space));
+    let [mut at_first, mut at_second] = spaces.each_ref().map(|space| new_device(&account, space));
     let mut to_first = connect(&first, &mut at_first).await;
     let mut to_second = connect(&second, &mut at_second).await;
     write(&mut to_first, &mut at_first, "at the first").await;
@@ -187,16 +188,16 @@ async fn a_process_paused_during_a_takeover_cannot_write_afterwards() {
     let space = deployment.new_space_in(deployment.shard(0), &account);
     subscriber.write_passes(std::slice::from_ref(&space));
     subscriber.sync_carry_space(&first).await;
-    let mut member = device(&account, &space);
+    let mut member = new_device(&account, &space);
     let mut connection = connect(&first, &mut member).await;
     write(&mut connection, &mut member, "before").await;
 
     first.pause();
     let late = member.create("app.note", body("late"), now()).unwrap();
     connection.push(&mut member, &late).await.unwrap();
-    let mut other = device(&account, &space);
+    let mut other = new_device(&account, &space);
     let mut to_other = connect(&second, &mut other).await;
-    write(&mut to_other, &mut other, "meanwhile").await;
+    write(&mut to_other, &mut other, "takeover").await;
     let mut newcomer = deployment
         .subscriber(host_did(&second), deployment.shard(0))
         .await;
@@ -209,7 +210,7 @@ async fn a_process_paused_during_a_takeover_cannot_write_afterwards() {
     let ended = ended.unwrap_err().to_string();
     assert!(ended.contains("1001") || ended.contains("1013"), "{ended}");
     assert!(!member.store().is_stored_by(&late.id(), &host_did(&second)));
-    until("it owns a shard again", async || {
+    until("the resumed process owns a shard again", async || {
         super::metric(&second, "minca_host_shards_owned").await == 1
     })
     .await;
@@ -217,10 +218,10 @@ async fn a_process_paused_during_a_takeover_cannot_write_afterwards() {
     assert_eq!(deployment.stored_subscription(&newcomer.id).await, stored);
 
     let mut connection = connect(&second, &mut member).await;
-    let level = connection.sync_until_level(&mut member, WAIT).await;
-    level.unwrap();
+    let synced = connection.sync_until_level(&mut member, WAIT).await;
+    synced.unwrap();
     let synced = sync_new_device(&second, &account, &space).await;
-    assert_eq!(texts(&synced), ["before", "late", "meanwhile"]);
+    assert_eq!(texts(&synced), ["before", "late", "takeover"]);
     deployment.assert_no_leaks(&[&second]).await;
 }
 
@@ -248,7 +249,7 @@ async fn a_write_acknowledged_just_before_a_kill_is_served_by_the_next_process()
             .start(&format!("{round} a"), LEASE_SECONDS)
             .until_serving();
 
-        let mut writer = device(&account, &space);
+        let mut writer = new_device(&account, &space);
         let mut connection = connect(&serving, &mut writer).await;
         write(&mut connection, &mut writer, "stored").await;
         serving.kill();
@@ -276,7 +277,7 @@ async fn one_process_serves_a_space_as_soon_as_the_other_has_stored_its_pass() {
         .collect();
     let mut carry = connect(&first, &mut subscriber.carry).await;
     for space in &spaces {
-        let mut member = device(&account, space);
+        let mut member = new_device(&account, space);
         let pass = subscriber.write_passes(std::slice::from_ref(space));
         push_until_stored(&mut carry, &mut subscriber.carry, &pass[0]).await;
         let opened = Connection::open(&second.url, &mut member, Options::default()).await;

@@ -15,8 +15,7 @@ use minca_record::signing::SigningKey;
 use minca_record::version::Version;
 
 use super::{connect, host_did, send};
-use crate::support::kit::{WAIT, now};
-use crate::support::process::RunningHost;
+use crate::support::{RunningHost, WAIT, now};
 
 pub(super) struct Subscriber {
     pub(super) account: Account,
@@ -60,22 +59,22 @@ impl Subscriber {
     }
 
     /// Sends a request and returns the status in the response, with its timestamp zeroed.
-    pub(super) async fn request(&self, served: &RunningHost, call: &[u8]) -> Status {
-        self.parse_status(served, &send(served, call).await)
+    pub(super) async fn request(&self, process: &RunningHost, request: &[u8]) -> Status {
+        self.parse_status(process, &send(process, request).await)
     }
 
     /// The subscription's status according to one process.
-    pub(super) async fn status(&self, served: &RunningHost) -> Status {
-        self.request(served, &self.signed_request("GET", "", b""))
+    pub(super) async fn status(&self, process: &RunningHost) -> Status {
+        self.request(process, &self.signed_request("GET", "", b""))
             .await
     }
 
     /// Verifies the signed status in a response, and returns it with its timestamp zeroed.
-    pub(super) fn parse_status(&self, served: &RunningHost, response: &HttpResponse) -> Status {
+    pub(super) fn parse_status(&self, process: &RunningHost, response: &HttpResponse) -> Status {
         let text = String::from_utf8_lossy(&response.body);
         assert_eq!(response.status, 200, "{text}");
         let signed = SignedStatus::parse(&response.body).unwrap();
-        let status = signed.verify(&host_did(served), &self.id).unwrap();
+        let status = signed.verify(&host_did(process), &self.id).unwrap();
         Status { at: 0, ..status }
     }
 
@@ -90,10 +89,10 @@ impl Subscriber {
     }
 
     /// Syncs the carry space with one process.
-    pub(super) async fn sync_carry_space(&mut self, served: &RunningHost) {
-        let mut connection = connect(served, &mut self.carry).await;
-        let level = connection.sync_until_level(&mut self.carry, WAIT).await;
-        level.unwrap();
+    pub(super) async fn sync_carry_space(&mut self, process: &RunningHost) {
+        let mut connection = connect(process, &mut self.carry).await;
+        let synced = connection.sync_until_level(&mut self.carry, WAIT).await;
+        synced.unwrap();
         connection.close(&mut self.carry).await;
     }
 }

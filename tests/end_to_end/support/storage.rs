@@ -1,0 +1,89 @@
+//! Direct access to a host's database and bucket folder, to prepare or damage them.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _};
+use store::postgres::{PostgresOptions, migrate};
+use testkit::postgres_server::Server;
+
+use super::kit::Kit;
+
+/// Migrates a new database with the given number of shards.
+pub async fn migrate_with_shards(server: &Server, shards: u32) {
+    let lease = Duration::from_secs(15);
+    let options = PostgresOptions::new(&server.url(), 2, lease).unwrap();
+    migrate(&options, Some(shards)).await.unwrap();
+}
+
+/// Deletes the SQLite files and nothing else.
+pub fn delete_database(kit: &Kit) {
+    let mut is_deleted = false;
+    for entry in std::fs::read_dir(kit.config().data).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_name().unwrap().to_str().unwrap();
+        if name.contains(".db") || name.contains(".sqlite") {
+            std::fs::remove_file(&path).unwrap();
+            is_deleted = true;
+        }
+    }
+    assert!(is_deleted, "no database file was found");
+}
+
+/// Runs SQL directly on the SQLite file, with foreign keys disabled.
+pub async fn tamper(folder: &Path, sql: &str) {
+    let options = SqliteConnectOptions::new()
+        .filename(folder.join("holdfast.sqlite"))
+        .foreign_keys(false);
+    let mut connection = options.connect().await.unwrap();
+    let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
+    let result = result.execute(&mut connection).await.unwrap();
+    assert!(result.rows_affected() > 0, "nothing was changed by {sql}");
+    connection.close().await.unwrap();
+}
+
+/// Stops the host, runs a statement on its database, and restarts it.
+pub async fn restart_after_sql(kit: &mut Kit, statement: &'static str) {
+    kit.stop().await;
+    let file = kit.config().data.join("holdfast.sqlite");
+    let options = SqliteConnectOptions::new().filename(file);
+    let mut database = options.connect().await.unwrap();
+    let changed = sqlx::query(statement).execute(&mut database).await;
+    assert!(changed.unwrap().rows_affected() > 0);
+    database.close().await.unwrap();
+    kit.restart().await;
+}
+
+/// Flips one bit in the middle of a file.
+pub fn flip_bit(file: &Path) {
+    let mut bytes = std::fs::read(file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
+/// All files below `folder`, sorted. Empty if the folder does not exist.
+pub fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),
+        entries => entries.unwrap(),
+    };
+    let mut files = Vec::new();
+    for path in entries.map(|entry| entry.unwrap().path()) {
+        match path.is_dir() {
+            true => files.extend(files_below(&path)),
+            false => files.push(path),
+        }
+    }
+    files.sort();
+    files
+}
+
+/// All segment files below `folder`, sorted.
+pub fn segment_files(folder: &Path) -> Vec<PathBuf> {
+    let mut files = files_below(folder);
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
+    files
+}
