@@ -17,8 +17,9 @@ use minca_record::constitution::Visibility;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Connection, PgConnection, SqliteConnection};
 use store::postgres::{PostgresOptions, migrate};
-use support::{HostProcess, resident_kib, serve};
 use testkit::postgres_server::Server;
+
+use support::{HostProcess, against_target, argument, report_duration, resident_kib, serve};
 
 const SPACES: u32 = 100_000;
 const MEMORY_TARGET_KIB: f64 = 1.0;
@@ -38,8 +39,7 @@ const POSTGRES_INSERT: &str = "WITH given AS MATERIALIZED (
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let spaces: u32 = argument.map_or(SPACES, |text| text.parse().unwrap());
+    let spaces: u32 = argument().unwrap_or(SPACES);
 
     let rows: Vec<(Vec<u8>, Vec<u8>)> = (0..spaces).map(|_| new_space_row()).collect();
 
@@ -131,11 +131,9 @@ async fn start(folder: &Path, flags: &[&str]) -> StartedHost {
 fn print_results(store: &str, spaces: u32, baseline_kib: f64, mut full: StartedHost) {
     full.host.kill();
     let kib_per_space = (full.kib - baseline_kib) / f64::from(spaces);
-    let verdict = |is_met| if is_met { "met" } else { "MISSED" };
     println!(
-        "{store}, {spaces} spaces: {kib_per_space:.3} KiB each, bar {MEMORY_TARGET_KIB}: {}; serves after {:.2?}, bar {START_TARGET:?}: {}",
-        verdict(kib_per_space <= MEMORY_TARGET_KIB),
-        full.elapsed,
-        verdict(full.elapsed <= START_TARGET),
+        "{store}, {spaces} spaces: {kib_per_space:.3} KiB each, {}",
+        against_target(kib_per_space / MEMORY_TARGET_KIB, MEMORY_TARGET_KIB)
     );
+    report_duration("  start-up", full.elapsed, START_TARGET);
 }

@@ -16,10 +16,11 @@ use member::identity::Account;
 use member::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use serde_json::Value;
-use support::{devices, verdict};
 use testkit::cluster::{Cluster, NodeId, Role};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
+
+use support::{argument, devices, memory_kib, verdict};
 
 const SPACES: usize = 200;
 const IDLE_SOCKETS: usize = 2_000;
@@ -38,8 +39,7 @@ const RECORD_OWNERS: &str = "
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let rate = std::env::args().skip(1).find(|text| text != "--bench");
-    let rate = rate.map_or(400, |text| text.parse().unwrap());
+    let rate = argument().unwrap_or(400);
     println!("{SPACES} spaces, {rate} writes/s, lease {LEASE_SECONDS} s");
     let mut are_met = true;
     let mut report = |name: &str, value: f64, target: f64| {
@@ -355,10 +355,5 @@ async fn idle_socket_kib() -> f64 {
 
 /// Heap and stacks. `VmRSS` also counts the executable's pages, which the kernel may evict.
 fn anonymous_kib(pid: u32) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let field = |name: &str| {
-        let value = status.split_once(name).unwrap().1.split_whitespace().next();
-        value.unwrap().parse::<f64>().unwrap()
-    };
-    field("RssAnon:") + field("VmSwap:")
+    memory_kib(pid, "RssAnon") + memory_kib(pid, "VmSwap")
 }

@@ -24,7 +24,7 @@ use minca_sync::message::Message;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use support::{cpu_time, devices};
+use support::{argument, cpu_time, devices, report_duration};
 
 const PEERS: usize = 1_000;
 const TARGET: Duration = Duration::from_millis(100);
@@ -39,8 +39,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let peers: usize = argument.map_or(PEERS, |text| text.parse().unwrap());
+    let peers: usize = argument().unwrap_or(PEERS);
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
     let space = devices::host_public_space(folder.path(), &founder);
@@ -97,26 +96,18 @@ async fn main() {
     );
     latencies.sort_unstable();
     let percentile = |quantile: f64| latencies[((latencies.len() - 1) as f64 * quantile) as usize];
-    let verdict = if percentile(0.99) <= TARGET {
-        "met"
-    } else {
-        "MISSED"
-    };
     println!(
-        "a push to {peers} peers: p50 {:.1?}, p99 {:.1?}, last {:.1?}; the host computes {cpu_per_delivery:.1?} for each",
+        "a push to {peers} peers: p50 {:.1?}, p99 {:.1?}, max {:.1?}; host CPU per delivery {cpu_per_delivery:.1?}",
         percentile(0.5),
         percentile(0.99),
         percentile(1.0),
     );
     println!(
-        "  at the first of them: p50 {:.1?}, last {:.1?}",
+        "  first delivery: p50 {:.1?}, max {:.1?}",
         first[first.len() / 2],
         first[first.len() - 1]
     );
-    println!(
-        "  p99 is {:.2} of the bar, {TARGET:?}: {verdict}",
-        percentile(0.99).as_secs_f64() / TARGET.as_secs_f64()
-    );
+    report_duration("  p99", percentile(0.99), TARGET);
 }
 
 /// Receives `count` pushes with their arrival times. Parsing them here would delay other listeners.

@@ -21,9 +21,10 @@ use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_record::version::{LogPosition, Version};
-use support::{devices, verdict};
 use testkit::wan_proxy::WanProxy;
 use tokio::time::Instant;
+
+use support::{against_target, argument, devices};
 
 const VERSIONS: usize = 100_000;
 const CHANGES: usize = 1_000;
@@ -34,8 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::main]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let versions: usize = argument.map_or(VERSIONS, |text| text.parse().unwrap());
+    let versions: usize = argument().unwrap_or(VERSIONS);
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
     for initiates in [true, false] {
@@ -61,10 +61,9 @@ async fn main() {
         let traffic = link.traffic();
         let overhead = traffic.up as f64 / bytes as f64;
         println!(
-            "first upload of {versions} versions and {CHANGES} changes, the {} initiates: {overhead:.3} bytes in for each canonical byte of {bytes}, {:.2} of the bar, {TARGET}: {}; {:.3} out; level after {elapsed:.1?}",
+            "first upload of {versions} versions and {CHANGES} changes, the {} initiates: {overhead:.3} bytes uploaded per canonical byte ({bytes} in total), {}; {:.3} downloaded; level after {elapsed:.1?}",
             if initiates { "device" } else { "host" },
-            overhead / TARGET,
-            verdict(overhead / TARGET),
+            against_target(overhead / TARGET, TARGET),
             traffic.down as f64 / bytes as f64,
         );
     }

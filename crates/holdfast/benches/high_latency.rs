@@ -17,9 +17,10 @@ use member::identity::Account;
 use member::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
-use support::{devices, verdict};
 use testkit::wan_proxy::{WanProxy, WanTraffic};
 use tokio::time::Instant;
+
+use support::{against_target, devices};
 
 const LATENCY: Duration = Duration::from_millis(10);
 const TIME_TARGET: Duration = Duration::from_millis(200);
@@ -33,9 +34,9 @@ async fn main() {
         let (elapsed, traffic) = measure_sync(initiates, 50, 100).await;
         let ratio = elapsed.as_secs_f64() / TIME_TARGET.as_secs_f64();
         println!(
-            "50 collections that differ by one, the {initiator} initiates: level {elapsed:.1?} after the hello, in {} round trips; {ratio:.2} of the bar, {TIME_TARGET:?}: {}",
+            "50 collections that differ by one, the {initiator} initiates: level {elapsed:.1?} after the hello, in {} round trips; {}",
             traffic.trips.div_ceil(2),
-            verdict(ratio)
+            against_target(ratio, TIME_TARGET)
         );
     }
     for initiates in [true, false] {
@@ -43,10 +44,10 @@ async fn main() {
         let (_, traffic) = measure_sync(initiates, 1, 2_000).await;
         let ratio = traffic.bytes() as f64 / BYTES_TARGET;
         println!(
-            "one version of 2,000, the {initiator} initiates: {} bytes up and {} down after the handshake; {ratio:.2} of the bar, {BYTES_TARGET}: {}",
+            "one version of 2,000, the {initiator} initiates: {} bytes up and {} down after the handshake; {}",
             traffic.up,
             traffic.down,
-            verdict(ratio)
+            against_target(ratio, BYTES_TARGET)
         );
     }
 }

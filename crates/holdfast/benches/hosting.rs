@@ -29,7 +29,8 @@ use store::{
     AcquireOutcome, ChangedPass, Holder, Lease, NewSpace, PassTarget, Shard, SpaceRefStore,
     SqliteStore, Store, SubscriptionStore,
 };
-use support::{HostProcess, devices, load_command, serve, verdict};
+
+use support::{HostProcess, argument, devices, report_duration, run_load, serve, verdict};
 
 const SWEPT_SUBSCRIPTIONS: u64 = 1_000_000;
 const ACCOUNTS: u64 = 10_000;
@@ -41,8 +42,8 @@ const NOW: u64 = 1_790_000_000;
 
 #[tokio::main]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let is_selected = |part: &str| argument.as_deref().is_none_or(|argument| argument == part);
+    let selected: Option<String> = argument();
+    let is_selected = |part: &str| selected.as_deref().is_none_or(|name| name == part);
     if is_selected("passes") {
         passes().await;
     }
@@ -55,12 +56,6 @@ async fn main() {
     if is_selected("sweep") {
         sweep().await;
     }
-}
-
-fn report(label: &str, elapsed: Duration, target: Duration) {
-    let ratio = elapsed.as_secs_f64() / target.as_secs_f64();
-    let verdict = verdict(ratio);
-    println!("{label}: {elapsed:.1?}, {ratio:.2} of the bar, {target:?}: {verdict}");
 }
 
 fn space_id(kind: &str, number: u64) -> ContentId {
@@ -99,8 +94,8 @@ async fn sweep() {
     let overdue = store.overdue_subscriptions(&cutoffs, None, 500).await;
     let elapsed = started_at.elapsed();
     assert_eq!(overdue.unwrap().len(), 100);
-    report(
-        "a sweep finds what lapsed of 1,000,000",
+    report_duration(
+        "sweep query over 1,000,000 subscriptions",
         elapsed,
         Duration::from_secs(1),
     );
@@ -187,7 +182,7 @@ async fn passes() {
     let ratio = many.as_secs_f64() / few.as_secs_f64();
     let verdict = verdict(ratio / 1.5);
     println!(
-        "a pass beside 200 others: {many:.1?}, {ratio:.2} of one alone (1.5 counts as the same work): {verdict}"
+        "pass write with 200 existing passes: {many:.1?}, {ratio:.2} times that with none (target 1.5): {verdict}"
     );
     store.close().await;
 }
@@ -234,7 +229,7 @@ async fn start() {
     let label = format!(
         "{ACCOUNTS} accounts with {SPACES_PER_ACCOUNT} spaces each: first status and hello"
     );
-    report(&label, started_at.elapsed(), Duration::from_secs(2));
+    report_duration(&label, started_at.elapsed(), Duration::from_secs(2));
 }
 
 /// Measures status latency while the host ingests at half its maximum rate.
@@ -263,12 +258,12 @@ async fn status() {
     loading.await.unwrap();
     latencies.sort();
     println!(
-        "beside {:.0} versions a second, p50 {:.1?}",
+        "status latency at {:.0} versions/s: p50 {:.1?}",
         max_rate * 0.5,
         latencies[latencies.len() / 2]
     );
-    let label = format!("{REQUESTS_PER_SECOND} statuses a second, p99");
-    report(
+    let label = format!("{REQUESTS_PER_SECOND} status requests/s, p99");
+    report_duration(
         &label,
         latencies[latencies.len() * 99 / 100],
         Duration::from_millis(10),
@@ -277,16 +272,10 @@ async fn status() {
 
 /// Runs `holdfast load` and returns the versions stored per second.
 async fn load_at(url: &str, rate: u32, seconds: u32) -> f64 {
-    let mut command = load_command(url);
-    command
-        .args(["--grace", "60s", "--connections", "1", "--rate", "0"])
-        .args(["--bulk-rate", &rate.to_string()])
-        .args(["--duration", &format!("{seconds}s")]);
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap());
-    let output = output.await.unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let last = text.lines().last().unwrap_or_else(|| panic!("{stderr}"));
-    let last: serde_json::Value = serde_json::from_str(last).unwrap();
-    last["total"]["bulk"]["stored_per_second"].as_f64().unwrap()
+    let url = url.to_owned();
+    let flags = format!("--grace=60s --bulk-rate={rate} --duration={seconds}s");
+    let total = tokio::task::spawn_blocking(move || run_load(&url, &flags));
+    total.await.unwrap()["bulk"]["stored_per_second"]
+        .as_f64()
+        .unwrap()
 }

@@ -14,15 +14,15 @@ use std::time::Duration;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use member::raw::RawSocket;
-use support::{devices, resident_kib};
+
+use support::{against_target, argument, devices, resident_kib};
 
 const TARGET_KIB: f64 = 25.0;
 const SPACES: usize = 20;
 
 #[tokio::main]
 async fn main() {
-    let count = std::env::args().skip(1).find(|text| text != "--bench");
-    let sockets: usize = count.map_or(2_000, |text| text.parse().unwrap());
+    let sockets: usize = argument().unwrap_or(2_000);
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
     let spaces: Vec<String> = (0..SPACES)
@@ -42,8 +42,8 @@ async fn main() {
     settle().await;
     let kib_per_socket = (resident_kib(&host.process) - before) / sockets as f64;
     println!(
-        "idle admitted socket, whole host: {kib_per_socket:.1} KiB of {sockets} sockets (bar {TARGET_KIB} KiB, {:.2} of it)",
-        kib_per_socket / TARGET_KIB
+        "{sockets} idle admitted sockets, whole host: {kib_per_socket:.1} KiB each, {}",
+        against_target(kib_per_socket / TARGET_KIB, TARGET_KIB)
     );
     drop((warm, admitted, host));
     assert!(

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use store::postgres::{PostgresOptions, migrate};
-use support::{HostProcess, load_command, serve};
 use testkit::postgres_server::Server;
+
+use support::{HostProcess, against_target, argument, run_load, serve};
 
 /// Versions per second, more than the host can ingest.
 const SATURATING_RATE: u32 = 10_000;
@@ -22,8 +23,7 @@ const TARGETS: [(&str, f64); 2] = [("p50_ms", 20.0), ("p99_ms", 250.0)];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let seconds: u32 = argument.map_or(30, |text| text.parse().unwrap());
+    let seconds: u32 = argument().unwrap_or(30);
     let server = Server::with_default_wal();
     let options = PostgresOptions::new(&server.url(), 2, Duration::from_secs(15)).unwrap();
     migrate(&options, None).await.unwrap();
@@ -42,36 +42,25 @@ async fn main() {
     let max_rate = load(&host, 0, SATURATING_RATE, seconds);
     let max_rate = max_rate["bulk"]["stored_per_second"].as_f64().unwrap();
     let bulk = (max_rate * 0.7) as u32;
-    println!("highest rate: {max_rate:.0} versions a second, in batches of 200; now {bulk}");
+    println!(
+        "maximum rate: {max_rate:.0} versions/s in batches of 200; bulk load: {bulk} versions/s"
+    );
     let total = load(&host, LIVE_RATE, bulk, seconds);
     let live_stat = |name: &str| total["live"][name].as_f64().unwrap();
     println!(
-        "{LIVE_RATE} live pushes a second beside it for {seconds} s, {} unanswered; bulk waited {} ms (p50):",
+        "{LIVE_RATE} live pushes/s for {seconds} s, {} unacknowledged; bulk p50 {} ms:",
         total["live"]["unacknowledged"], total["bulk"]["p50_ms"]
     );
     for (name, target) in TARGETS {
         let latency = live_stat(name);
-        let verdict = if latency <= target { "met" } else { "MISSED" };
         println!(
-            "  {name}: {latency:.1}, {:.2} of the bar, {target}: {verdict}",
-            latency / target
+            "  {name}: {latency:.1}, {}",
+            against_target(latency / target, target)
         );
     }
 }
 
-/// Runs `holdfast load` and returns its totals.
 fn load(host: &HostProcess, live: u32, bulk: u32, seconds: u32) -> Value {
-    let output = load_command(&host.url)
-        .args(["--grace", "120s"])
-        .args(["--connections", "1"])
-        .args(["--rate", &live.to_string()])
-        .args(["--bulk-rate", &bulk.to_string()])
-        .args(["--duration", &format!("{seconds}s")])
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let last = text.lines().last().unwrap_or_else(|| panic!("{stderr}"));
-    let last: Value = serde_json::from_str(last).unwrap();
-    last["total"].clone()
+    let flags = format!("--grace=120s --rate={live} --bulk-rate={bulk} --duration={seconds}s");
+    run_load(&host.url, &flags)
 }

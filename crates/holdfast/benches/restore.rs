@@ -12,8 +12,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use member::raw::http;
+
 use support::small_spaces::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
-use support::{devices, holdfast, verdict};
+use support::{argument, devices, holdfast, report_duration};
 
 const SPACES: usize = 10_000;
 const FIRST_SPACE_TARGET: Duration = Duration::from_secs(5);
@@ -21,8 +22,7 @@ const ALL_SPACES_TARGET: Duration = Duration::from_secs(300);
 
 #[tokio::main]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let spaces: usize = argument.map_or(SPACES, |text| text.parse().unwrap());
+    let spaces: usize = argument().unwrap_or(SPACES);
     let folder = tempfile::tempdir().unwrap();
     let small_spaces = populate_spaces(folder.path(), spaces).await;
     delete_database(folder.path());
@@ -38,22 +38,16 @@ async fn main() {
     // The background restore reaches the oldest space last.
     let mut socket = connect(address, &small_spaces[0]).await;
     exchange_hellos(&mut socket, &small_spaces[0]).await;
-    report(
-        "the first space is served",
+    report_duration(
+        "first space served",
         started_at.elapsed(),
         FIRST_SPACE_TARGET,
     );
     while restored_count().await < spaces {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let label = format!("{spaces} spaces of {RECORDS} records are back");
-    report(&label, started_at.elapsed(), ALL_SPACES_TARGET);
-}
-
-fn report(label: &str, elapsed: Duration, target: Duration) {
-    let ratio = elapsed.as_secs_f64() / target.as_secs_f64();
-    let verdict = verdict(ratio);
-    println!("{label} after {elapsed:.1?}, {ratio:.2} of the bar, {target:?}: {verdict}");
+    let label = format!("{spaces} spaces of {RECORDS} records restored");
+    report_duration(&label, started_at.elapsed(), ALL_SPACES_TARGET);
 }
 
 fn delete_database(folder: &Path) {

@@ -11,7 +11,7 @@ mod support;
 use std::time::Duration;
 
 use support::small_spaces::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
-use support::{devices, resident_kib, verdict};
+use support::{against_target, argument, devices, resident_kib};
 
 const SPACES: usize = 5_000;
 const TARGET_KIB: f64 = 40.0;
@@ -22,8 +22,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let spaces: usize = argument.map_or(SPACES, |text| text.parse().unwrap());
+    let spaces: usize = argument().unwrap_or(SPACES);
     let folder = tempfile::tempdir().unwrap();
     let small_spaces = populate_spaces(folder.path(), spaces + WARM_UP_SPACES).await;
 
@@ -42,8 +41,7 @@ async fn main() {
     tokio::time::sleep(SETTLE_TIME).await;
     let kib_per_space = (resident_kib(&host.process) - before) / spaces as f64;
     println!(
-        "a private space of {RECORDS} records with one peer, of {spaces}: {kib_per_space:.1} KiB, {:.2} of the bar, {TARGET_KIB} KiB: {}",
-        kib_per_space / TARGET_KIB,
-        verdict(kib_per_space / TARGET_KIB)
+        "{spaces} private spaces with {RECORDS} records and one peer: {kib_per_space:.1} KiB each, {}",
+        against_target(kib_per_space / TARGET_KIB, TARGET_KIB)
     );
 }

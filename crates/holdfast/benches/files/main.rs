@@ -28,9 +28,10 @@ use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_sync::message::MAX_FILE_BYTES;
-use support::{HostProcess, cpu_time, devices, serve};
-use synthetic_files::{SyntheticFile, SyntheticFileStore};
 use testkit::wan_proxy::WanProxy;
+
+use support::{HostProcess, against_target, argument, cpu_time, devices, serve, verdict};
+use synthetic_files::{SyntheticFile, SyntheticFileStore};
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1_200);
 
@@ -63,8 +64,7 @@ const LINKS: [(&str, Duration, u32); 2] = [
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let argument = std::env::args().skip(1).find(|text| text != "--bench");
-    let mib: u64 = argument.map_or(100, |text| text.parse().unwrap());
+    let mib: u64 = argument().unwrap_or(100);
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
     let space = devices::host_space(folder.path(), &founder, Visibility::Public);
@@ -78,12 +78,12 @@ async fn main() {
     };
     bench.measure_cpu().await;
     let first = SyntheticFile::new(1, bench.size);
-    let named = first.named();
+    let reference = first.reference();
     bench.device().await.upload(first).await;
-    let first = named;
+    let first = reference;
     // Run before the pushes, which every new device would otherwise have to sync.
     bench.measure_memory(first).await;
-    bench.measure_push_latency(first, 2, "here").await;
+    bench.measure_push_latency(first, 2, "loopback").await;
     let direct_url = bench.url.clone();
     for (number, (name, latency, bandwidth)) in (3..).zip(LINKS) {
         let link = WanProxy::start_with_bandwidth(devices::address(&direct_url), bandwidth).await;
@@ -124,8 +124,8 @@ impl Bench {
         replica.sync_mut().set_file_store(files);
         let connection = Connection::open(&self.url, &mut replica, Options::default());
         let mut connection = connection.await.unwrap();
-        let level = connection.sync_until_level(&mut replica, TRANSFER_TIMEOUT);
-        level.await.unwrap();
+        let synced = connection.sync_until_level(&mut replica, TRANSFER_TIMEOUT);
+        synced.await.unwrap();
         Device {
             replica,
             connection,
@@ -136,10 +136,10 @@ impl Bench {
     /// drifts, so the baseline is measured right after each file, and the median ratio is reported.
     async fn measure_cpu(&self) {
         let size = self.size * 2;
-        let mut directions = [("in", Vec::new()), ("out", Vec::new())];
+        let mut directions = [("upload", Vec::new()), ("download", Vec::new())];
         for round in 0..ROUNDS {
             let file = SyntheticFile::new(u64::MAX - round, size);
-            let named = file.named();
+            let reference = file.reference();
             let mut device = self.device().await;
             let before = cpu_time(&self.host.process);
             device.upload(file).await;
@@ -147,7 +147,7 @@ impl Bench {
             directions[0].1.push((elapsed, baseline_time(true, size)));
             let mut other = self.device().await;
             let before = cpu_time(&self.host.process);
-            other.fetch(named).await;
+            other.fetch(reference).await;
             let elapsed = cpu_time(&self.host.process) - before;
             directions[1].1.push((elapsed, baseline_time(false, size)));
         }
@@ -158,13 +158,13 @@ impl Bench {
             elapsed.sort_by(|a, b| efficiency(a).total_cmp(&efficiency(b)));
             let median = &elapsed[elapsed.len() / 2];
             println!(
-                "{direction}: {:.0} MB for a second of the host's processor, {:.0} % of base64 and SHA-256 alone ({:.0} MB), of {:.0} to {:.0} %, bar 35: {}",
+                "{direction}: {:.0} MB per host CPU second, {:.0} % of base64 and SHA-256 alone ({:.0} MB), range {:.0} to {:.0} %, target at least 35 %: {}",
                 megabytes_per_second(size, median.0),
                 efficiency(median) * 100.0,
                 megabytes_per_second(size, median.1),
                 efficiency(&elapsed[0]) * 100.0,
                 efficiency(&elapsed[elapsed.len() - 1]) * 100.0,
-                verdict(efficiency(median) >= 0.35),
+                verdict(0.35 / efficiency(median)),
             );
         }
     }
@@ -186,16 +186,16 @@ impl Bench {
             .time_pushes(|replica| replica.sync().is_fetching(&node, &stored.id))
             .await;
         let file = SyntheticFile::new(number, self.size);
-        let named = file.named();
+        let reference = file.reference();
         let mut device = self.device().await;
         device.write_file_record(file).await;
         let during_upload = device
-            .time_pushes(|replica| !replica.sync().peer_has_file(&node, &named.id))
+            .time_pushes(|replica| !replica.sync().peer_has_file(&node, &reference.id))
             .await;
-        for (direction, latency) in [("out", during_download), ("in", during_upload)] {
+        for (direction, latency) in [("download", during_download), ("upload", during_upload)] {
             let ratio = latency.0.as_secs_f64() / idle.0.as_secs_f64();
             println!(
-                "{link}, a push while a file goes {direction}: p50 {:.1} ms, p99 {:.1} ms of {} pushes, {ratio:.2} of quiet ({:.1} ms)",
+                "{link}, push latency during a file {direction}: p50 {:.1} ms, p99 {:.1} ms of {} pushes, {ratio:.2} times the idle p99 ({:.1} ms)",
                 latency.1.as_secs_f64() * 1_000.0,
                 latency.0.as_secs_f64() * 1_000.0,
                 latency.2,
@@ -228,12 +228,12 @@ impl Bench {
             }
             peak_mib = peak_mib.max(support::resident_kib(&self.host.process) / 1_024.0);
         }
+        let peak_mb = peak_mib * 1.048_576;
         println!(
-            "{DEVICES} devices with a file of {} MiB each in {:.0} s: {peak_mib:.0} MiB of the host's memory, {:.2} of the bar, 300 MB: {}",
+            "{DEVICES} devices with a file of {} MiB each in {:.0} s: peak host memory {peak_mb:.0} MB, {}",
             self.size >> 20,
             started_at.elapsed().as_secs_f64(),
-            peak_mib * 1.048_576 / 300.0,
-            verdict(peak_mib * 1.048_576 <= 300.0),
+            against_target(peak_mb / 300.0, 300),
         );
     }
 
@@ -245,34 +245,41 @@ impl Bench {
 impl Device {
     /// Writes a record that names a file.
     async fn write_file_record(&mut self, file: SyntheticFile) -> FileRef {
-        let named = file.named();
+        let reference = file.reference();
         let files = SyntheticFileStore::with(file);
         self.replica.sync_mut().set_file_store(Box::new(files));
         let body = Value::from(Object::from([("text", "a file")]));
         let write = Write {
             collection: "app.file".to_owned(),
             body: Some(body),
-            files: vec![member::files::files_entry(&named)],
+            files: vec![member::files::files_entry(&reference)],
             ..Write::default()
         };
         let version = self.replica.write(write, UnixTime::now()).unwrap();
         let pushed = self.connection.push(&mut self.replica, &version);
         pushed.await.unwrap();
-        named
+        reference
     }
 
     async fn upload(&mut self, file: SyntheticFile) {
-        let named = self.write_file_record(file).await;
-        let upload_done =
-            self.connection
-                .serve_until_stored(&mut self.replica, named, TRANSFER_TIMEOUT, |_| {});
+        let reference = self.write_file_record(file).await;
+        let upload_done = self.connection.serve_until_stored(
+            &mut self.replica,
+            reference,
+            TRANSFER_TIMEOUT,
+            |_| {},
+        );
         upload_done.await.unwrap();
     }
 
-    async fn fetch(&mut self, named: FileRef) {
-        let fetched =
-            self.connection
-                .fetch_file(&mut self.replica, named, None, TRANSFER_TIMEOUT, |_| {});
+    async fn fetch(&mut self, reference: FileRef) {
+        let fetched = self.connection.fetch_file(
+            &mut self.replica,
+            reference,
+            None,
+            TRANSFER_TIMEOUT,
+            |_| {},
+        );
         fetched.await.unwrap();
     }
 
@@ -334,8 +341,4 @@ fn baseline_time(is_upload: bool, size: u64) -> Duration {
 
 fn megabytes_per_second(bytes: u64, elapsed: Duration) -> f64 {
     bytes as f64 / 1_000_000.0 / elapsed.as_secs_f64()
-}
-
-fn verdict(is_met: bool) -> &'static str {
-    if is_met { "met" } else { "MISSED" }
 }

@@ -23,7 +23,7 @@ impl SyntheticFile {
         SyntheticFile { number, list }
     }
 
-    pub(crate) fn named(&self) -> FileRef {
+    pub(crate) fn reference(&self) -> FileRef {
         FileRef {
             id: self.list.id(),
             size: self.list.size(),

@@ -36,7 +36,7 @@ use minca_record::url::NodeUrl;
 
 use attack::{ATTACKS, Attack};
 use attacker::AttackerInput;
-use support::{devices, serve};
+use support::{devices, memory_kib, serve};
 
 /// The initial contents of the attacked space.
 const PRELOAD: Schedule = Schedule {
@@ -90,13 +90,13 @@ async fn main() {
             rounds.push((attacked, baseline));
             sent += bytes;
         }
-        println!("{}, {} MB of it:", attack.name(), sent / 1_000_000);
+        println!("{}, {} MB sent:", attack.name(), sent / 1_000_000);
         for (space, label) in ["the same space", "another space"].into_iter().enumerate() {
             let attacked = median(rounds.iter().map(|(attacked, _)| attacked[space]));
             let baseline = median(rounds.iter().map(|(_, baseline)| baseline[space]));
             let ratio = attacked / baseline;
             println!(
-                "  others in {label}: p99 {attacked:.1} ms, {baseline:.1} ms without it: {ratio:.2} times"
+                "  honest peers in {label}: p99 {attacked:.1} ms, {ratio:.2} times the baseline of {baseline:.1} ms"
             );
         }
     }
@@ -127,10 +127,8 @@ async fn measure(
     let sent = output.next().unwrap().unwrap().parse().unwrap();
     attacker.wait().unwrap();
     if bytes.is_none() {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", host.process.id())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        println!("{}: peak memory {}", attack.name(), peak.unwrap().trim());
+        let peak = memory_kib(host.process.id(), "VmHWM");
+        println!("{}: peak memory {peak} KiB", attack.name());
     }
     (sent, [same, other])
 }

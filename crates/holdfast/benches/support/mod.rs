@@ -5,10 +5,14 @@
 pub(crate) mod devices;
 pub(crate) mod small_spaces;
 
+use std::fmt::Debug;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::str::FromStr;
 use std::time::Duration;
+
+use serde_json::Value;
 
 /// A running host. Dropping it stops the host gracefully, which releases its leases.
 pub(crate) struct HostProcess {
@@ -43,11 +47,17 @@ pub(crate) fn holdfast(folder: &Path, command: &[&str]) -> Command {
     program
 }
 
-/// `holdfast load` against a host, with JSON output.
-pub(crate) fn load_command(url: &str) -> Command {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    program.args(["load", "--json", "--url", url]);
-    program
+/// Runs `holdfast load` with one device per kind of push, and returns its totals.
+pub(crate) fn run_load(url: &str, flags: &str) -> Value {
+    let output = Command::new(env!("CARGO_BIN_EXE_holdfast"))
+        .args(["load", "--json", "--connections=1", "--url", url])
+        .args(flags.split(' '))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let last = text.lines().last().unwrap_or_else(|| panic!("{stderr}"));
+    serde_json::from_str::<Value>(last).unwrap()["total"].take()
 }
 
 /// Starts a host with additional flags and waits until it is serving.
@@ -67,12 +77,16 @@ pub(crate) fn serve(folder: &Path, flags: &[&str]) -> HostProcess {
     HostProcess { process, url }
 }
 
+/// A memory field of `/proc/PID/status`, such as `VmRSS`.
+pub(crate) fn memory_kib(pid: u32, field: &str) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let (_, rest) = status.split_once(&format!("{field}:")).unwrap();
+    rest.split_whitespace().next().unwrap().parse().unwrap()
+}
+
 /// Resident memory of a process.
 pub(crate) fn resident_kib(process: &Child) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
-    let kib = line.and_then(|line| line.split_whitespace().nth(1));
-    kib.unwrap().parse().unwrap()
+    memory_kib(process.id(), "VmRSS")
 }
 
 /// The CPU time that a process has used, over all its threads.
@@ -88,4 +102,21 @@ pub(crate) fn cpu_time(process: &Child) -> Duration {
 /// The label for a result, given as a ratio to its target.
 pub(crate) fn verdict(ratio: f64) -> &'static str {
     if ratio <= 1.0 { "met" } else { "MISSED" }
+}
+
+/// Formats a result against its upper limit, as in `0.80 of the target (2s): met`.
+pub(crate) fn against_target(ratio: f64, target: impl Debug) -> String {
+    format!("{ratio:.2} of the target ({target:?}): {}", verdict(ratio))
+}
+
+/// Prints a duration against its upper limit.
+pub(crate) fn report_duration(label: &str, elapsed: Duration, target: Duration) {
+    let result = against_target(elapsed.div_duration_f64(target), target);
+    println!("{label}: {elapsed:.1?}, {result}");
+}
+
+/// The benchmark's command-line argument, if one is given.
+pub(crate) fn argument<T: FromStr<Err: Debug>>() -> Option<T> {
+    let text = std::env::args().skip(1).find(|text| text != "--bench")?;
+    Some(text.parse().unwrap())
 }

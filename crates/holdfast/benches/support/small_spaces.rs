@@ -125,9 +125,12 @@ pub(crate) async fn exchange_hellos(socket: &mut RawSocket, fixture: &SmallSpace
         write_hello(out, &Holds::All, sums, false)
     });
     socket.send_binary(&hello).await.unwrap();
-    let theirs = receive(socket, "hello").await;
-    let ours = sums[0].1.iter().map(|byte| format!("{byte:02x}"));
-    assert!(theirs.contains(&ours.collect::<String>()), "{theirs}");
+    let received = receive(socket, "hello").await;
+    let expected = sums[0].1.iter().map(|byte| format!("{byte:02x}"));
+    assert!(
+        received.contains(&expected.collect::<String>()),
+        "{received}"
+    );
 }
 
 /// Returns the next message of the given type.

@@ -1,10 +1,11 @@
 //! Tests of the text and JSON log formats and of the log filter.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use holdfast::config::{LogConfig, LogFormat};
 use holdfast::telemetry::{TelemetryError, init, subscriber};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 #[derive(Clone, Default)]
@@ -12,7 +13,7 @@ struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
+        self.0.lock().write(bytes)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -37,7 +38,7 @@ fn logged(format: LogFormat, filter: &str) -> String {
         tracing::debug!("in detail");
         tracing::warn!(target: "loud", "from elsewhere");
     });
-    let bytes = lines.0.lock().unwrap().clone();
+    let bytes = lines.0.lock().clone();
     String::from_utf8(bytes).unwrap()
 }
 
