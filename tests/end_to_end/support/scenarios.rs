@@ -7,7 +7,6 @@ use member::replica::{Replica, Write};
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::json::Object;
-use sqlx::Connection as _;
 
 use super::devices::{Initiator, body, new_account_with_space, now, texts};
 use super::kit::Kit;
