@@ -38,11 +38,10 @@ pub enum TokenError {
 /// # Errors
 /// [`TokenError`].
 pub fn token(config: &Config) -> Result<String, TokenError> {
-    let file = &config.admin_token_file;
-    if file.is_empty() {
+    let Some(file) = &config.admin_token_file else {
         let secret = host_key::derive_secret(&config.host_key_file(), "holdfast/admin-token/v1")?;
         return Ok(base64url::encode(&secret));
-    }
+    };
     let text =
         std::fs::read_to_string(file).map_err(|error| TokenError::File(file.into(), error))?;
     let token = text.trim();

@@ -77,7 +77,7 @@ impl AdminClient {
 
     /// Calls `admin-url`, or else the local process that runs with these settings.
     pub fn from_config(config: &Config) -> AdminClient {
-        match config.admin_url.is_empty() && !config.is_stateless() {
+        match config.admin_url.is_none() && !config.is_stateless() {
             true => AdminClient::new(&config.data),
             false => AdminClient(Target::Settings(Box::new(config.clone()))),
         }
@@ -164,9 +164,9 @@ impl AdminClient {
                 (format!("http://{address}"), read(data.join(TOKEN_FILE))?)
             }
             Target::Settings(config) => {
-                let url = match config.admin_url.as_str() {
-                    "" => format!("http://{}", local_address(config.admin_listen)),
-                    url => url.to_owned(),
+                let url = match &config.admin_url {
+                    None => format!("http://{}", local_address(config.admin_listen)),
+                    Some(url) => url.clone(),
                 };
                 (url, access::token(config)?)
             }
@@ -183,7 +183,7 @@ impl AdminClient {
                 Err(error) => CallError::File(data.clone(), error),
             },
             // Workers may run elsewhere. Their leases protect them from offline commands.
-            Target::Settings(config) if config.admin_url.is_empty() => {
+            Target::Settings(config) if config.admin_url.is_none() => {
                 CallError::NoHost(format!("here ({cause})"))
             }
             _ => CallError::Failed(format!("{cause}; check --admin-url")),

@@ -169,7 +169,7 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.hosting()?;
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
-    if !loaded.config.admin_token_file.is_empty() {
+    if loaded.config.admin_token_file.is_some() {
         access::token(&loaded.config)?;
     }
     Ok(match loaded.unknown_variables.as_slice() {

@@ -4,16 +4,12 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// A string that `Debug` redacts. Empty if unset.
+/// A string that `Debug` redacts.
 #[derive(Clone, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub(crate) struct SecretString(String);
 
 impl SecretString {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(super) fn expose(&self) -> &str {
         &self.0
     }

@@ -1,11 +1,11 @@
 //! The output of a run, as text or as one JSON object per line.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 
 use super::read_back::ReadBack;
-use super::stats::{ConnectionStats, Summary};
 use crate::commands::output::count;
 
 #[derive(Serialize)]
@@ -50,6 +50,46 @@ pub struct RunReport {
     pub read_back: Option<ReadBack>,
     /// Whether the run was stopped early.
     pub interrupted: bool,
+}
+
+/// Statistics of an interval. Latencies are `None` if nothing was acknowledged in it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Summary {
+    /// Versions sent, excluding resends.
+    pub sent: u64,
+    /// Versions acknowledged.
+    pub stored: u64,
+    /// Versions in flight at the end of the interval.
+    pub unacknowledged: u64,
+    /// Bytes sent, excluding resends.
+    pub bytes: u64,
+    /// Versions sent per second.
+    pub sent_per_second: f64,
+    /// Versions acknowledged per second.
+    pub stored_per_second: f64,
+    /// Median latency from the scheduled time to the acknowledgement, in milliseconds.
+    pub p50_ms: Option<f64>,
+    /// 90th percentile latency in milliseconds.
+    pub p90_ms: Option<f64>,
+    /// 99th percentile latency in milliseconds.
+    pub p99_ms: Option<f64>,
+    /// Maximum latency in milliseconds.
+    pub max_ms: Option<f64>,
+    /// Longest delay of a send behind its schedule, in milliseconds.
+    pub max_send_lag_ms: f64,
+}
+
+/// Disconnects and redials.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ConnectionStats {
+    /// Attempts to reconnect, successful or not.
+    pub redials: u64,
+    /// Redials that got an HTTP error, a close or a timeout instead of a welcome.
+    pub refused_handshakes: u64,
+    /// Redials that failed at the TCP or TLS level.
+    pub failed_connects: u64,
+    /// Number of disconnects and failed redials by cause.
+    pub errors: BTreeMap<String, u64>,
 }
 
 impl RunReport {

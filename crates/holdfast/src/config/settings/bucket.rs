@@ -21,41 +21,22 @@ use crate::config::units;
 pub struct BucketConfig {
     /// Local folder to use as the bucket [default: bucket in the data folder]
     #[arg(id = "bucket.folder", long = "bucket-folder", value_name = "FOLDER")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<PathBuf>,
 
     /// Object storage for backups and files: s3://bucket/prefix (S3 or compatible),
     /// gs://bucket/prefix (Google Cloud Storage) or az://container/prefix (Azure) [default:
     /// `bucket.folder` is used]
-    #[arg(
-        id = "bucket.url",
-        long = "bucket-url",
-        value_name = "URL",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) url: String,
+    #[arg(id = "bucket.url", long = "bucket-url", value_name = "URL")]
+    pub(crate) url: Option<String>,
 
     /// URL of the object storage server without the bucket name, such as
     /// https://s3.example.com:9000 [default: the provider's endpoint]
-    #[arg(
-        id = "bucket.endpoint",
-        long = "bucket-endpoint",
-        value_name = "URL",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) endpoint: String,
+    #[arg(id = "bucket.endpoint", long = "bucket-endpoint", value_name = "URL")]
+    pub(crate) endpoint: Option<String>,
 
     /// S3 region [default: AWS_REGION, or us-east-1]
-    #[arg(
-        id = "bucket.region",
-        long = "bucket-region",
-        value_name = "REGION",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) region: String,
+    #[arg(id = "bucket.region", long = "bucket-region", value_name = "REGION")]
+    pub(crate) region: Option<String>,
 
     /// S3 addressing style
     #[arg(
@@ -69,14 +50,8 @@ pub struct BucketConfig {
 
     /// PEM file with additional certificate authorities to trust for the object storage server
     /// [default: none]
-    #[arg(
-        id = "bucket.ca-file",
-        long = "bucket-ca-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) ca_file: String,
+    #[arg(id = "bucket.ca-file", long = "bucket-ca-file", value_name = "FILE")]
+    pub(crate) ca_file: Option<String>,
 
     /// Allow an unencrypted http:// URL in `bucket.endpoint`
     #[arg(
@@ -90,47 +65,31 @@ pub struct BucketConfig {
 
     /// S3 access key id or Azure storage account [default: from the provider's environment
     /// variables]
-    #[arg(
-        id = "bucket.key-id",
-        long = "bucket-key-id",
-        value_name = "ID",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) key_id: String,
+    #[arg(id = "bucket.key-id", long = "bucket-key-id", value_name = "ID")]
+    pub(crate) key_id: Option<String>,
 
     /// File with the access key id, so that S3 keys can be rotated without a restart. Replaces
     /// `bucket.key-id` [default: none]
     #[arg(
         id = "bucket.key-id-file",
         long = "bucket-key-id-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
+        value_name = "FILE"
     )]
-    pub(crate) key_id_file: String,
+    pub(crate) key_id_file: Option<String>,
 
     /// S3 secret access key, Azure access key or Google service account key (JSON). Accepted only
     /// as HOLDFAST_BUCKET_SECRET [default: from the provider's environment variables or the
     /// machine's identity]
-    #[arg(
-        id = "bucket.secret",
-        long = "bucket-secret",
-        value_name = "SECRET",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) secret: SecretString,
+    #[arg(id = "bucket.secret", long = "bucket-secret", value_name = "SECRET")]
+    pub(crate) secret: Option<SecretString>,
 
     /// File with the bucket's secret key. Replaces `bucket.secret` [default: none]
     #[arg(
         id = "bucket.secret-file",
         long = "bucket-secret-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
+        value_name = "FILE"
     )]
-    pub(crate) secret_file: String,
+    pub(crate) secret_file: Option<String>,
 
     /// How long a committed version may wait before it is backed up to the bucket
     #[arg(
@@ -161,7 +120,6 @@ pub struct BucketConfig {
         value_name = "DURATION",
         value_parser = units::seconds(0..=7 * units::DAY)
     )]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pull_interval: Option<Duration>,
 }
 
@@ -228,17 +186,17 @@ impl Config {
     /// The settings are malformed or inconsistent, or a credentials file is unreadable.
     pub fn remote_bucket(&self) -> Result<Option<RemoteBucket>, BucketConfigError> {
         let bucket = &self.bucket;
-        if bucket.url.is_empty() {
+        let Some(url) = &bucket.url else {
             return match bucket.first_remote_setting() {
                 Some(setting) => Err(BucketConfigError::Requires(setting, "bucket.url")),
                 None => Ok(None),
             };
-        }
+        };
         if bucket.folder.is_some() {
             return Err(BucketConfigError::Both("bucket.url", "bucket.folder"));
         }
-        let address: BucketAddress = bucket.url.parse()?;
-        let endpoint = non_empty(&bucket.endpoint).map(|endpoint| endpoint.parse::<Endpoint>());
+        let address: BucketAddress = url.parse()?;
+        let endpoint = bucket.endpoint.as_deref().map(str::parse::<Endpoint>);
         let endpoint = endpoint.transpose()?;
         let is_plain_http = endpoint.as_ref().is_some_and(Endpoint::is_plaintext);
         if is_plain_http && !bucket.allow_http {
@@ -249,7 +207,7 @@ impl Config {
             name: address.name,
             prefix: address.prefix,
             endpoint,
-            certificates: read("bucket.ca-file", &bucket.ca_file)?,
+            certificates: read("bucket.ca-file", bucket.ca_file.as_deref())?,
             allow_http: bucket.allow_http,
             provider,
         }))
@@ -260,13 +218,13 @@ impl BucketConfig {
     /// The first setting that is set and applies only to object storage.
     fn first_remote_setting(&self) -> Option<&'static str> {
         let set = [
-            ("bucket.endpoint", !self.endpoint.is_empty()),
-            ("bucket.region", !self.region.is_empty()),
-            ("bucket.ca-file", !self.ca_file.is_empty()),
-            ("bucket.key-id", !self.key_id.is_empty()),
-            ("bucket.key-id-file", !self.key_id_file.is_empty()),
-            ("bucket.secret", !self.secret.is_empty()),
-            ("bucket.secret-file", !self.secret_file.is_empty()),
+            ("bucket.endpoint", self.endpoint.is_some()),
+            ("bucket.region", self.region.is_some()),
+            ("bucket.ca-file", self.ca_file.is_some()),
+            ("bucket.key-id", self.key_id.is_some()),
+            ("bucket.key-id-file", self.key_id_file.is_some()),
+            ("bucket.secret", self.secret.is_some()),
+            ("bucket.secret-file", self.secret_file.is_some()),
         ];
         set.into_iter()
             .find(|(_, is_set)| *is_set)
@@ -277,14 +235,17 @@ impl BucketConfig {
         &self,
         provider: CloudProvider,
     ) -> Result<ProviderConfig, BucketConfigError> {
-        let region = non_empty(&self.region);
+        let region = self.region.clone();
         let key_id = inline_or_file(
-            ("bucket.key-id", &self.key_id),
-            ("bucket.key-id-file", &self.key_id_file),
+            ("bucket.key-id", self.key_id.as_deref()),
+            ("bucket.key-id-file", self.key_id_file.as_deref()),
         )?;
         let secret = inline_or_file(
-            ("bucket.secret", self.secret.expose()),
-            ("bucket.secret-file", &self.secret_file),
+            (
+                "bucket.secret",
+                self.secret.as_ref().map(SecretString::expose),
+            ),
+            ("bucket.secret-file", self.secret_file.as_deref()),
         )?;
         if provider != CloudProvider::S3 && region.is_some() {
             let name = if provider == CloudProvider::Google {
@@ -334,26 +295,23 @@ impl BucketConfig {
 
 /// A secret given directly or as a file. Each argument is a setting's name and value.
 fn inline_or_file(
-    (setting, value): (&'static str, &str),
-    (file_setting, file): (&'static str, &str),
+    (setting, value): (&'static str, Option<&str>),
+    (file_setting, file): (&'static str, Option<&str>),
 ) -> Result<Option<Secret>, BucketConfigError> {
     match (value, file) {
-        ("", file) => read(file_setting, file),
-        (value, "") => Ok(Some(value.trim().to_owned().into())),
+        (None, file) => read(file_setting, file),
+        (Some(value), None) => Ok(Some(value.trim().to_owned().into())),
         _ => Err(BucketConfigError::Both(setting, file_setting)),
     }
 }
 
-/// A setting's value; `None` if it is unset.
-fn non_empty(setting: &str) -> Option<String> {
-    (!setting.is_empty()).then(|| setting.to_owned())
-}
-
-fn read(setting: &'static str, path: &str) -> Result<Option<Secret>, BucketConfigError> {
-    let secret = non_empty(path).map(Secret::from_file).transpose();
-    secret.map_err(|source| BucketConfigError::File {
-        setting,
-        path: path.into(),
-        source,
-    })
+fn read(setting: &'static str, path: Option<&str>) -> Result<Option<Secret>, BucketConfigError> {
+    let Some(path) = path else { return Ok(None) };
+    Secret::from_file(path)
+        .map(Some)
+        .map_err(|source| BucketConfigError::File {
+            setting,
+            path: path.into(),
+            source,
+        })
 }

@@ -52,42 +52,26 @@ pub struct LinkConfig {
     #[arg(
         id = "link.advertise",
         long = "link-advertise",
-        value_name = "HOST[:PORT]",
-        default_value = "",
-        hide_default_value = true
+        value_name = "HOST[:PORT]"
     )]
-    advertise: String,
+    advertise: Option<String>,
 
     /// PEM file with this process's link certificate, valid as client and server for the name
     /// link.holdfast.internal [default: derived from the host key]
     #[arg(
         id = "link.certificate-file",
         long = "link-certificate-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
+        value_name = "FILE"
     )]
-    certificate_file: String,
+    certificate_file: Option<String>,
 
     /// PEM file with the private key of `link.certificate-file` [default: none]
-    #[arg(
-        id = "link.key-file",
-        long = "link-key-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
-    key_file: String,
+    #[arg(id = "link.key-file", long = "link-key-file", value_name = "FILE")]
+    key_file: Option<String>,
 
     /// PEM file with the authorities that issue link certificates [default: none]
-    #[arg(
-        id = "link.ca-file",
-        long = "link-ca-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
-    ca_file: String,
+    #[arg(id = "link.ca-file", long = "link-ca-file", value_name = "FILE")]
+    ca_file: Option<String>,
 }
 
 /// Why the role or link settings cannot be used.
@@ -122,9 +106,9 @@ pub enum ClusterConfigError {
 impl LinkConfig {
     /// The `host:port` to register for a worker that listens on `bound`.
     pub(crate) fn advertised(&self, bound: SocketAddr) -> Result<String, ClusterConfigError> {
-        if !self.advertise.is_empty() {
-            return with_port(&self.advertise, bound.port())
-                .ok_or_else(|| ClusterConfigError::Advertise(self.advertise.clone()));
+        if let Some(advertise) = &self.advertise {
+            return with_port(advertise, bound.port())
+                .ok_or_else(|| ClusterConfigError::Advertise(advertise.clone()));
         }
         let ip = match bound.ip() {
             ip if ip.is_unspecified() => {
@@ -137,13 +121,11 @@ impl LinkConfig {
 
     /// The credentials in the certificate files, if those are set.
     pub(crate) fn credentials(&self) -> Result<Option<Credentials>, ClusterConfigError> {
-        let files = [&self.ca_file, &self.certificate_file, &self.key_file];
-        if files.iter().all(|file| file.is_empty()) {
-            return Ok(None);
-        }
-        if files.iter().any(|file| file.is_empty()) {
-            return Err(ClusterConfigError::IncompleteCertificates);
-        }
+        let files = match (&self.ca_file, &self.certificate_file, &self.key_file) {
+            (Some(ca), Some(certificate), Some(key)) => [ca, certificate, key],
+            (None, None, None) => return Ok(None),
+            _ => return Err(ClusterConfigError::IncompleteCertificates),
+        };
         let [ca, certificate, key] = files.map(|file| {
             std::fs::read(file).map_err(|error| ClusterConfigError::File(file.clone(), error))
         });
@@ -182,7 +164,7 @@ impl Config {
     /// Whether all state is elsewhere, so that the data folder is neither read nor created.
     pub(crate) fn is_stateless(&self) -> bool {
         self.uses_postgres()
-            && !self.bucket.url.is_empty()
+            && self.bucket.url.is_some()
             && self.host_key.is_some()
             && self.data == Path::new(DEFAULT_DATA)
     }

@@ -48,6 +48,5 @@ pub struct FilesConfig {
         value_name = "SIZE",
         value_parser = units::budget()
     )]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub quota_per_space: Option<u64>,
 }

@@ -88,26 +88,21 @@ pub struct Config {
         id = "admin-url",
         long = "admin-url",
         value_name = "URL",
-        default_value = "",
-        hide_default_value = true,
         value_parser = parse_admin_url
     )]
-    pub(crate) admin_url: String,
+    pub(crate) admin_url: Option<String>,
 
     /// File with the bearer token of the admin API [default: derived from the host key]
     #[arg(
         id = "admin-token-file",
         long = "admin-token-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
+        value_name = "FILE"
     )]
-    pub(crate) admin_token_file: String,
+    pub(crate) admin_token_file: Option<String>,
 
     /// File with the host key, the identity that devices pin. Back it up separately from the
     /// database and the bucket [default: host.key in the data folder]
     #[arg(id = "host-key", long = "host-key", value_name = "FILE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host_key: Option<PathBuf>,
 
     /// Send a private space's current public read key in the handshake. This lets devices reconnect
@@ -161,7 +156,6 @@ pub struct Config {
         value_name = "COUNT",
         value_parser = units::positive()
     )]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verify_threads: Option<u32>,
 
     /// The table `[store]`.
@@ -288,7 +282,7 @@ impl Config {
 
     /// Whether the settings select Postgres rather than SQLite.
     pub(crate) fn uses_postgres(&self) -> bool {
-        !self.store.url.is_empty() || !self.store.url_file.is_empty()
+        self.store.url.is_some() || self.store.url_file.is_some()
     }
 
     /// Name of the selected store, as recorded in the data folder and the bucket.
@@ -314,7 +308,7 @@ impl Config {
     pub(super) fn resolved(&self) -> Self {
         let mut resolved = self.clone();
         resolved.host_key = Some(self.host_key_file());
-        if self.bucket.url.is_empty() {
+        if self.bucket.url.is_none() {
             resolved.bucket.folder = Some(self.bucket_folder());
         }
         resolved.bucket.pull_interval = Some(self.bucket.pull_interval().unwrap_or_default());

@@ -18,25 +18,13 @@ pub(crate) const FRONT_CONNECTIONS: u32 = 8;
 pub struct StoreConfig {
     /// Postgres URL: postgres://user@host:port/database. It may contain a password only if set as
     /// HOLDFAST_STORE_URL [default: SQLite in the data folder]
-    #[arg(
-        id = "store.url",
-        long = "store-url",
-        value_name = "URL",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) url: SecretString,
+    #[arg(id = "store.url", long = "store-url", value_name = "URL")]
+    pub(crate) url: Option<SecretString>,
 
     /// File with the Postgres URL, which may contain a password. Replaces `store.url` [default:
     /// none]
-    #[arg(
-        id = "store.url-file",
-        long = "store-url-file",
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub(crate) url_file: String,
+    #[arg(id = "store.url-file", long = "store-url-file", value_name = "FILE")]
+    pub(crate) url_file: Option<String>,
 
     /// Maximum connections to Postgres: 4 to 1000, three of them reserved for coordination. All
     /// processes together must stay below `max_connections`. The default for the role `front` is 8
@@ -67,14 +55,13 @@ impl Config {
     /// # Errors
     /// The URL is given twice, unreadable or malformed.
     pub fn postgres(&self) -> Result<Option<PostgresOptions>, StoreConfigError> {
-        let (url, file) = (&self.store.url, self.store.url_file.as_str());
         let connections = self.store.connections;
         let lease = self.lease_ttl;
-        Ok(Some(match (url.is_empty(), file.is_empty()) {
-            (true, true) => return Ok(None),
-            (false, false) => return Err(StoreConfigError::Both),
-            (false, true) => PostgresOptions::new(url.expose(), connections, lease)?,
-            (true, false) => PostgresOptions::from_file(Path::new(file), connections, lease)?,
+        Ok(Some(match (&self.store.url, &self.store.url_file) {
+            (None, None) => return Ok(None),
+            (Some(_), Some(_)) => return Err(StoreConfigError::Both),
+            (Some(url), None) => PostgresOptions::new(url.expose(), connections, lease)?,
+            (None, Some(file)) => PostgresOptions::from_file(Path::new(file), connections, lease)?,
         }))
     }
 }

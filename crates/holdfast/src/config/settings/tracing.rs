@@ -15,7 +15,6 @@ pub struct TracingConfig {
         value_name = "URL",
         value_parser = endpoint
     )]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp_endpoint: Option<String>,
 
     /// Fraction of traces to export, from 0 to 1
