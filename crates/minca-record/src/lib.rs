@@ -3,39 +3,39 @@
 //! parts share.
 //!
 //! This crate is sans-I/O. Start with [`version`], which validates the unit of storage and sync.
+//!
+//! The source folders are layered. Each uses only those above it in this table, and their modules
+//! are re-exported at the crate root.
+//!
+//! | Folder | Contents |
+//! | --- | --- |
+//! | `json` | JSON values, the parser and the canonical form |
+//! | `encoding` | base64url, hex, file names and times |
+//! | `crypto` | hashes, content ids, encryption and key agreement |
+//! | `policy` | commands, and the policies that restrict their arguments |
+//! | `identity` | DIDs, signatures, key derivation and notes |
+//! | `constitution` | a space's founding document |
+//! | `version` | versions, their validation, and the chains and lines that they form |
+//! | `definition` | collection definitions, rules and topics |
+//! | `files` | file references, chunks and encryption |
+//! | `storage` | placement, segments and store keys |
 
-pub mod agreement;
-pub mod base64url;
-pub mod command;
 pub mod constitution;
-pub mod content_id;
+mod crypto;
 pub mod definition;
-pub mod derive;
-pub mod did;
-pub mod envelope;
-pub mod file_name;
+mod encoding;
 pub mod files;
-pub mod fork;
-pub mod hash;
-pub mod hex;
-pub mod hpke;
+mod identity;
 pub mod json;
-pub mod line;
-pub mod links;
-pub mod loose;
-pub mod note;
-pub mod one_per;
-pub mod placement;
 pub mod policy;
-pub mod record_key;
-pub mod requirement;
-pub mod rules;
-mod scalar;
-pub mod segment;
-pub mod signature;
-pub mod signing;
-pub mod store_key;
-pub mod time;
-pub mod topics;
+mod storage;
 pub mod url;
 pub mod version;
+
+pub use crypto::{agreement, content_id, envelope, hash, hpke};
+pub use definition::{one_per, rules, topics};
+pub use encoding::{base64url, file_name, hex, time};
+pub use identity::{derive, did, note, signature, signing};
+pub use policy::command;
+pub use storage::{placement, segment, store_key};
+pub use version::{fork, line, links, loose, record_key, requirement};

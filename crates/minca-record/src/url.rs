@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use crate::did::Did;
+use crate::identity::did::Did;
 
 /// Maximum length of a relay URL, or of a node URL without its fragment.
 pub const MAX_URL_CHARACTERS: usize = 200;

@@ -2,11 +2,11 @@
 
 use super::role::{self, FoundingRole};
 use super::{Constitution, FirstKeys, FoundingAssignment};
-use crate::base64url::is_base64url;
-use crate::content_id::ContentId;
-use crate::did::Did;
+use crate::crypto::content_id::ContentId;
+use crate::encoding::base64url::is_base64url;
+use crate::encoding::time::is_iso_string;
+use crate::identity::did::Did;
 use crate::json::{Object, Text, Value};
-use crate::time::is_iso_string;
 
 /// The only supported format.
 const FORMAT: &str = "constitution/1";

@@ -9,8 +9,8 @@ pub use role::{
     parse_nests,
 };
 
-use crate::content_id::ContentId;
-use crate::did::Did;
+use crate::crypto::content_id::ContentId;
+use crate::identity::did::Did;
 use crate::json::{Object, Text, Value};
 
 /// Whether the bodies of a space's records are sealed (03 §8).

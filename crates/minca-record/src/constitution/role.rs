@@ -1,8 +1,8 @@
 //! Founding roles and their grants (03 §2.1).
 
-use crate::command::is_command;
 use crate::json::{Object, Text, Value};
 use crate::policy::Policy;
+use crate::policy::command::is_command;
 
 /// Maximum number of grants per role.
 pub const MAX_GRANTS: usize = 64;

@@ -1,19 +1,19 @@
-//! Parses and validates collection definitions (02 §6).
+//! Collection definitions (02 §6), and the rules and topics that they impose on records (02 §7,
+//! §8). This file parses a definition.
 
-mod rules;
+pub mod one_per;
+pub mod rules;
 mod schema;
 mod status;
+pub mod topics;
 
-pub use rules::{KeyPart, Rules};
 pub use status::DefinitionStatus;
 
-use crate::json::{Object, Value};
-use crate::links::is_rel;
-use crate::topics::Topic;
+pub use crate::version::requirement::{DEFINITION_KEY_PREFIX, DEFINITIONS};
 
-pub use crate::requirement::DEFINITIONS;
-/// Prefix of a definition's record key. The collection name follows it.
-pub const DEFINITION_KEY_PREFIX: &str = "collection:";
+use self::topics::Topic;
+use crate::json::{Object, Text, Value};
+use crate::version::links::is_rel;
 
 /// Maximum number of topics per collection (02 §8.1).
 pub const MAX_TOPICS: usize = 8;
@@ -27,6 +27,29 @@ pub struct Definition {
     pub rules: Rules,
     /// At most 8 topics.
     pub topics: Vec<Topic>,
+}
+
+/// The rules of a collection (02 §7.5).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// The `onePer` rule: at most one record exists per combination of these values.
+    pub one_per: Option<Vec<KeyPart>>,
+    /// The `fixed` rule: body fields, by literal name, that must keep their value from the first
+    /// version.
+    pub fixed: Option<Vec<Text>>,
+    /// The `final` rule: only first versions are accepted.
+    pub is_final: bool,
+}
+
+/// One part of `onePer` (02 §7.3).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyPart {
+    /// `@author`: the writing account.
+    Author,
+    /// `link:<rel>`: the target of the first link with this role.
+    Link(Text),
+    /// A top-level body field, by literal name.
+    Field(Text),
 }
 
 /// Why a definition's body is invalid. An invalid definition counts as absent, but its version is
@@ -199,4 +222,51 @@ fn is_link_declaration(value: &Value) -> bool {
         && object
             .get("description")
             .is_none_or(|value| value.as_text().is_some())
+}
+
+impl Rules {
+    /// Parses a `rules` object. Its only allowed members are `onePer` and `fixed` (non-empty lists
+    /// of non-empty strings) and `final` (`true`).
+    pub fn from_json(value: &Value) -> Option<Rules> {
+        let object = value.as_object()?;
+        let mut rules = Rules::default();
+        for (name, value) in object.iter() {
+            match name.as_str()? {
+                "onePer" => {
+                    rules.one_per = Some(
+                        parse_names(value)?
+                            .into_iter()
+                            .map(KeyPart::parse)
+                            .collect(),
+                    );
+                }
+                "fixed" => rules.fixed = Some(parse_names(value)?.into_iter().cloned().collect()),
+                "final" if value.as_bool() == Some(true) => rules.is_final = true,
+                _ => return None,
+            }
+        }
+        Some(rules)
+    }
+}
+
+impl KeyPart {
+    fn parse(part: &Text) -> KeyPart {
+        match part.as_str() {
+            Some("@author") => KeyPart::Author,
+            Some(text) => match text.strip_prefix("link:") {
+                Some(rel) => KeyPart::Link(rel.into()),
+                None => KeyPart::Field(part.clone()),
+            },
+            // The text has a lone surrogate, so it cannot be `@author` or name a link role.
+            None => KeyPart::Field(part.clone()),
+        }
+    }
+}
+
+/// A non-empty list of non-empty strings.
+fn parse_names(value: &Value) -> Option<Vec<&Text>> {
+    let list = value.as_array().filter(|list| !list.is_empty())?;
+    list.iter()
+        .map(|name| name.as_text().filter(|name| !name.is_empty()))
+        .collect()
 }

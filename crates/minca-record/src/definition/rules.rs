@@ -1,68 +1,243 @@
-//! Parses the `rules` member of a definition (02 §7.5).
+//! Checks a version against its collection's definition: `final`, tags, `retain`, `onePer` and
+//! `fixed` (02 §7, §8.4; steps 4 and 6–9 of §9.4 B).
 
+use std::collections::BTreeSet;
+
+use super::one_per::{OnePerKey, derived_key};
+use super::topics::{TagKey, tags};
+use super::{Definition, is_sealed_body};
 use crate::json::{Text, Value};
+use crate::version::Version;
 
-/// The rules of a collection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
-    /// The `onePer` rule: at most one record exists per combination of these values.
-    pub one_per: Option<Vec<KeyPart>>,
-    /// The `fixed` rule: body fields, by literal name, that must keep their value from the first
-    /// version.
-    pub fixed: Option<Vec<Text>>,
-    /// The `final` rule: only first versions are accepted.
-    pub is_final: bool,
+/// The collection rule that a version violates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RuleError {
+    /// The key has the shape of a derived key, but no `onePer` rule derives that shape.
+    #[error(
+        "a `one:` key needs a `onePer` rule in force: with `@author` for an owned key, without it \
+         for a shared key"
+    )]
+    OnePerKey,
+    /// Concurrent definitions of the collection disagree.
+    #[error("the collection has conflicting definitions: define it again before writing to it")]
+    Contested,
+    /// The collection is `final` and this is not a first version.
+    #[error("the collection is final: its records cannot be edited or deleted")]
+    Final,
+    /// `tags` do not match the collection's topics.
+    #[error("`tags` must match the collection's topics")]
+    Tags,
+    /// A first version under `onePer` or `fixed` lacks `retain`.
+    #[error("a first version under `onePer` or `fixed` must carry `retain`")]
+    NotRetained,
+    /// The record key is not the one that `onePer` derives.
+    #[error("the key of a first version must be the one that `onePer` derives")]
+    OnePer,
+    /// A `fixed` field differs from the first version.
+    #[error("a field listed in `fixed` must keep its value from the first version")]
+    Fixed,
 }
 
-/// One part of `onePer` (02 §7.3).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyPart {
-    /// `@author`: the writing account.
-    Author,
-    /// `link:<rel>`: the target of the first link with this role.
-    Link(Text),
-    /// A top-level body field, by literal name.
-    Field(Text),
-}
-
-impl Rules {
-    /// Parses a `rules` object. Its only allowed members are `onePer` and `fixed` (non-empty lists
-    /// of non-empty strings) and `final` (`true`).
-    pub fn from_json(value: &Value) -> Option<Rules> {
-        let object = value.as_object()?;
-        let mut rules = Rules::default();
-        for (name, value) in object.iter() {
-            match name.as_str()? {
-                "onePer" => {
-                    rules.one_per = Some(names(value)?.into_iter().map(KeyPart::parse).collect());
-                }
-                "fixed" => rules.fixed = Some(names(value)?.into_iter().cloned().collect()),
-                "final" if value.as_bool() == Some(true) => rules.is_final = true,
-                _ => return None,
-            }
-        }
-        Some(rules)
-    }
-}
-
-impl KeyPart {
-    fn parse(part: &Text) -> KeyPart {
-        match part.as_str() {
-            Some("@author") => KeyPart::Author,
-            Some(text) => match text.strip_prefix("link:") {
-                Some(rel) => KeyPart::Link(rel.into()),
-                None => KeyPart::Field(part.clone()),
-            },
-            // The text has a lone surrogate, so it cannot be `@author` or name a link role.
-            None => KeyPart::Field(part.clone()),
+impl RuleError {
+    /// The protocol's reason code (02 §9.4).
+    pub fn reason(&self) -> &'static str {
+        match self {
+            RuleError::OnePerKey => "one-per-key",
+            RuleError::Contested => "contested",
+            RuleError::Final => "final",
+            RuleError::Tags => "tags",
+            RuleError::NotRetained => "not-retained",
+            RuleError::OnePer => "one-per",
+            RuleError::Fixed => "fixed",
         }
     }
 }
 
-/// A non-empty list of non-empty strings.
-fn names(value: &Value) -> Option<Vec<&Text>> {
-    let list = value.as_array().filter(|list| !list.is_empty())?;
-    list.iter()
-        .map(|name| name.as_text().filter(|name| !name.is_empty()))
-        .collect()
+/// How much of a space's content the host can check (02 §7.2).
+#[derive(Clone)]
+pub enum BodyAccess {
+    /// A public space. Unsealed bodies, tags and derived keys can be checked.
+    Public(TagKey),
+    /// A private space whose key the host lacks. Only unsealed bodies can be checked, not tags or
+    /// derived keys.
+    Blind,
+}
+
+impl BodyAccess {
+    /// The body, unless it is sealed or `null`. Peers treat both as unreadable, even in public
+    /// spaces.
+    pub fn body<'a>(&self, body: Option<&'a Value>) -> Option<&'a Value> {
+        body.filter(|body| !body.is_null() && !is_sealed_body(body))
+    }
+}
+
+/// The parts of a record's first version that the `fixed` rule needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FirstVersion<'a> {
+    /// Whether the version has `retain`. If not, `fixed` is not enforced.
+    pub retain: bool,
+    /// The body, if the version is stored whole.
+    pub body: Option<&'a Value>,
+}
+
+impl<'a> From<&'a Version> for FirstVersion<'a> {
+    fn from(version: &'a Version) -> FirstVersion<'a> {
+        FirstVersion {
+            retain: version.retain(),
+            body: version.body(),
+        }
+    }
+}
+
+/// Whether rules and topics apply to a collection. They do not apply to `sys.*`.
+pub fn has_rules(collection: &str) -> bool {
+    !collection.starts_with("sys.")
+}
+
+/// Checks the `final` rule (02 §9.4 B, step 4). `definition` is the one in force as of the
+/// version's `seen`.
+///
+/// # Errors
+/// Returns [`RuleError::Final`] for an edit or delete in a final collection.
+pub fn check_final(definition: Option<&Definition>, version: &Version) -> Result<(), RuleError> {
+    let is_final = definition.is_some_and(|definition| definition.rules.is_final);
+    if is_final && version.seq() > 0 && has_rules(version.collection()) {
+        return Err(RuleError::Final);
+    }
+    Ok(())
+}
+
+/// Checks tags, `retain`, `onePer` and `fixed`, in that order (02 §9.4 B, steps 6–9).
+///
+/// The checks are skipped for `sys.*`, for deletes and when no definition is in force. They apply
+/// whether the version stands or is withdrawn.
+///
+/// `root` is the DID of the version's account. `first` is the version named by `genesis`, and is
+/// ignored for a first version.
+///
+/// # Errors
+/// Returns the first rule that is violated.
+pub fn check_rules(
+    access: &BodyAccess,
+    definition: Option<&Definition>,
+    version: &Version,
+    root: &str,
+    first: FirstVersion<'_>,
+) -> Result<(), RuleError> {
+    let Some(definition) = definition else {
+        return Ok(());
+    };
+    if version.deleted() || !has_rules(version.collection()) {
+        return Ok(());
+    }
+    check_tags(access, definition, version)?;
+    check_retain(definition, version)?;
+    check_one_per(access, definition, version, root)?;
+    check_fixed(access, definition, version, first)
+}
+
+/// 02 §8.4.
+fn check_tags(
+    access: &BodyAccess,
+    definition: &Definition,
+    version: &Version,
+) -> Result<(), RuleError> {
+    let (BodyAccess::Public(tag_key), Some(body)) = (access, access.body(version.body())) else {
+        return Ok(());
+    };
+    let expected = tags(
+        tag_key,
+        version.collection(),
+        &definition.topics,
+        body,
+        &version.links().collect::<Vec<_>>(),
+    );
+    let is_match = match version.member("tags") {
+        None | Some(Value::Null) => expected.is_empty(),
+        Some(Value::Array(list)) => {
+            let actual: BTreeSet<_> = list.iter().map(Value::as_str).collect();
+            expected.iter().map(|tag| Some(tag.as_str())).eq(actual)
+        }
+        // Clients read a string as a list of its characters, and skip other values if there are
+        // no topics.
+        Some(Value::String(text)) => text.is_empty() && expected.is_empty(),
+        Some(_) => definition.topics.is_empty(),
+    };
+    if is_match {
+        Ok(())
+    } else {
+        Err(RuleError::Tags)
+    }
+}
+
+/// A first version must be retained if `onePer` or `fixed` depends on it (02 §4.5).
+fn check_retain(definition: &Definition, version: &Version) -> Result<(), RuleError> {
+    let rules = &definition.rules;
+    let needs_retain = rules.one_per.is_some() || rules.fixed.is_some();
+    if version.seq() == 0 && needs_retain && !version.retain() {
+        return Err(RuleError::NotRetained);
+    }
+    Ok(())
+}
+
+/// 02 §7.3.
+fn check_one_per(
+    access: &BodyAccess,
+    definition: &Definition,
+    version: &Version,
+    root: &str,
+) -> Result<(), RuleError> {
+    let (BodyAccess::Public(_), Some(space), Some(parts), Some(body)) = (
+        access,
+        version.space(),
+        &definition.rules.one_per,
+        version.body(),
+    ) else {
+        return Ok(());
+    };
+    // Unlike tags and `fixed`, this rule applies to a `null` body.
+    if version.seq() > 0 || is_sealed_body(body) {
+        return Ok(());
+    }
+    let key = derived_key(
+        &OnePerKey::for_public_space(space),
+        version.collection(),
+        parts,
+        root,
+        body,
+        &version.links().collect::<Vec<_>>(),
+    );
+    if key.as_deref() == Some(version.key()) {
+        Ok(())
+    } else {
+        Err(RuleError::OnePer)
+    }
+}
+
+/// 02 §7.4.
+fn check_fixed(
+    access: &BodyAccess,
+    definition: &Definition,
+    version: &Version,
+    first: FirstVersion<'_>,
+) -> Result<(), RuleError> {
+    let (Some(fields), true) = (&definition.rules.fixed, version.seq() > 0 && first.retain) else {
+        return Ok(());
+    };
+    let (Some(body), Some(first)) = (access.body(version.body()), access.body(first.body)) else {
+        return Ok(());
+    };
+    let is_unchanged = fields
+        .iter()
+        .all(|name| field(body, name) == field(first, name));
+    if is_unchanged {
+        Ok(())
+    } else {
+        Err(RuleError::Fixed)
+    }
+}
+
+/// A top-level field of `body`, if it is an object.
+fn field<'a>(body: &'a Value, name: &Text) -> Option<&'a Value> {
+    body.as_object()?.get_text(name)
 }

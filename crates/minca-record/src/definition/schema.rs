@@ -2,7 +2,7 @@
 //! definition. Record bodies are never validated against the schema here.
 
 use crate::json::{Object, Value};
-use crate::links::is_rel;
+use crate::version::links::is_rel;
 
 const TYPES: [&str; 7] = [
     "object", "array", "string", "number", "integer", "boolean", "null",

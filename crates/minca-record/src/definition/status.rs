@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use super::rules::{RuleError, has_rules};
 use super::{Definition, KeyPart, is_sealed_body, parse_definition};
-use crate::content_id::ContentId;
+use crate::crypto::content_id::ContentId;
 use crate::json::Value;
-use crate::record_key::{is_shared_key, owner_part};
-use crate::rules::{RuleError, has_rules};
 use crate::version::Version;
+use crate::version::record_key::{is_shared_key, owner_part};
 
 /// The state of a collection's definition, as seen by this peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! File ids, chunk sizes and chunk lists (05 §16.6).
 
-use crate::hash::{sha256, sha256_of_parts};
-use crate::hex;
+use crate::crypto::hash::{sha256, sha256_of_parts};
+use crate::encoding::hex;
 
 /// Size of a chunk and of a sealed record, in bytes (256 KiB).
 pub const CHUNK_SIZE: u64 = 262_144;

@@ -1,5 +1,6 @@
 //! The policy language, in which notes and grants restrict a command's arguments (01 §7.4).
 
+pub mod command;
 mod pattern;
 mod selector;
 mod statement;

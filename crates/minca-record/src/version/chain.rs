@@ -1,7 +1,7 @@
 //! Checks that a version correctly extends its record's chain of versions (02 §4.2, §4.7).
 
 use super::Version;
-use crate::content_id::ContentId;
+use crate::crypto::content_id::ContentId;
 
 /// The chain links of a version whose `seq` is greater than 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,21 @@
 //! Versions: the signed JSON objects that are the unit of hashing, storage and sync (02 §3).
+//!
+//! [`Version::from_json`] checks a version's shape, [`check`] its hashes, signature and note, and
+//! [`check_chain_links`] its relation to the record's earlier versions.
 
 mod chain;
-mod order;
+pub mod fork;
+pub mod line;
+pub mod links;
+pub mod loose;
 mod parts;
+pub mod record_key;
+pub mod requirement;
 mod shape;
 mod verify;
 
 pub use chain::{Chain, ChainEntry, ChainError, ChainStatus, check_chain_links};
-pub use order::supersedes;
+
 pub use parts::{VersionParts, join};
 pub use shape::{MAX_DEPTH, MAX_SEEN, MAX_VERSION_BYTES, ShapeError};
 
@@ -16,11 +24,11 @@ pub use verify::{
     check_owner, check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
 };
 
-use crate::content_id::ContentId;
+use self::links::Link;
+use crate::crypto::content_id::ContentId;
+use crate::encoding::time::item_timestamp;
+use crate::identity::signature::Signature;
 use crate::json::{Object, Text, Value};
-use crate::links::Link;
-use crate::signature::Signature;
-use crate::time::item_timestamp;
 
 /// The members of a version that its signature doesn't cover (02 §3.2).
 pub(crate) const UNSIGNED: [&str; 3] = ["id", "signature", "body"];
@@ -237,6 +245,12 @@ impl std::fmt::Debug for Version {
             .field("id", &self.id)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether version `a` supersedes version `b` of the same record (02 §4.3). The higher `seq` wins,
+/// and ties go to the id that sorts first as a string.
+pub fn supersedes(a_seq: u64, a_id: ContentId, b_seq: u64, b_id: ContentId) -> bool {
+    a_seq > b_seq || (a_seq == b_seq && a_id < b_id)
 }
 
 /// Parses a JSON string as a content id.

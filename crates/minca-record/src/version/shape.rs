@@ -1,12 +1,12 @@
 //! Parses a version and checks its shape, that is, its structure and size (02 §4.6).
 
+use super::links::are_links;
+use super::record_key::is_record_key;
 use super::{Chain, LogPosition, UNSIGNED, Version, as_id};
-use crate::content_id::ContentId;
-use crate::hash::sha256_of_parts;
+use crate::crypto::content_id::ContentId;
+use crate::crypto::hash::sha256_of_parts;
+use crate::identity::signature::{Signature, parse_signature};
 use crate::json::{Object, Text, Value};
-use crate::links::are_links;
-use crate::record_key::is_record_key;
-use crate::signature::{Signature, parse_signature};
 
 /// Maximum nesting depth of a version, counting the version itself as 1. The protocol has no limit
 /// (02 §10). This one leaves room for the enclosing message within

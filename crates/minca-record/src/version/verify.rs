@@ -1,16 +1,15 @@
 //! Stateless validation of a version: steps 1 to 6 of 02 §9. These depend only on the version and
 //! the space id, so they can run on any thread and their result never changes.
 
+use super::record_key::{derive_owner_part, is_shared_key, owner_part};
+use super::requirement::{is_access_collection, required_for_account, required_for_version};
 use super::{ShapeError, Version};
-use crate::content_id::ContentId;
-use crate::did::{Did, DidCache};
+use crate::crypto::content_id::ContentId;
+use crate::encoding::time::may_be_time;
+use crate::identity::did::{Did, DidCache};
+use crate::identity::note::{Note, NoteError};
+use crate::identity::signature::PublicKey;
 use crate::json::{Text, Value};
-use crate::note::{Note, NoteError};
-use crate::record_key::{derive_owner_part, is_shared_key, owner_part};
-use crate::requirement::{is_access_collection, required_for_account, required_for_version};
-use crate::rules::has_rules;
-use crate::signature::PublicKey;
-use crate::time::may_be_time;
 
 /// A version that passed [`check`], with its author and account.
 #[derive(Clone, Debug, PartialEq)]
@@ -261,10 +260,10 @@ pub fn check_owner(version: &Version, root: &Did) -> Result<(), VersionError> {
         return Ok(());
     }
     let (owner, is_shared) = (owner_part(version.key()), is_shared_key(version.key()));
-    let is_allowed = if has_rules(version.collection()) {
-        is_shared || owner == Some(&derive_owner_part(&root.to_string()))
-    } else {
+    let is_allowed = if version.collection().starts_with("sys.") {
         !is_shared && owner.is_none()
+    } else {
+        is_shared || owner == Some(&derive_owner_part(&root.to_string()))
     };
     is_allowed.then_some(()).ok_or(VersionError::KeyOwner)
 }

@@ -1,15 +1,15 @@
 //! Loose versions: signed statements that belong to no space, such as invitations (02 §3.5).
 
-use crate::base64url;
-use crate::content_id::ContentId;
-use crate::did::Did;
-use crate::json::{Object, Text, Value};
-use crate::note::{Note, NoteError};
-use crate::signing::SigningKey;
-use crate::time::parse_date_time;
-use crate::version::{
+use super::{
     ShapeError, UNSIGNED, Version, VersionError, author_key, check_body, check_id, check_signature,
 };
+use crate::crypto::content_id::ContentId;
+use crate::encoding::base64url;
+use crate::encoding::time::parse_date_time;
+use crate::identity::did::Did;
+use crate::identity::note::{Note, NoteError};
+use crate::identity::signing::SigningKey;
+use crate::json::{Object, Text, Value};
 
 /// The collection of invitations (03 §7.4).
 pub const INVITATIONS: &str = "sys.invitation";

@@ -1,10 +1,10 @@
 //! Verifies fork proofs: pairs of versions which show that a key's line is inconsistent (02 §4.10,
 //! 03 §6.5).
 
-use crate::content_id::ContentId;
-use crate::did::Did;
+use super::{Version, VersionError, author_key, check_id, check_signature};
+use crate::crypto::content_id::ContentId;
+use crate::identity::did::Did;
 use crate::json::Value;
-use crate::version::{Version, VersionError, author_key, check_id, check_signature};
 
 /// The inconsistency that a pair of versions proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Writes, parses and names segments, the immutable files that store a space's versions (05 §16.2,
 //! §16.3).
 
-use crate::hash::sha256;
-use crate::hex;
+use crate::crypto::hash::sha256;
+use crate::encoding::hex;
 use crate::json::{self, Value};
 
 /// The only supported segment format.

@@ -8,6 +8,11 @@ use p256::{NistP256, NonZeroScalar};
 const ORDER_MINUS_1: NonZero<U256> =
     NonZero::<U256>::new_unwrap(NistP256::ORDER.as_ref().wrapping_sub(&U256::ONE));
 
+/// The private scalar is not in the range 1 to n − 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a scalar from 1 to n - 1")]
+pub struct ScalarError;
+
 /// `scalarFrom`: (OS2IP(okm) mod (n − 1)) + 1.
 pub(crate) fn scalar_from(okm: &[u8; 48]) -> NonZeroScalar {
     let remainder = U384::from_be_slice(okm).rem(&ORDER_MINUS_1);

@@ -1,7 +1,7 @@
 //! Placement (05 §10.1): a pure function that computes the storage changes for an incoming version
 //! from the stored state of its record.
 
-use crate::content_id::ContentId;
+use crate::crypto::content_id::ContentId;
 use crate::version::{Version, supersedes};
 
 /// Whether a copy of a version includes its body.

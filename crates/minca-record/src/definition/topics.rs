@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use aws_lc_rs::hmac;
 
-use crate::base64url;
-use crate::content_id::ContentId;
-use crate::derive::{SpaceKey, hkdf};
+use crate::crypto::content_id::ContentId;
+use crate::encoding::base64url;
+use crate::identity::derive::{SpaceKey, hkdf};
 use crate::json::Value;
-use crate::links::{Link, is_rel};
+use crate::version::links::{Link, is_rel};
 
 /// Maximum number of tags per version (02 §8.3).
 pub const MAX_TAGS: usize = 64;

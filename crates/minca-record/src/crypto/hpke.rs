@@ -5,8 +5,8 @@
 use hkdf::Hkdf;
 use sha2::Sha256;
 
-use crate::agreement::{AgreementKey, AgreementPublicKey};
-use crate::envelope::{OpenError, SealError, VERSION, context, open_gcm, seal_gcm};
+use super::agreement::{AgreementKey, AgreementPublicKey};
+use super::envelope::{OpenError, SealError, VERSION, context, open_gcm, seal_gcm};
 use crate::json::Object;
 
 /// Label for boxes, which deliver a space key to a member (03 §9.4).

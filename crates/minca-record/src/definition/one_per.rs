@@ -2,12 +2,12 @@
 
 use aws_lc_rs::hmac;
 
-use crate::content_id::ContentId;
-use crate::definition::KeyPart;
-use crate::derive::{SpaceKey, hkdf};
+use super::KeyPart;
+use crate::crypto::content_id::ContentId;
+use crate::identity::derive::{SpaceKey, hkdf};
 use crate::json::{Text, Value};
-use crate::links::Link;
-use crate::record_key::owned_key;
+use crate::version::links::Link;
+use crate::version::record_key::owned_key;
 
 const PUBLIC_ONE_PER: &str = "minca/public-one-per/v1|";
 const ONE_PER: &str = "minca/one-per/v1";
@@ -32,7 +32,7 @@ impl OnePerKey {
 
     fn digest(&self, text: &[u8]) -> String {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), text);
-        crate::hex::encode(mac.as_ref().get(..DIGEST_BYTES).unwrap_or_default())
+        crate::encoding::hex::encode(mac.as_ref().get(..DIGEST_BYTES).unwrap_or_default())
     }
 }
 

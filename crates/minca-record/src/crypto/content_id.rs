@@ -7,7 +7,7 @@ use std::str::FromStr;
 use data_encoding::BASE32_NOPAD;
 use thiserror::Error;
 
-use crate::hash::sha256;
+use super::hash::sha256;
 
 /// Length of a content id, in characters.
 pub const CONTENT_ID_LENGTH: usize = 53;

@@ -2,7 +2,7 @@
 
 use aws_lc_rs::digest;
 
-use crate::hex;
+use crate::encoding::hex;
 
 /// The SHA-256 of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {

@@ -7,10 +7,10 @@ use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroize;
 
-use crate::agreement::AgreementKey;
-use crate::base64url;
-use crate::hash::sha256;
-use crate::signing::SigningKey;
+use super::signing::SigningKey;
+use crate::crypto::agreement::AgreementKey;
+use crate::crypto::hash::sha256;
+use crate::encoding::base64url;
 
 const IDENTITY_KEY: &str = "minca/p256-identity-key/v1";
 const CONTACT_KEY: &str = "minca/p256-contact-key/v1";

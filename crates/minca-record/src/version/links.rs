@@ -1,7 +1,7 @@
 //! Links between records (02 §5).
 
+use super::record_key::is_record_key;
 use crate::json::Value;
-use crate::record_key::is_record_key;
 
 /// Maximum number of links per version (02 §10).
 pub const MAX_LINKS: usize = 32;

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::content_id::ContentId;
-use crate::version::{LogPosition, Version};
+use super::{LogPosition, Version};
+use crate::crypto::content_id::ContentId;
 
 /// The stored versions, whole or stubs, of one key's line in one collection of one space. Versions
 /// may be added in any order.

@@ -5,16 +5,12 @@ use std::fmt;
 
 use p256::ecdsa::signature::Signer;
 use p256::elliptic_curve::sec1::ToSec1Point;
-use thiserror::Error;
 
-use crate::did::Did;
-use crate::scalar::scalar_from;
-use crate::signature::Signature;
+use super::did::Did;
+use super::signature::Signature;
+use crate::crypto::scalar::scalar_from;
 
-/// The private scalar is not in the range 1 to n − 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a scalar from 1 to n - 1")]
-pub struct ScalarError;
+pub use crate::crypto::scalar::ScalarError;
 
 /// A private signing key. Zeroized on drop.
 #[derive(Clone)]

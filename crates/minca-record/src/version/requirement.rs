@@ -2,10 +2,11 @@
 
 use thiserror::Error;
 
-use crate::definition::DEFINITION_KEY_PREFIX;
-use crate::did::Did;
+use super::Version;
+use crate::identity::did::Did;
 use crate::json::{Object, Text};
-use crate::version::Version;
+
+pub use crate::identity::note::Requirement;
 
 /// The command to define a collection.
 pub const COLLECTION_DEFINE: &str = "/collection/define";
@@ -24,6 +25,9 @@ pub const ACCOUNT_WRITE: &str = "/account/write";
 /// The collection of definitions.
 pub const DEFINITIONS: &str = "sys.collection";
 
+/// Prefix of a definition's record key. The collection name follows it.
+pub const DEFINITION_KEY_PREFIX: &str = "collection:";
+
 /// The collections that hold a space's access history (02 §6.4).
 pub const ACCESS_COLLECTIONS: [&str; 12] = [
     "sys.role",
@@ -39,17 +43,6 @@ pub const ACCESS_COLLECTIONS: [&str; 12] = [
     "sys.stepdown",
     "sys.succeed",
 ];
-
-/// A requirement that a note must satisfy (01 §7.5).
-#[derive(Clone, Debug, PartialEq)]
-pub struct Requirement<'a> {
-    /// The command path.
-    pub command: &'a str,
-    /// The id of the space that the command runs in, or `None` for the account as a whole.
-    pub space: Option<&'a str>,
-    /// The arguments that the note's policy reads.
-    pub arguments: Object,
-}
 
 /// A record key in `sys.collection` does not start with `collection:`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

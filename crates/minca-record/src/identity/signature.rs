@@ -4,8 +4,8 @@ use std::fmt;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ParsedPublicKey};
 
-use crate::base64url::{self, Base64UrlError};
-use crate::did::{Did, DidError};
+use super::did::{Did, DidError};
+use crate::encoding::base64url::{self, Base64UrlError};
 
 /// A signature: `r ‖ s`, 32 bytes each (IEEE P1363).
 pub type Signature = [u8; 64];

@@ -2,7 +2,7 @@
 
 use data_encoding::BASE32_NOPAD;
 
-use crate::hash::sha256_of_parts;
+use crate::crypto::hash::sha256_of_parts;
 
 /// Maximum length of a record key, in characters (02 §10).
 pub const MAX_RECORD_KEY: usize = 128;

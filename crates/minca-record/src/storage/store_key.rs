@@ -1,7 +1,7 @@
 //! Entry keys of the protocol's store layout (05 §10), in the format that other peers use.
 
-use crate::content_id::ContentId;
-use crate::file_name::encode_uri_component;
+use crate::crypto::content_id::ContentId;
+use crate::encoding::file_name::encode_uri_component;
 
 /// The key of the entry for a record's current version.
 pub fn current(record_key: &str) -> String {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use p256::elliptic_curve::sec1::ToSec1Point;
 use thiserror::Error;
 
-use crate::signature::PublicKey;
+use super::signature::PublicKey;
 
 /// Length of a P-256 DID with a compressed point, in characters.
 pub const DID_LENGTH: usize = 57;

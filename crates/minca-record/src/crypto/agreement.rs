@@ -7,9 +7,8 @@ use p256::elliptic_curve::ecdh::diffie_hellman;
 use p256::elliptic_curve::sec1::ToSec1Point;
 use thiserror::Error;
 
-use crate::base64url;
-use crate::scalar::scalar_from;
-use crate::signing::ScalarError;
+use super::scalar::{ScalarError, scalar_from};
+use crate::encoding::base64url;
 
 /// The input is not a valid key agreement public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

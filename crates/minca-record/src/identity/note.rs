@@ -2,14 +2,13 @@
 
 use thiserror::Error;
 
-use crate::base64url::{self, is_base64url};
-use crate::command::{covers, is_command};
-use crate::did::Did;
+use super::did::Did;
+use super::signature::{PublicKey, Signature, normalize_s, parse_signature};
+use super::signing::SigningKey;
+use crate::encoding::base64url::{self, is_base64url};
 use crate::json::{Object, Text, Value};
+use crate::policy::command::{covers, is_command};
 use crate::policy::{Policy, is_within_literal_depth};
-use crate::requirement::Requirement;
-use crate::signature::{PublicKey, Signature, normalize_s, parse_signature};
-use crate::signing::SigningKey;
 
 /// A note's `type`.
 pub const NOTE_TYPE: &str = "minca/ucan/dlg@1";
@@ -43,6 +42,17 @@ pub enum NoteError {
 pub struct NoteShapeError {
     /// A description of the expected content.
     pub expected: &'static str,
+}
+
+/// A requirement that a note must satisfy (01 §7.5).
+#[derive(Clone, Debug, PartialEq)]
+pub struct Requirement<'a> {
+    /// The command path.
+    pub command: &'a str,
+    /// The id of the space that the command runs in, or `None` for the account as a whole.
+    pub space: Option<&'a str>,
+    /// The arguments that the note's policy reads.
+    pub arguments: Object,
 }
 
 /// A verified note: well-formed, about its issuer or one space, and signed by its issuer. Its time

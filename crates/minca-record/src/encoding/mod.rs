@@ -1,0 +1,6 @@
+//! Text encodings of bytes, file names and times.
+
+pub mod base64url;
+pub mod file_name;
+pub mod hex;
+pub mod time;
