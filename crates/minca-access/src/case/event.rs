@@ -8,10 +8,10 @@ use minca_record::policy::Policy;
 
 use super::error::CaseError;
 use super::reader::ObjectReader;
-use crate::cutoff::Cutoff;
+use crate::event::cutoff::Cutoff;
+use crate::event::parse::MAX_KEY_ID_LEN;
 use crate::event::{Event, Grant, Kind, RoleDefinition};
-use crate::parse::MAX_KEY_ID_LEN;
-use crate::{keepers, record_keys, relays};
+use crate::event::{keepers, record_keys, relays};
 
 /// Parses one event of `space`.
 pub(super) fn parse_event(reader: &ObjectReader<'_>, space: ContentId) -> Result<Event, CaseError> {

@@ -5,7 +5,7 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
 use super::error::{CaseError, JsonPath, JsonType};
-use crate::fields::is_did_key;
+use crate::event::fields::is_did_key;
 
 /// A JSON object together with its path, for error reporting.
 pub(super) struct ObjectReader<'a> {

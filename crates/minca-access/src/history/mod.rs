@@ -25,42 +25,27 @@
 //!   from the whole history's validity or the previous such result, and re-evaluates the
 //!   differences (`seen`). Views are kept in an LRU cache with a byte budget.
 //! - **`may`** checks the author of each role definition once per invocation, using an explicit
-//!   stack (`may`). Invocations that fit the same grants share cached results. Results in own views
+//!   stack (`permission`). Invocations that fit the same grants share cached results. Results in own views
 //!   never change, and the others last until validity changes.
 //!
 //! All work is metered ([`History::steps_spent`]), so a replay can be paused and resumed
 //! ([`History::advance`]).
 
-mod admission;
-mod arena;
-mod bit_set;
-mod explain;
-mod interner;
-mod judge;
-mod key_due;
-mod latest;
-mod may;
+mod collections;
 mod queries;
-mod refusal;
 mod replay;
-mod seen;
+mod resolver;
 mod snapshot;
-mod state;
-mod status;
-mod strikes;
-mod validity;
-mod view;
-mod work;
 
 /// An event's position in this replay's topological order.
 type EventIndex = u32;
 /// An interned record key, local to this replay.
 type KeyIndex = u32;
 
-pub use admission::Admission;
-pub use explain::{AssignedRole, EventExplanation, MemberStatus, Requirement, Strike};
-pub use judge::{Body, Judgement, Record, RecordInvocation, Step, Verdict};
-pub use refusal::{COMMANDS, Refusal};
+pub use queries::admission::Admission;
+pub use queries::explain::{AssignedRole, EventExplanation, MemberStatus, Requirement, Strike};
+pub use queries::judge::{Body, Judgement, Record, RecordInvocation, Step, Verdict};
+pub use queries::status::Status;
 pub use replay::History;
+pub use resolver::refusal::{COMMANDS, Refusal};
 pub use snapshot::{DefinitionInForce, Invite, RoleState, SpaceKey, State};
-pub use status::Status;

@@ -9,17 +9,17 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Text;
 
-use super::arena::{Arena, Change, founding_definitions};
-use super::bit_set::BitSet;
-use super::interner::{Name, NameMap};
-use super::refusal::refusal;
-use super::seen::{HistoryRef, SeenView, ViewCache, closure, resolve_heads};
+use super::collections::bit_set::BitSet;
+use super::collections::interner::{Name, NameMap};
+use super::resolver::arena::{Arena, Change, founding_definitions};
+use super::resolver::refusal::refusal;
+use super::resolver::seen::{HistoryRef, SeenView, ViewCache, closure, resolve_heads};
+use super::resolver::state::MergedState;
+use super::resolver::strikes::{StrikeIndex, StruckSet};
+use super::resolver::validity::{Revalidation, Validity, ViewMode};
+use super::resolver::view::View;
+use super::resolver::work::Work;
 use super::snapshot::RoleState;
-use super::state::MergedState;
-use super::strikes::{StrikeIndex, StruckSet};
-use super::validity::{Revalidation, Validity, ViewMode};
-use super::view::View;
-use super::work::Work;
 use super::{EventIndex, snapshot};
 use crate::event::{Event, Kind};
 
@@ -347,7 +347,8 @@ impl History {
         within: Vec<EventIndex>,
         query: impl FnOnce(View<'_>, &mut Work) -> T,
     ) -> T {
-        let both = super::seen::minimal_heads(&self.arena, [&heads[..], &within].concat());
+        let both =
+            super::resolver::seen::minimal_heads(&self.arena, [&heads[..], &within].concat());
         let both = self.seen_view(&both);
         let scope = closure(&self.arena, &heads);
         let mode = ViewMode::Valid(both.isolated_validity(&self.validity));

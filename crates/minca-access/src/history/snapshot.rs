@@ -6,10 +6,10 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Object, Text, Value};
 
-use super::interner::Name;
-use super::refusal::key_change_fields;
-use super::view::{DefinitionState, View};
-use super::work::Work;
+use super::collections::interner::Name;
+use super::resolver::refusal::key_change_fields;
+use super::resolver::view::{DefinitionState, View};
+use super::resolver::work::Work;
 use crate::event::{Grant, Keeper, Kind};
 
 /// A state of the access history (03 §4.1).

@@ -1,0 +1,221 @@
+//! Parses a version in an access collection into an event (03 §3.3).
+
+use minca_record::content_id::ContentId;
+use minca_record::definition::is_sealed_body;
+use minca_record::fork::judge_pair;
+use minca_record::json::{Object, Value};
+use minca_record::requirement::DEFINITIONS;
+use minca_record::version::VerifiedVersion;
+
+use super::cutoff::Cutoff;
+use super::error::EventError;
+use super::fields::{boolean, did_key, text};
+use super::join::SignatureCheck;
+use super::{Event, Kind};
+use super::{join, keepers, record_keys, relays, role};
+
+/// The maximum length of a space key id, in UTF-16 code units.
+pub const MAX_KEY_ID_LEN: usize = 64;
+
+/// Parses a version of `space` into an event.
+///
+/// The version must have passed steps 1 to 6 of 02 §9 in that space. Its signature, body hash and
+/// note are not checked again.
+///
+/// # Errors
+/// Why the version yields no event. If several reasons apply, any of them may be returned.
+pub fn parse_event(checked: &VerifiedVersion, space: ContentId) -> Result<Event, EventError> {
+    parse_version(checked, space, SignatureCheck::Verify)
+}
+
+/// Like [`parse_event`], for a version that the caller has already validated and stored. Skips
+/// verification of the invite signature.
+///
+/// # Errors
+/// See [`parse_event`].
+pub fn parse_stored_event(
+    checked: &VerifiedVersion,
+    space: ContentId,
+) -> Result<Event, EventError> {
+    parse_version(checked, space, SignatureCheck::Skip)
+}
+
+fn parse_version(
+    checked: &VerifiedVersion,
+    space: ContentId,
+    signature_check: SignatureCheck,
+) -> Result<Event, EventError> {
+    let version = &checked.version;
+    let prefix = record_key_prefix(version.collection()).ok_or(EventError::WrongPrefix)?;
+    let Some(name) = version.key().strip_prefix(prefix) else {
+        return Err(EventError::WrongPrefix);
+    };
+    if !version.retain() {
+        return Err(EventError::NotRetained);
+    }
+    let (kind, cutoff) = if version.collection() == DEFINITIONS {
+        let kind = Kind::Definition {
+            name: name.into(),
+            deleted: version.deleted(),
+        };
+        (kind, Cutoff::default())
+    } else {
+        parse_change(checked, space, signature_check)?
+    };
+    Ok(Event {
+        id: version.id(),
+        key: version.key().into(),
+        root: checked.root,
+        author: checked.author,
+        seen: version.seen().to_vec(),
+        log_position: version.log().n,
+        cutoff,
+        kind,
+    })
+}
+
+/// The record key prefix of an access collection.
+fn record_key_prefix(collection: &str) -> Option<&'static str> {
+    Some(match collection {
+        "sys.role" => "role:",
+        "sys.assign" => "assign:",
+        "sys.remove" => "remove:",
+        "sys.invite" => "invite:",
+        "sys.revoke" => "revoke:",
+        DEFINITIONS => minca_record::definition::DEFINITION_KEY_PREFIX,
+        "sys.key" => "key:",
+        "sys.relays" => "relays:",
+        "sys.keepers" => "keepers:",
+        "sys.fork" => "fork:",
+        "sys.stepdown" => "stepdown:",
+        "sys.succeed" => "succeed:",
+        _ => return None,
+    })
+}
+
+/// Parses the body of any access version other than a collection definition.
+fn parse_change(
+    checked: &VerifiedVersion,
+    space: ContentId,
+    signature_check: SignatureCheck,
+) -> Result<(Kind, Cutoff), EventError> {
+    let version = &checked.version;
+    if version.deleted() {
+        return Err(EventError::Deleted);
+    }
+    let body = version.body().ok_or(EventError::InvalidBody)?;
+    if is_sealed_body(body) {
+        return Err(EventError::Sealed);
+    }
+    let body = body.as_object().ok_or(EventError::InvalidBody)?;
+    let cutoff = match version.collection() {
+        "sys.assign" | "sys.remove" | "sys.revoke" | "sys.stepdown" => Cutoff::from_body(body)?,
+        "sys.role" | "sys.invite" | "sys.succeed" => Cutoff::require_absent(body)?,
+        // The other kinds ignore a cutoff, but it must still be well-formed.
+        _ => Cutoff::from_body(body).map(|_| Cutoff::default())?,
+    };
+    let (kind, key) = match version.collection() {
+        "sys.role" => {
+            let definition = role::parse_body(body, &checked.root, space);
+            let definition = definition.ok_or(EventError::InvalidRoleDefinition)?;
+            let key = record_keys::role(&definition.name);
+            (Kind::Role(definition), key)
+        }
+        "sys.assign" => {
+            return Ok((
+                parse_assign(body, version.key(), space, signature_check)?,
+                cutoff,
+            ));
+        }
+        "sys.remove" => {
+            let did = text(body, "did")?;
+            let key = record_keys::remove(&did);
+            (Kind::Remove { did }, key)
+        }
+        "sys.invite" => parse_invite(body)?,
+        "sys.revoke" => {
+            let target = did_key(body, "key")?;
+            let key = record_keys::revoke(&target, &checked.root);
+            (Kind::Revoke { target }, key)
+        }
+        "sys.key" => (parse_key_change(body)?, record_keys::SPACE_KEY.to_owned()),
+        "sys.relays" => (relays::parse_body(body)?, record_keys::RELAYS.to_owned()),
+        "sys.keepers" => (keepers::parse_body(body)?, record_keys::KEEPERS.to_owned()),
+        "sys.fork" => parse_fork(body, space)?,
+        "sys.stepdown" => {
+            let did = text(body, "did")?;
+            let key = record_keys::step_down(&did);
+            (Kind::StepDown { did }, key)
+        }
+        "sys.succeed" => parse_succeed(body, space)?,
+        _ => return Err(EventError::WrongPrefix),
+    };
+    if version.key() != key {
+        return Err(EventError::KeyMismatch);
+    }
+    Ok((kind, cutoff))
+}
+
+/// Checks the record key first, because verifying the signature is expensive.
+fn parse_assign(
+    body: &Object,
+    key: &str,
+    space: ContentId,
+    signature_check: SignatureCheck,
+) -> Result<Kind, EventError> {
+    let did = did_key(body, "did")?;
+    let role = text(body, "role")?;
+    let assigned = boolean(body, "assigned")?;
+    if key != record_keys::assign(&did, &role) {
+        return Err(EventError::KeyMismatch);
+    }
+    let via_invite = join::parse_invite(body, space, &did, signature_check)?;
+    Ok(Kind::Assign {
+        did,
+        role,
+        assigned,
+        via_invite,
+    })
+}
+
+fn parse_invite(body: &Object) -> Result<(Kind, String), EventError> {
+    let invite_key = text(body, "key")?;
+    let key = record_keys::invite(&invite_key);
+    let kind = Kind::Invite {
+        invite_key,
+        role: text(body, "role")?,
+        open: boolean(body, "open")?,
+    };
+    Ok((kind, key))
+}
+
+fn parse_key_change(body: &Object) -> Result<Kind, EventError> {
+    let key_id = text(body, "keyId")?;
+    if key_id.utf16_len() > MAX_KEY_ID_LEN {
+        return Err(EventError::InvalidField);
+    }
+    let read_key = did_key(body, "readKey")?;
+    Ok(Kind::Key { key_id, read_key })
+}
+
+fn parse_fork(body: &Object, space: ContentId) -> Result<(Kind, String), EventError> {
+    let member = |name| body.get(name).unwrap_or(&Value::Null);
+    let proof =
+        judge_pair(member("a"), member("b"), space).map_err(EventError::InvalidForkProof)?;
+    let key = record_keys::fork(&proof.writer);
+    let kind = Kind::Fork {
+        writer: proof.writer,
+        collection: proof.collection,
+        from: proof.from,
+    };
+    Ok((kind, key))
+}
+
+fn parse_succeed(body: &Object, own_space: ContentId) -> Result<(Kind, String), EventError> {
+    let space = body.get("space").and_then(Value::as_str);
+    let space = space.and_then(|space| ContentId::parse(space).ok());
+    let space = space
+        .filter(|space| *space != own_space)
+        .ok_or(EventError::InvalidField)?;
+    Ok((Kind::Succeed { space }, record_keys::succeed(space)))
+}

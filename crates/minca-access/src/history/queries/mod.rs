@@ -1,0 +1,9 @@
+//! The questions that a [`History`](super::History) answers. Apart from admission, each query first
+//! completes any pending replay work.
+
+pub(super) mod admission;
+pub(super) mod explain;
+pub(super) mod judge;
+pub(super) mod key_due;
+pub(super) mod state;
+pub(super) mod status;

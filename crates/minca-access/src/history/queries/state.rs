@@ -1,0 +1,95 @@
+//! Queries that a host needs in addition to verdicts: collection definitions, past membership and
+//! read keys.
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::Text;
+
+use crate::history::resolver::refusal::key_change_fields;
+use crate::history::resolver::seen::resolve_heads;
+use crate::history::resolver::validity::ViewMode;
+use crate::history::resolver::view::{DefinitionState, View};
+use crate::history::{EventIndex, History};
+
+impl History {
+    /// A collection's definition as of `at(seen)` (03 §5.2 step 9): the change in force, or the
+    /// rivals sorted by id if it is contested. Empty if there is none or `seen` is not placed.
+    pub fn definition_candidates(
+        &mut self,
+        collection: &str,
+        seen: &[ContentId],
+    ) -> Vec<ContentId> {
+        self.settle();
+        let name = self.arena.names.get(&Text::from(collection));
+        let Some(key) = name.and_then(|name| self.arena.definition_keys.get(name).copied()) else {
+            return Vec::new();
+        };
+        let Ok(heads) = resolve_heads(&self.arena, seen) else {
+            return Vec::new();
+        };
+        let seen = self.seen_view(&heads);
+        let at = seen.at(&self.arena, &self.validity);
+        match at.definition_by_key(key, &mut self.work) {
+            DefinitionState::None => Vec::new(),
+            DefinitionState::InForce { event, .. } => vec![*self.arena.id(event)],
+            DefinitionState::Contested(rivals) => {
+                self.work.spent += rivals.len() as u64;
+                self.sorted_ids(rivals)
+            }
+        }
+    }
+
+    /// Whether `account` was a member in `seenAs(seen)`. Returns `None` if an id in `seen` is not
+    /// placed.
+    pub fn was_member(&mut self, account: &Did, seen: &[ContentId]) -> Option<bool> {
+        self.settle();
+        let heads = resolve_heads(&self.arena, seen).ok()?;
+        let seen = self.seen_view(&heads);
+        let view = seen.seen_as(&self.arena, &self.validity);
+        let account = self.arena.names.get_did(account);
+        Some(account.is_some_and(|account| view.is_member(account, &mut self.work)))
+    }
+
+    /// Whether `account` was once a reader and no longer is (03 §9.2, 04 §6.3). It was a reader if
+    /// the constitution or an applied assignment, unassignment, removal or stepdown names it.
+    pub fn is_former_member(&mut self, account: &Did) -> bool {
+        self.settle();
+        let Some(account) = self.arena.names.get_did(account) else {
+            return false;
+        };
+        let (arena, validity) = (&self.arena, &self.validity);
+        let is_applied = |index: &EventIndex| validity.valid.contains(*index);
+        let assignments = arena.assignment_slots.get(account).into_iter().flatten();
+        let mut assignments = assignments.copied();
+        let mut reductions = self
+            .strike_index
+            .account_reductions
+            .get(&account)
+            .into_iter()
+            .flatten();
+        let was_reader = arena.founders.contains(&account)
+            || reductions.any(is_applied)
+            || assignments.any(|slot| {
+                let mut events = arena.events_by_key[slot.key as usize].iter();
+                slot.is_founding
+                    || events.any(|index| {
+                        is_applied(index) && arena.assigns(*index, account, slot.role).is_some()
+                    })
+            });
+        let current = View::unscoped(arena, ViewMode::Valid(validity), &self.current);
+        was_reader && !current.is_member(account, &mut self.work)
+    }
+
+    /// The read keys of a private space, with the current one last. Empty for a public space.
+    pub fn read_keys(&mut self) -> Vec<Text> {
+        self.settle();
+        let Some((_, first)) = &self.arena.first_key else {
+            return Vec::new();
+        };
+        let view = View::unscoped(&self.arena, ViewMode::Valid(&self.validity), &self.current);
+        let changes = view.key_changes(&mut self.work).into_iter();
+        let changes =
+            changes.filter_map(|index| Some(key_change_fields(self.arena.event(index))?.1));
+        std::iter::once(first).chain(changes).cloned().collect()
+    }
+}
