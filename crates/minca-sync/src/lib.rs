@@ -20,7 +20,7 @@ pub mod negentropy;
 pub mod peer_state;
 pub mod relay;
 pub mod request;
-pub mod run;
 pub mod shallow;
-pub mod sum;
 pub mod who;
+
+pub use negentropy::{run, sum};

@@ -2,7 +2,7 @@
 
 use minca_record::hash::sha256;
 
-use crate::negentropy::varint;
+use super::varint;
 
 /// Length of a [fingerprint](Sum::fingerprint).
 pub const FINGERPRINT_BYTES: usize = 16;
