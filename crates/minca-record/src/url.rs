@@ -7,7 +7,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 use crate::identity::did::Did;
 
-/// Maximum length of a relay URL, or of a node URL without its fragment.
+/// Maximum length of a relay URL, or of a node URL without its fragment, in UTF-16 code units.
 pub const MAX_URL_CHARACTERS: usize = 200;
 
 /// Maximum number of URLs in a node list or relay list (03 §7.4, §10).

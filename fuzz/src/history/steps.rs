@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
-use minca_access::case::Probe;
+use minca_access::case::{Probe, ProbeBody};
 use minca_access::{Cutoff, Event, Grant, Keeper, Kind, RoleDefinition, record_keys};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Text, Value};
-use minca_record::policy::Policy;
+
 
 use super::pool::{self, COLLECTIONS, INVALID_DID, ROLES};
 use super::{event_id, space};
@@ -44,7 +44,7 @@ impl Steps {
         let (root, author) = writer(bytes)?;
         let seen = self.seen(bytes)?;
         let kind = self.kind(root, bytes)?;
-        let log_place = byte(bytes)? as u64 % 4;
+        let log_position = byte(bytes)? as u64 % 4;
         let cutoff = match kind {
             Kind::Remove { .. }
             | Kind::StepDown { .. }
@@ -58,7 +58,7 @@ impl Steps {
             root,
             author,
             seen,
-            log_position: log_place,
+            log_position,
             cutoff,
             kind,
         });
@@ -82,11 +82,13 @@ impl Steps {
             log_position: byte(bytes)? as u64 % 4,
             deletes: flags & 2 != 0,
             by_creator: flags & 4 != 0,
-            body: pool::body(flags >> 5),
-            within,
-            blind: flags & 8 != 0,
-            stub: flags & 16 != 0,
-        });
+            body: match (flags & 8, flags & 16) {
+(0, 0) => ProbeBody::Readable(pool::body(flags >> 5)),
+(0, _) => ProbeBody::Stub,
+_ => ProbeBody::Sealed,
+},
+within,
+});
         Ok(())
     }
 
@@ -224,15 +226,9 @@ fn role_definition(bytes: &mut Unstructured<'_>) -> Result<RoleDefinition> {
     let name = choose(&ROLES, bytes)?;
     let grants = space::grants(bytes)?.into_iter().map(|json: Value| {
         let object = json.as_object().expect("a grant");
-        let cmd = object.get("cmd").and_then(Value::as_text);
-        let pol = object.get("pol").map(Policy::from_json);
-        Grant {
-            cmd: cmd.expect("a command").clone(),
-            pol: pol.expect("a policy").expect("a valid policy"),
-            canonical: json.canonical(),
-        }
-    });
-    let grants = grants.collect();
+        Grant::from_json(object).expect("a valid grant")
+});
+let grants = grants.collect();
     let nests = space::nests(name, bytes)?;
     Ok(RoleDefinition {
         name: name.into(),

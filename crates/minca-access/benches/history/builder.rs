@@ -5,7 +5,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Object, Text, Value};
-use minca_record::policy::Policy;
+
 use minca_record::signing::SigningKey;
 
 /// The number of accounts. The first is the founder, and the next [`ADMINS`] hold `admin`.
@@ -117,12 +117,7 @@ impl Builder {
 pub fn role(name: &str, grants: &[(&str, &str)], nests: &[String]) -> Kind {
     let grants = grants.iter().map(|(cmd, pol)| {
         let policy = json::from_slice(pol.as_bytes(), 100).unwrap();
-        let comparable = Object::from([("cmd", Value::from(*cmd)), ("pol", policy.clone())]);
-        Grant {
-            cmd: Text::from(*cmd),
-            pol: Policy::from_json(&policy).unwrap(),
-            canonical: comparable.canonical(),
-        }
+        Grant::from_json(&Object::from([("cmd", Value::from(*cmd)), ("pol", policy)])).unwrap()
     });
     Kind::Role(RoleDefinition {
         name: name.into(),

@@ -3,8 +3,6 @@
 use minca_record::command::is_command;
 use minca_record::constitution::{MAX_GRANTS, is_role_name, is_title, parse_nests};
 use minca_record::content_id::ContentId;
-use minca_record::json::Object;
-use minca_record::policy::Policy;
 
 use super::error::CaseError;
 use super::reader::ObjectReader;
@@ -134,18 +132,10 @@ fn parse_role(reader: &ObjectReader<'_>) -> Result<RoleDefinition, CaseError> {
 }
 
 fn parse_grant(reader: &ObjectReader<'_>) -> Result<Grant, CaseError> {
-    let cmd = reader.text("cmd")?;
-    if !is_command(cmd) {
+    if !is_command(reader.text("cmd")?) {
         return Err(reader.mismatch("cmd", "a command path"));
     }
-    let malformed = || reader.mismatch("pol", "a policy");
-    let pol = reader.optional("pol").ok_or_else(malformed)?;
-    let comparable = Object::from([("cmd", cmd.clone().into()), ("pol", pol.clone())]);
-    Ok(Grant {
-        cmd: cmd.clone(),
-        pol: Policy::from_json(pol).map_err(|_| malformed())?,
-        canonical: comparable.canonical(),
-    })
+    Grant::from_json(reader.as_object()).ok_or_else(|| reader.mismatch("pol", "a policy"))
 }
 
 fn parse_key_change(reader: &ObjectReader<'_>) -> Result<Kind, CaseError> {

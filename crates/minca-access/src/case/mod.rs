@@ -56,14 +56,21 @@ pub struct Probe {
     pub deletes: bool,
     /// Whether its root is the record's creator.
     pub by_creator: bool,
-    /// Its body, or `None` if it is absent or unknown.
-    pub body: Option<Value>,
+    /// Its body, as available to the judging peer.
+    pub body: ProbeBody,
     /// The `seen` of the version that cites this one, if any.
     pub within: Option<Vec<ContentId>>,
-    /// Whether the judging peer lacks the key to decrypt bodies.
-    pub blind: bool,
-    /// Whether the version arrived as a stub at a peer that could have read its body.
-    pub stub: bool,
+}
+
+/// The owned form of a [`Body`](crate::history::Body).
+#[derive(Clone, Debug, PartialEq)]
+pub enum ProbeBody {
+    /// The plaintext body, or `None` if there is none.
+    Readable(Option<Value>),
+    /// The judging peer lacks the key to decrypt bodies (`blind` in the case format).
+    Sealed,
+    /// The version arrived as a stub at a peer that could have read its body.
+    Stub,
 }
 
 impl Case {
@@ -126,9 +133,17 @@ fn parse_probe(reader: &ObjectReader<'_>) -> Result<Probe, CaseError> {
         log_position: reader.log_position("n")?,
         deletes,
         by_creator: reader.boolean("byCreator")?,
-        body: reader.optional("body").cloned(),
+        body: parse_probe_body(reader)?,
         within,
-        blind: reader.boolean_or_false("blind")?,
-        stub: reader.boolean_or_false("stub")?,
+    })
+}
+
+fn parse_probe_body(reader: &ObjectReader<'_>) -> Result<ProbeBody, CaseError> {
+    let is_blind = reader.boolean_or_false("blind")?;
+    let is_stub = reader.boolean_or_false("stub")?;
+    Ok(match (is_blind, is_stub) {
+        (true, _) => ProbeBody::Sealed,
+        (false, true) => ProbeBody::Stub,
+        (false, false) => ProbeBody::Readable(reader.optional("body").cloned()),
     })
 }

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
-use super::{Case, Probe};
+use super::{Case, Probe, ProbeBody};
 use crate::event::Kind;
 use crate::history::{Body, History, Judgement, Record, RecordInvocation, Status, Step};
 
@@ -32,32 +31,25 @@ impl Case {
         for probe in &self.probes {
             probes.insert(probe.id.to_string(), self.verdicts(history, probe));
         }
-        let revokes = history.revokes().into_iter().map(|(key, account, id)| {
-            Value::from(vec![key.into(), account.into(), id_to_json(&id)])
-        });
-        let revokes: Vec<Value> = revokes.collect();
+        let revokes = history
+            .revokes()
+            .into_iter()
+            .map(|(key, account, id)| vec![Value::from(key), account.into(), id.into()]);
         let forks = history
             .forks()
             .into_iter()
             .map(|(key, collection, from, id)| {
-                Value::from(vec![
-                    key.into(),
-                    collection.into(),
-                    from.into(),
-                    id_to_json(&id),
-                ])
+                vec![Value::from(key), collection.into(), from.into(), id.into()]
             });
-        let forks: Vec<Value> = forks.collect();
-        let mutual = history.strike_cycles();
-        let mutual = mutual.iter().map(|ids| ids_to_json(ids));
+        let mutual = history.strike_cycles().into_iter().map(Value::array);
         Object::from([
             ("status", Value::Object(status)),
             ("current", Value::Object(history.current().to_json())),
-            ("heads", ids_to_json(&history.heads())),
-            ("reductions", ids_to_json(&history.reductions())),
-            ("mutual", mutual.collect::<Vec<Value>>().into()),
-            ("revokes", revokes.into()),
-            ("forks", forks.into()),
+            ("heads", Value::array(history.heads())),
+            ("reductions", Value::array(history.reductions())),
+            ("mutual", Value::array(mutual)),
+            ("revokes", Value::array(revokes)),
+            ("forks", Value::array(forks)),
             ("named", Value::Object(self.named(history))),
             ("knownInvites", Value::Object(self.known_invites(history))),
             ("probes", Value::Object(probes)),
@@ -65,10 +57,10 @@ impl Case {
     }
 
     fn verdicts(&self, history: &mut History, probe: &Probe) -> Value {
-        let body = match (&probe.body, probe.blind, probe.stub) {
-            (_, true, _) => Body::Sealed,
-            (_, _, true) => Body::Stub,
-            (body, _, _) => Body::Readable(body.as_ref()),
+        let body = match &probe.body {
+            ProbeBody::Readable(body) => Body::Readable(body.as_ref()),
+            ProbeBody::Sealed => Body::Sealed,
+            ProbeBody::Stub => Body::Stub,
         };
         let invocation =
             RecordInvocation::new(&probe.collection, probe.deletes, probe.by_creator, body);
@@ -122,15 +114,7 @@ impl Case {
             );
             accounts
         });
-        let is_named = |account: &Text| {
-            let did = account.as_str().and_then(|did| Did::parse(did).ok());
-            did.is_some_and(|did| history.is_named(&did))
-        };
-        let named = queried.into_iter().map(|account| {
-            let is_named = is_named(&account);
-            (account, Value::from(is_named))
-        });
-        named.collect()
+        answer_for_each(queried, |account| history.is_named(account))
     }
 
     fn known_invites(&self, history: &History) -> Object {
@@ -141,18 +125,22 @@ impl Case {
             });
             invites.collect()
         });
-        let known = queried.into_iter().map(|invite| {
-            let did = invite.as_str().and_then(|did| Did::parse(did).ok());
-            let is_known = did.is_some_and(|did| history.is_known_invite(&did));
-            (invite, Value::from(is_known))
-        });
-        known.collect()
+        answer_for_each(queried, |invite| history.is_known_invite(invite))
     }
 
     fn queried_keys(&self, member: &str) -> Option<BTreeSet<Text>> {
         let members = self.expect.as_ref()?.get(member)?.as_object()?;
         Some(members.iter().map(|(name, _)| name.clone()).collect())
     }
+}
+
+/// Maps each DID to the result of `query`. An invalid DID maps to `false`.
+fn answer_for_each(dids: BTreeSet<Text>, query: impl Fn(&Did) -> bool) -> Object {
+    let answer = |text: Text| {
+        let did = text.as_str().and_then(|did| Did::parse(did).ok());
+        (text, did.is_some_and(|did| query(&did)))
+    };
+    dids.into_iter().map(answer).collect()
 }
 
 fn status_to_json(status: Status) -> Value {
@@ -168,7 +156,7 @@ fn status_to_json(status: Status) -> Value {
         Status::Struck { by, refusal } => {
             let mut members = vec![("status", "dropped".into()), ("class", "struck".into())];
             if !by.is_empty() {
-                members.push(("by", ids_to_json(&by)));
+                members.push(("by", Value::array(by)));
             }
             if let Some(refusal) = refusal {
                 members.push(("rests", refusal.as_str().into()));
@@ -176,12 +164,4 @@ fn status_to_json(status: Status) -> Value {
             object(members)
         }
     }
-}
-
-fn id_to_json(id: &ContentId) -> Value {
-    id.to_string().into()
-}
-
-fn ids_to_json(ids: &[ContentId]) -> Value {
-    ids.iter().map(id_to_json).collect::<Vec<Value>>().into()
 }

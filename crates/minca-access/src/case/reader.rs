@@ -48,7 +48,7 @@ impl<'a> ObjectReader<'a> {
     }
 
     pub(super) fn str(&self, name: &str) -> Result<&'a str, CaseError> {
-        let text = self.object.get(name).and_then(Value::as_str);
+        let text = self.object.str_member(name);
         text.ok_or_else(|| self.mismatch(name, "a string without lone surrogates"))
     }
 
@@ -63,19 +63,19 @@ impl<'a> ObjectReader<'a> {
     }
 
     pub(super) fn did(&self, name: &str) -> Result<Did, CaseError> {
-        let did = self.object.get(name).and_then(Value::as_str);
+        let did = self.object.str_member(name);
         let did = did.and_then(|did| Did::parse(did).ok());
         did.ok_or_else(|| self.mismatch(name, "the did:key of a P-256 key"))
     }
 
     pub(super) fn id(&self, name: &str) -> Result<ContentId, CaseError> {
-        let id = self.object.get(name).and_then(parse_id);
+        let id = self.object.get(name).and_then(ContentId::from_json);
         id.ok_or_else(|| self.mismatch(name, "a content id"))
     }
 
     pub(super) fn ids(&self, name: &str) -> Result<Vec<ContentId>, CaseError> {
         let list = self.object.get(name).and_then(Value::as_array);
-        let ids = list.and_then(|list| list.iter().map(parse_id).collect());
+        let ids = list.and_then(|list| list.iter().map(ContentId::from_json).collect());
         ids.ok_or_else(|| self.mismatch(name, "an array of content ids"))
     }
 
@@ -116,8 +116,4 @@ impl<'a> ObjectReader<'a> {
             }),
         )
     }
-}
-
-fn parse_id(value: &Value) -> Option<ContentId> {
-    ContentId::parse(value.as_str()?).ok()
 }

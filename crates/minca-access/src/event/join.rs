@@ -8,7 +8,6 @@ use minca_record::json::{Object, Text, Value};
 use minca_record::signature::{PublicKey, parse_signature};
 
 use super::error::EventError;
-use super::record_keys::to_utf8_lossy;
 
 /// Whether to verify the invite signature in a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +38,7 @@ pub fn join_body(space: ContentId, account: &Did, role: &str, secret: &[u8; 32])
 
 /// The message that an invite key signs to let `did` join `space`.
 pub(crate) fn join_message(space: ContentId, did: &Text) -> String {
-    format!("minca/space-invite/v1|{space}|{}", to_utf8_lossy(did))
+    format!("minca/space-invite/v1|{space}|{}", did.to_string_lossy())
 }
 
 /// Parses and verifies the optional `invite` member of an assignment to `did`, and returns the

@@ -14,9 +14,10 @@ mod role;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Text;
-use minca_record::policy::Policy;
 
 use self::cutoff::Cutoff;
+
+pub use minca_record::constitution::{Grant, RoleDefinition};
 
 /// An access change parsed from one version. The replay decides whether it takes effect.
 #[derive(Clone, Debug, PartialEq)]
@@ -161,31 +162,6 @@ impl Kind {
             Kind::Succeed { .. } => "succeed",
         }
     }
-}
-
-/// A role's definition: its grants and nested roles (03 §2.4).
-#[derive(Clone, Debug, PartialEq)]
-pub struct RoleDefinition {
-    /// The role's name.
-    pub name: Box<str>,
-    /// The display name.
-    pub title: Option<Text>,
-    /// At most 64 grants.
-    pub grants: Vec<Grant>,
-    /// The names of at most 16 other roles whose grants this role inherits.
-    pub nests: Vec<Box<str>>,
-}
-
-/// A grant in a role's definition.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Grant {
-    /// The command path, which may be application-defined.
-    pub cmd: Text,
-    /// The policy that the command's arguments must satisfy.
-    pub pol: Policy,
-    /// The canonical JSON of `{ cmd, pol }`, used to compare the grants of rival definitions (03
-    /// §2.4).
-    pub canonical: Vec<u8>,
 }
 
 /// A node that keeps the whole space (03 §10).

@@ -24,8 +24,8 @@ pub const MAX_KEY_ID_LEN: usize = 64;
 ///
 /// # Errors
 /// Why the version yields no event. If several reasons apply, any of them may be returned.
-pub fn parse_event(checked: &VerifiedVersion, space: ContentId) -> Result<Event, EventError> {
-    parse_version(checked, space, SignatureCheck::Verify)
+pub fn parse_event(verified: &VerifiedVersion, space: ContentId) -> Result<Event, EventError> {
+    parse_version(verified, space, SignatureCheck::Verify)
 }
 
 /// Like [`parse_event`], for a version that the caller has already validated and stored. Skips
@@ -34,18 +34,18 @@ pub fn parse_event(checked: &VerifiedVersion, space: ContentId) -> Result<Event,
 /// # Errors
 /// See [`parse_event`].
 pub fn parse_stored_event(
-    checked: &VerifiedVersion,
+    verified: &VerifiedVersion,
     space: ContentId,
 ) -> Result<Event, EventError> {
-    parse_version(checked, space, SignatureCheck::Skip)
+    parse_version(verified, space, SignatureCheck::Skip)
 }
 
 fn parse_version(
-    checked: &VerifiedVersion,
+    verified: &VerifiedVersion,
     space: ContentId,
     signature_check: SignatureCheck,
 ) -> Result<Event, EventError> {
-    let version = &checked.version;
+    let version = &verified.version;
     let prefix = record_key_prefix(version.collection()).ok_or(EventError::WrongPrefix)?;
     let Some(name) = version.key().strip_prefix(prefix) else {
         return Err(EventError::WrongPrefix);
@@ -60,13 +60,13 @@ fn parse_version(
         };
         (kind, Cutoff::default())
     } else {
-        parse_change(checked, space, signature_check)?
+        parse_change(verified, space, signature_check)?
     };
     Ok(Event {
         id: version.id(),
         key: version.key().into(),
-        root: checked.root,
-        author: checked.author,
+        root: verified.root,
+        author: verified.author,
         seen: version.seen().to_vec(),
         log_position: version.log().n,
         cutoff,
@@ -95,11 +95,11 @@ fn record_key_prefix(collection: &str) -> Option<&'static str> {
 
 /// Parses the body of any access version other than a collection definition.
 fn parse_change(
-    checked: &VerifiedVersion,
+    verified: &VerifiedVersion,
     space: ContentId,
     signature_check: SignatureCheck,
 ) -> Result<(Kind, Cutoff), EventError> {
-    let version = &checked.version;
+    let version = &verified.version;
     if version.deleted() {
         return Err(EventError::Deleted);
     }
@@ -114,43 +114,37 @@ fn parse_change(
         // The other kinds ignore a cutoff, but it must still be well-formed.
         _ => Cutoff::from_body(body).map(|_| Cutoff::default())?,
     };
-    let (kind, key) = match version.collection() {
+    let kind = match version.collection() {
         "sys.role" => {
-            let definition = role::parse_body(body, &checked.root, space);
-            let definition = definition.ok_or(EventError::InvalidRoleDefinition)?;
-            let key = record_keys::role(&definition.name);
-            (Kind::Role(definition), key)
+            let definition = role::parse_body(body, &verified.root, space);
+            Kind::Role(definition.ok_or(EventError::InvalidRoleDefinition)?)
         }
         "sys.assign" => {
-            return Ok((
-                parse_assign(body, version.key(), space, signature_check)?,
-                cutoff,
-            ));
+            let kind = parse_assign(body, version.key(), space, signature_check)?;
+            return Ok((kind, cutoff));
         }
-        "sys.remove" => {
-            let did = text(body, "did")?;
-            let key = record_keys::remove(&did);
-            (Kind::Remove { did }, key)
-        }
-        "sys.invite" => parse_invite(body)?,
-        "sys.revoke" => {
-            let target = did_key(body, "key")?;
-            let key = record_keys::revoke(&target, &checked.root);
-            (Kind::Revoke { target }, key)
-        }
-        "sys.key" => (parse_key_change(body)?, record_keys::SPACE_KEY.to_owned()),
-        "sys.relays" => (relays::parse_body(body)?, record_keys::RELAYS.to_owned()),
-        "sys.keepers" => (keepers::parse_body(body)?, record_keys::KEEPERS.to_owned()),
+        "sys.remove" => Kind::Remove {
+            did: text(body, "did")?,
+        },
+        "sys.invite" => Kind::Invite {
+            invite_key: text(body, "key")?,
+            role: text(body, "role")?,
+            open: boolean(body, "open")?,
+        },
+        "sys.revoke" => Kind::Revoke {
+            target: did_key(body, "key")?,
+        },
+        "sys.key" => parse_key_change(body)?,
+        "sys.relays" => relays::parse_body(body)?,
+        "sys.keepers" => keepers::parse_body(body)?,
         "sys.fork" => parse_fork(body, space)?,
-        "sys.stepdown" => {
-            let did = text(body, "did")?;
-            let key = record_keys::step_down(&did);
-            (Kind::StepDown { did }, key)
-        }
+        "sys.stepdown" => Kind::StepDown {
+            did: text(body, "did")?,
+        },
         "sys.succeed" => parse_succeed(body, space)?,
         _ => return Err(EventError::WrongPrefix),
     };
-    if version.key() != key {
+    if version.key() != record_keys::for_change(&kind, &verified.root) {
         return Err(EventError::KeyMismatch);
     }
     Ok((kind, cutoff))
@@ -178,17 +172,6 @@ fn parse_assign(
     })
 }
 
-fn parse_invite(body: &Object) -> Result<(Kind, String), EventError> {
-    let invite_key = text(body, "key")?;
-    let key = record_keys::invite(&invite_key);
-    let kind = Kind::Invite {
-        invite_key,
-        role: text(body, "role")?,
-        open: boolean(body, "open")?,
-    };
-    Ok((kind, key))
-}
-
 fn parse_key_change(body: &Object) -> Result<Kind, EventError> {
     let key_id = text(body, "keyId")?;
     if key_id.utf16_len() > MAX_KEY_ID_LEN {
@@ -198,24 +181,20 @@ fn parse_key_change(body: &Object) -> Result<Kind, EventError> {
     Ok(Kind::Key { key_id, read_key })
 }
 
-fn parse_fork(body: &Object, space: ContentId) -> Result<(Kind, String), EventError> {
+fn parse_fork(body: &Object, space: ContentId) -> Result<Kind, EventError> {
     let member = |name| body.get(name).unwrap_or(&Value::Null);
     let proof =
         judge_pair(member("a"), member("b"), space).map_err(EventError::InvalidForkProof)?;
-    let key = record_keys::fork(&proof.writer);
-    let kind = Kind::Fork {
+    Ok(Kind::Fork {
         writer: proof.writer,
         collection: proof.collection,
         from: proof.from,
-    };
-    Ok((kind, key))
+    })
 }
 
-fn parse_succeed(body: &Object, own_space: ContentId) -> Result<(Kind, String), EventError> {
-    let space = body.get("space").and_then(Value::as_str);
-    let space = space.and_then(|space| ContentId::parse(space).ok());
-    let space = space
-        .filter(|space| *space != own_space)
-        .ok_or(EventError::InvalidField)?;
-    Ok((Kind::Succeed { space }, record_keys::succeed(space)))
+fn parse_succeed(body: &Object, own_space: ContentId) -> Result<Kind, EventError> {
+    match body.get("space").and_then(ContentId::from_json) {
+        Some(space) if space != own_space => Ok(Kind::Succeed { space }),
+        _ => Err(EventError::InvalidField),
+    }
 }

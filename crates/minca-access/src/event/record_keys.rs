@@ -43,23 +43,27 @@ pub fn role(name: &str) -> String {
 
 /// The record key of an account's assignment to a role.
 pub fn assign(did: &Text, role: &Text) -> String {
-    let hashed = format!("{}{SEPARATOR}{}", to_utf8_lossy(did), to_utf8_lossy(role));
+    let hashed = format!(
+        "{}{SEPARATOR}{}",
+        did.to_string_lossy(),
+        role.to_string_lossy()
+    );
     format!("assign:{}", hex40(&hashed))
 }
 
 /// The record key of an account's removal.
 pub fn remove(did: &Text) -> String {
-    format!("remove:{}", hex40(&to_utf8_lossy(did)))
+    format!("remove:{}", hex40(&did.to_string_lossy()))
 }
 
 /// The record key of an invite.
 pub fn invite(invite_key: &Text) -> String {
-    format!("invite:{}", hex40(&to_utf8_lossy(invite_key)))
+    format!("invite:{}", hex40(&invite_key.to_string_lossy()))
 }
 
 /// The record key at which `account` revokes the key `target`.
 pub fn revoke(target: &Text, account: &Did) -> String {
-    let hashed = format!("{}{SEPARATOR}{account}", to_utf8_lossy(target));
+    let hashed = format!("{}{SEPARATOR}{account}", target.to_string_lossy());
     format!("revoke:{}", hex40(&hashed))
 }
 
@@ -70,7 +74,7 @@ pub fn fork(writer: &Did) -> String {
 
 /// The record key of a founder's stepdown.
 pub fn step_down(did: &Text) -> String {
-    format!("stepdown:{}", hex40(&to_utf8_lossy(did)))
+    format!("stepdown:{}", hex40(&did.to_string_lossy()))
 }
 
 /// The record key that names `space` as a successor.
@@ -89,14 +93,6 @@ pub fn key_box(to: &Did, key_id: &str, by: &Did) -> String {
         "box:{}",
         hex40(&format!("{key_id}{SEPARATOR}{to}{SEPARATOR}{by}"))
     )
-}
-
-/// Converts text for hashing. A lone surrogate becomes U+FFFD, as in a browser's encoder.
-pub(crate) fn to_utf8_lossy(text: &Text) -> String {
-    match text.as_str() {
-        Some(text) => text.to_owned(),
-        None => String::from_utf16_lossy(&text.utf16_units().collect::<Vec<_>>()),
-    }
 }
 
 #[cfg(test)]

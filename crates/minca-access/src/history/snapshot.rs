@@ -10,7 +10,7 @@ use super::collections::interner::Name;
 use super::resolver::refusal::key_change_fields;
 use super::resolver::view::{DefinitionState, View};
 use super::resolver::work::Work;
-use crate::event::{Grant, Keeper, Kind};
+use crate::event::{Grant, Keeper, Kind, RoleDefinition};
 
 /// A state of the access history (03 §4.1).
 #[derive(Clone, Debug, PartialEq)]
@@ -92,18 +92,8 @@ pub struct SpaceKey {
 }
 
 impl State {
-    pub(super) fn from_view(
-        view: View<'_>,
-        founding_roles: &[(Text, RoleState)],
-        key_due: bool,
-        work: &mut Work,
-    ) -> State {
+    pub(super) fn from_view(view: View<'_>, work: &mut Work) -> State {
         let arena = view.arena;
-        let mut founders: Vec<Text> = view
-            .founders()
-            .map(|name| view.text(name).clone())
-            .collect();
-        founders.sort();
         let keepers_event = view.lowest_latest(arena.keepers_key);
         let (keepers, copies) = match keepers_event.map(|index| &arena.event(index).event.kind) {
             Some(Kind::Keepers { keepers, copies }) => (keepers.clone(), *copies),
@@ -116,14 +106,14 @@ impl State {
         };
         let (definitions, contested) = definitions(view, work);
         State {
-            founders,
-            roles: roles(view, founding_roles),
+            founders: sorted_accounts(view, view.founders()),
+            roles: roles(view),
             assigned: assigned(view, work),
             invites: invites(view),
             definitions,
             contested,
             keys: keys(view, work),
-            key_due,
+            key_due: false,
             relays,
             keepers,
             copies,
@@ -133,115 +123,107 @@ impl State {
 
     /// Serializes the state in the format of the test cases.
     pub fn to_json(&self) -> Object {
-        let assigned = self.assigned.iter().map(|(did, roles)| {
-            let roles = roles
-                .iter()
-                .map(|(role, id)| (role.clone(), id_to_json(id)));
-            (did.clone(), Value::Object(roles.collect()))
-        });
-        let contested = self.contested.iter().map(|(name, ids)| {
-            let ids: Vec<Value> = ids.iter().map(id_to_json).collect();
-            (name.clone(), Value::from(ids))
+        let assigned = map_to_json(&self.assigned, |roles| {
+            map_to_json(roles, |id| (*id).into())
         });
         let keepers = self.keepers.iter().map(|keeper| {
-            let keeper = [("did", keeper.did.clone()), ("name", keeper.name.clone())];
-            Value::Object(Object::from(keeper))
+            Object::from([("did", keeper.did.clone()), ("name", keeper.name.clone())])
         });
         let keys = self.keys.iter().map(|key| {
-            Value::Object(Object::from([
+            Object::from([
                 ("keyId", Value::from(key.key_id.clone())),
                 ("readKey", key.read_key.clone().into()),
-                ("event", id_to_json(&key.event)),
-            ]))
+                ("event", key.event.into()),
+            ])
         });
-        let roles = self.roles.iter().map(|(name, definitions)| {
-            let definitions: Vec<Value> = definitions.iter().map(RoleState::to_json).collect();
-            (name.clone(), Value::from(definitions))
+        let roles = map_to_json(&self.roles, |rivals| {
+            Value::array(rivals.iter().map(RoleState::to_json))
         });
-        let invites = self.invites.iter().map(|(key, invite)| {
-            let invite = Object::from([
+        let invites = map_to_json(&self.invites, |invite| {
+            Value::Object(Object::from([
                 ("role", Value::from(invite.role.clone())),
                 ("open", invite.open.into()),
-                ("event", id_to_json(&invite.event)),
-                ("by", texts_to_json(&invite.by)),
-            ]);
-            (key.clone(), Value::Object(invite))
+                ("event", invite.event.into()),
+                ("by", list_to_json(&invite.by)),
+            ]))
         });
-        let definitions = self.definitions.iter().map(|(name, definition)| {
-            let definition = Object::from([
-                ("event", id_to_json(&definition.event)),
+        let definitions = map_to_json(&self.definitions, |definition| {
+            Value::Object(Object::from([
+                ("event", definition.event.into()),
                 ("definedBy", or_null(definition.defined_by.clone())),
-            ]);
-            (name.clone(), Value::Object(definition))
+            ]))
         });
-        let successors = self.successors.iter();
-        let successors = successors.map(|(space, by)| (space.clone(), texts_to_json(by)));
+        let contested = map_to_json(&self.contested, |ids| list_to_json(ids));
+        let successors = map_to_json(&self.successors, |by| list_to_json(by));
         Object::from([
-            ("founders", texts_to_json(&self.founders)),
-            ("roles", Value::Object(roles.collect())),
-            ("assigned", Value::Object(assigned.collect())),
-            ("invites", Value::Object(invites.collect())),
-            ("definitions", Value::Object(definitions.collect())),
-            ("contested", Value::Object(contested.collect())),
-            ("keys", keys.collect::<Vec<Value>>().into()),
+            ("founders", list_to_json(&self.founders)),
+            ("roles", roles),
+            ("assigned", assigned),
+            ("invites", invites),
+            ("definitions", definitions),
+            ("contested", contested),
+            ("keys", Value::array(keys)),
             ("keyDue", self.key_due.into()),
-            ("relays", texts_to_json(&self.relays)),
-            ("keepers", keepers.collect::<Vec<Value>>().into()),
+            ("relays", list_to_json(&self.relays)),
+            ("keepers", Value::array(keepers)),
             ("copies", or_null(self.copies.map(u32::from))),
-            ("successors", Value::Object(successors.collect())),
+            ("successors", successors),
         ])
     }
 }
 
 impl RoleState {
-    fn to_json(&self) -> Value {
+    fn new(event: ContentId, by: Option<Did>, role: &RoleDefinition) -> RoleState {
+        RoleState {
+            event,
+            by,
+            title: role.title.clone(),
+            grants: role.grants.clone(),
+            nests: role.nests.clone(),
+        }
+    }
+
+    fn to_json(&self) -> Object {
         let grants = self.grants.iter().map(|grant| {
             json::from_slice(&grant.canonical, json::MAX_MESSAGE_DEPTH).unwrap_or(Value::Null)
         });
-        let nests = self.nests.iter().map(|nest| Value::from(&**nest));
-        Value::Object(Object::from([
-            ("event", id_to_json(&self.event)),
+        Object::from([
+            ("event", self.event.into()),
             ("by", or_null(self.by.map(|by| by.to_string()))),
             ("title", or_null(self.title.clone())),
-            ("grants", grants.collect::<Vec<Value>>().into()),
-            ("nests", nests.collect::<Vec<Value>>().into()),
-        ]))
+            ("grants", Value::array(grants)),
+            ("nests", Value::array(self.nests.iter().map(|nest| &**nest))),
+        ])
     }
-}
-
-fn id_to_json(id: &ContentId) -> Value {
-    id.to_string().into()
 }
 
 fn or_null(value: Option<impl Into<Value>>) -> Value {
     value.map_or(Value::Null, Into::into)
 }
 
-fn texts_to_json(texts_to_json: &[Text]) -> Value {
-    let texts = texts_to_json.iter().cloned();
-    texts.map(Value::from).collect::<Vec<Value>>().into()
+fn list_to_json(list: &[impl Clone + Into<Value>]) -> Value {
+    Value::array(list.iter().cloned())
 }
 
-fn roles(view: View<'_>, founding_roles: &[(Text, RoleState)]) -> BTreeMap<Text, Vec<RoleState>> {
+fn map_to_json<T>(map: &BTreeMap<Text, T>, to_json: impl Fn(&T) -> Value) -> Value {
+    let members = map.iter().map(|(key, value)| (key.clone(), to_json(value)));
+    Value::Object(members.collect())
+}
+
+fn roles(view: View<'_>) -> BTreeMap<Text, Vec<RoleState>> {
     let arena = view.arena;
-    let mut roles: BTreeMap<Text, Vec<RoleState>> = founding_roles
-        .iter()
-        .map(|(name, role)| (name.clone(), vec![role.clone()]))
-        .collect();
-    for role in arena.role_keys.iter().map(|(name, _)| name) {
-        let defined = view.role_definitions(role);
-        let defined = defined.into_iter().filter_map(|index| {
+    let mut roles = BTreeMap::new();
+    for role in &arena.founding_definitions {
+        let definition = RoleState::new(arena.space, None, role);
+        roles.insert(Text::from(&*role.name), vec![definition]);
+    }
+    for (role, _) in arena.role_keys.iter() {
+        let defined = view.role_definitions(role).into_iter().filter_map(|index| {
             let event = &arena.event(index).event;
-            let Kind::Role(role) = &event.kind else {
-                return None;
-            };
-            Some(RoleState {
-                event: event.id,
-                by: Some(event.root),
-                title: role.title.clone(),
-                grants: role.grants.clone(),
-                nests: role.nests.clone(),
-            })
+            match &event.kind {
+                Kind::Role(role) => Some(RoleState::new(event.id, Some(event.root), role)),
+                _ => None,
+            }
         });
         let defined: Vec<RoleState> = defined.collect();
         if !defined.is_empty() {
@@ -269,15 +251,11 @@ fn invites(view: View<'_>) -> BTreeMap<Text, Invite> {
     let keys = arena.invite_keys.iter().map(|(name, _)| name);
     let known = keys.filter_map(|invite| Some((invite, view.invite(invite)?)));
     let invites = known.map(|(key, invite)| {
-        let roots = invite
-            .latest_events
-            .iter()
-            .map(|index| arena.event(*index).root);
         let invite = Invite {
             role: view.text(invite.role).clone(),
             open: invite.is_open,
             event: *arena.id(invite.event),
-            by: sorted_accounts(view, roots),
+            by: sorted_accounts(view, invite.openers(arena).into_iter()),
         };
         (view.text(key).clone(), invite)
     });

@@ -54,8 +54,7 @@ impl InvitationDraft<'_> {
         }
         for (name, list) in [("relays", self.relays), ("nodes", self.nodes)] {
             if !list.is_empty() {
-                let list: Vec<Value> = list.iter().map(|url| Value::from(*url)).collect();
-                body.insert(name, list);
+                body.insert(name, Value::array(list.iter().copied()));
             }
         }
         body

@@ -45,7 +45,7 @@ impl Invite {
 
     /// An invite without a secret.
     pub(crate) fn from_invitation(invitation: Object) -> Result<Invite, InviteError> {
-        let collection = invitation.get("collection").and_then(Value::as_str);
+        let collection = invitation.str_member("collection");
         if collection != Some(INVITATIONS) || space_id(&invitation).is_none() {
             return Err(InviteError::Malformed);
         }
@@ -92,7 +92,7 @@ fn space_id(invitation: &Object) -> Option<&str> {
     let space = invitation.get("body")?.as_object()?.get("space")?;
     let space = space.as_object()?;
     space.get("name")?.as_text()?;
-    space.get("id")?.as_str()
+    space.str_member("id")
 }
 
 /// Encodes an invitation and, for a role invite, its secret.

@@ -1,7 +1,6 @@
 //! Validates an invitation: the signed part of an invite, which identifies the space and the
 //! inviter (03 §7.4 to §7.6).
 
-use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
@@ -104,13 +103,14 @@ pub fn check_invitation(invite: Invite, now_seconds: u64) -> Result<Invitation, 
 
 /// Step 2 of the check in 03 §7.4.
 fn parse_body(body: &Object) -> Result<Body, InviteError> {
-    let is_known = |name: &Text| ALLOWED_MEMBERS.iter().any(|member| name == member);
-    if !body.iter().all(|(name, _)| is_known(name)) {
+    if !body.has_only(&ALLOWED_MEMBERS) {
         return Err(InviteError::UnknownMember);
     }
-    let key = body
-        .get("key")
-        .map(|key| parse_space_key(key).ok_or(InviteError::InvalidKey));
+    let key = body.get("key").map(|key| {
+        key.as_str()
+            .and_then(SpaceKey::parse)
+            .ok_or(InviteError::InvalidKey)
+    });
     let key = key.transpose()?;
     let role = body
         .get("role")
@@ -121,11 +121,6 @@ fn parse_body(body: &Object) -> Result<Body, InviteError> {
         relays: parse_strings(body, "relays").ok_or(InviteError::InvalidRelays)?,
         nodes: parse_strings(body, "nodes").ok_or(InviteError::InvalidNodes)?,
     })
-}
-
-fn parse_space_key(key: &Value) -> Option<SpaceKey> {
-    let bytes = base64url::decode_exact(key.as_str()?).ok()?;
-    Some(SpaceKey::new(bytes))
 }
 
 fn parse_role(role: &Value) -> Option<Text> {

@@ -52,12 +52,11 @@ impl<'a> KeyBox<'a> {
     /// implementation's choice.
     pub fn from_json(space: ContentId, body: &'a Value) -> Option<KeyBox<'a>> {
         let body = body.as_object()?;
-        let text = |name| body.get(name).and_then(Value::as_str);
         Some(KeyBox {
             space,
-            key_id: text("keyId")?,
-            to: text("to")?,
-            sealed: text("sealed")?,
+            key_id: body.str_member("keyId")?,
+            to: body.str_member("to")?,
+            sealed: body.str_member("sealed")?,
         })
     }
 
@@ -148,7 +147,5 @@ fn bound(space: ContentId, key_id: &str, to: &str) -> Object {
 
 fn parse_key(plaintext: &[u8]) -> Option<SpaceKey> {
     let payload = json::from_slice(plaintext, MAX_MESSAGE_DEPTH).ok()?;
-    let key = payload.as_object()?.get("key")?;
-    let bytes = base64url::decode_exact(key.as_str()?).ok()?;
-    Some(SpaceKey::new(bytes))
+    SpaceKey::parse(payload.as_object()?.str_member("key")?)
 }

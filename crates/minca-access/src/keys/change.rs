@@ -66,7 +66,7 @@ impl KeyChange<'_> {
         let keys: Vec<SpaceKey> = entries
             .iter()
             .take(MAX_EARLIER_KEYS)
-            .filter_map(parse_space_key)
+            .filter_map(|entry| SpaceKey::parse(entry.as_str()?))
             .filter(is_known)
             .collect();
         if keys.iter().any(|key| key.key_id() == first_key_id) {
@@ -111,12 +111,10 @@ pub fn change_key<'a>(
         return Err(ChangeKeyError::FirstKeyMissing);
     }
     let keys = first.iter().chain(&others);
-    let keys: Vec<Value> = keys
-        .map(|key| base64url::encode(key.bytes()).into())
-        .collect();
+    let keys = Value::array(keys.map(|key| base64url::encode(key.bytes()))).canonical();
     let key_id = new.key_id();
     let bound = bound(space, &key_id);
-    let keys = Value::from(keys).canonical();
+
     let earlier = envelope::seal(&new.seal_key(), EARLIER_KEYS, &bound, &keys, nonce)?;
     Ok(Object::from([
         ("keyId", key_id),
@@ -128,9 +126,4 @@ pub fn change_key<'a>(
 /// The bound (associated data) that `earlier` is sealed with.
 fn bound(space: ContentId, key_id: &str) -> Object {
     Object::from([("space", space.to_string()), ("keyId", key_id.to_owned())])
-}
-
-fn parse_space_key(entry: &Value) -> Option<SpaceKey> {
-    let bytes = base64url::decode_exact(entry.as_str()?).ok()?;
-    Some(SpaceKey::new(bytes))
 }

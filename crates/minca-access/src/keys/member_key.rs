@@ -27,12 +27,12 @@ pub fn current_member_key<'a>(
 ) -> Option<AgreementPublicKey> {
     let record_key = record_keys::member_key(account);
     let mut winner: Option<(&VerifiedVersion, AgreementPublicKey)> = None;
-    for checked in standing {
-        let version = &checked.version;
-        let is_own_record = checked.root == *account
+    for verified in standing {
+        let version = &verified.version;
+        let is_own_record = verified.root == *account
             && version.collection() == MEMBER_KEYS
             && version.key() == record_key;
-        let Some(key) = published_key(checked).filter(|_| is_own_record) else {
+        let Some(key) = published_key(verified).filter(|_| is_own_record) else {
             continue;
         };
         let wins = winner.is_none_or(|(best, _)| {
@@ -40,15 +40,15 @@ pub fn current_member_key<'a>(
             supersedes(version.seq(), version.id(), best.seq(), best.id())
         });
         if wins {
-            winner = Some((checked, key));
+            winner = Some((verified, key));
         }
     }
     winner.map(|(_, key)| key)
 }
 
 /// The key that a version publishes, if it is a valid point. Other members are ignored.
-fn published_key(checked: &VerifiedVersion) -> Option<AgreementPublicKey> {
-    let version = &checked.version;
+fn published_key(verified: &VerifiedVersion) -> Option<AgreementPublicKey> {
+    let version = &verified.version;
     if version.deleted() {
         return None;
     }

@@ -8,7 +8,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
-use minca_record::policy::Policy;
+
 use minca_record::signing::SigningKey;
 
 /// At 100 bytes of stack per event, recursion would overflow a test thread.
@@ -74,11 +74,7 @@ fn admin() -> Kind {
     Kind::Role(RoleDefinition {
         name: "admin".into(),
         title: None,
-        grants: vec![Grant {
-            cmd: "/role".into(),
-            pol: Policy::default(),
-            canonical: grant.canonical(),
-        }],
+        grants: vec![Grant::from_json(&grant).unwrap()],
         nests: Vec::new(),
     })
 }

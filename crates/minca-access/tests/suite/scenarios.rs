@@ -5,6 +5,7 @@ use crate::support::scenario::{
     ALICE, ANN, BOB, CAROL, DAN, Scenario, assign, assign_text, define, delete, join, key,
     open_invite, remove, revoke, role, role_with_policy, step_down, succeed, text, unassign,
 };
+use minca_access::case::ProbeBody;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
@@ -28,8 +29,8 @@ fn removal_strikes_a_concurrent_ban_by_the_removed_account() {
 #[test]
 fn event_that_depends_on_a_struck_definition_is_struck() {
     let mut scenario = Scenario::new(&[ALICE]);
-    let erin = scenario.add(ALICE, &[], assign(DAN, "admin"));
-    let bob = scenario.add(ALICE, &[erin], assign(BOB, "member"));
+    let dan = scenario.add(ALICE, &[], assign(DAN, "admin"));
+    let bob = scenario.add(ALICE, &[dan], assign(BOB, "member"));
     let carol = scenario.add(ALICE, &[bob], assign(CAROL, "member"));
     let demotion = scenario.add(ALICE, &[carol], unassign(DAN, "admin"));
     let definition = scenario.add(DAN, &[carol], role("member", &["/member/remove"]));
@@ -296,12 +297,12 @@ fn concurrent_keys_are_ordered_by_event_id() {
 fn key_is_due_while_a_member_of_its_own_view_is_not_a_reader() {
     let mut scenario = Scenario::new(&[ALICE]);
     let bob = scenario.add(ALICE, &[], assign(BOB, "admin"));
-    let eve = scenario.add(BOB, &[bob], assign(DAN, "member"));
-    let key_change = scenario.add(ALICE, &[eve], key("a", 1));
+    let dan = scenario.add(BOB, &[bob], assign(DAN, "member"));
+    let key_change = scenario.add(ALICE, &[dan], key("a", 1));
     assert!(!scenario.replay().key_due());
     let demotion = scenario.add(ALICE, &[bob], unassign(BOB, "admin"));
     let outcome = scenario.replay();
-    assert_eq!(outcome.status(eve), "struck");
+    assert_eq!(outcome.status(dan), "struck");
     assert!(outcome.key_due());
     // The struck assignment stays in the own view of every later key, until a removal.
     let second = scenario.add(ALICE, &[key_change, demotion], key("b", 2));
@@ -325,11 +326,11 @@ fn an_unseen_unassignment_that_leaves_a_role_makes_a_key_holder() {
 #[test]
 fn assignment_unseen_by_the_key_change_makes_a_key_holder() {
     let mut scenario = Scenario::new(&[ALICE, ANN]);
-    let eve = scenario.add(ALICE, &[], assign(DAN, "member"));
-    let removal = scenario.add(ALICE, &[eve], remove(DAN));
+    let dan = scenario.add(ALICE, &[], assign(DAN, "member"));
+    let removal = scenario.add(ALICE, &[dan], remove(DAN));
     scenario.add(ALICE, &[removal], key("a", 1));
     assert!(!scenario.replay().key_due());
-    let second = scenario.add(ANN, &[eve], assign(DAN, "mod"));
+    let second = scenario.add(ANN, &[dan], assign(DAN, "mod"));
     let outcome = scenario.replay();
     assert_eq!(outcome.status(second), "applied");
     assert_eq!(outcome.roles_of(DAN), "{}");
@@ -418,8 +419,7 @@ fn body_policies_are_not_assumed_to_hold_for_a_delete() {
     let deleted = scenario.record(BOB, 0, &[bob], None);
     for (index, deletes) in [false, true].into_iter().enumerate() {
         let probe = scenario.probe_mut(index);
-        probe.body = None;
-        probe.blind = true;
+        probe.body = ProbeBody::Sealed;
         probe.deletes = deletes;
     }
     let outcome = scenario.replay();

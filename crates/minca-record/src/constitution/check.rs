@@ -1,6 +1,6 @@
 //! Validates a constitution, applying the rules of 03 §1.2 in order.
 
-use super::role::{self, FoundingRole};
+use super::role::RoleDefinition;
 use super::{Constitution, FirstKeys, FoundingAssignment};
 use crate::crypto::content_id::ContentId;
 use crate::encoding::base64url::is_base64url;
@@ -157,56 +157,62 @@ impl From<ConstitutionRule> for ConstitutionError {
     }
 }
 
-pub(super) fn check(space: Value) -> Result<Constitution, ConstitutionError> {
-    let mut object = space.into_object().ok_or(ConstitutionRule::NotObject)?;
-    check_supported(&object)?;
+impl Constitution {
+    /// Validates a space in its wire form: the constitution plus an `id` member (03 §1.2).
+    ///
+    /// # Errors
+    /// Returns [`ConstitutionError::NotJudged`] if the format, the resolver or a member is
+    /// unsupported, and otherwise [`ConstitutionError::Refused`] with the first rule that failed.
+    pub fn check(space: Value) -> Result<Constitution, ConstitutionError> {
+        let mut object = space.into_object().ok_or(ConstitutionRule::NotObject)?;
+        check_supported(&object)?;
 
-    let name = name(&object).ok_or(ConstitutionRule::Name)?;
-    let is_private = visibility(&object).ok_or(ConstitutionRule::Visibility)?;
-    let created_at = str_member(&object, "createdAt").ok_or(ConstitutionRule::CreatedAt)?;
-    if !is_iso_string(created_at) {
-        return Err(ConstitutionRule::CreatedAt.into());
-    }
-    if !is_base64url_member(&object, "nonce", NONCE_LEN) {
-        return Err(ConstitutionRule::Nonce.into());
-    }
-    let founders = founders(&object).ok_or(ConstitutionRule::Top)?;
-    let roles = roles(&object).ok_or(ConstitutionRule::Roles)?;
-    let assigned = assigned(&object, &roles).ok_or(ConstitutionRule::Assigned)?;
-    if founders.is_empty() && assigned.is_empty() {
-        return Err(ConstitutionRule::Assigned.into());
-    }
-    let succeeds = succeeds(&object)?;
-    let first_keys = first_keys(&object, is_private)?;
+        let name = name(&object).ok_or(ConstitutionRule::Name)?;
+        let is_private = is_private(&object).ok_or(ConstitutionRule::Visibility)?;
+        let created_at = object
+            .str_member("createdAt")
+            .ok_or(ConstitutionRule::CreatedAt)?;
+        if !is_iso_string(created_at) {
+            return Err(ConstitutionRule::CreatedAt.into());
+        }
+        base64url_member(&object, "nonce", NONCE_LEN).ok_or(ConstitutionRule::Nonce)?;
+        let founders = founders(&object).ok_or(ConstitutionRule::Top)?;
+        let roles = roles(&object).ok_or(ConstitutionRule::Roles)?;
+        let assigned = assigned(&object, &roles).ok_or(ConstitutionRule::Assigned)?;
+        if founders.is_empty() && assigned.is_empty() {
+            return Err(ConstitutionRule::Assigned.into());
+        }
+        let succeeds = succeeds(&object)?;
+        let first_keys = first_keys(&object, is_private)?;
 
-    let claimed = object.remove("id");
-    let id = ContentId::of(&object.canonical());
-    let id_matches = claimed.is_some_and(|claimed| claimed.as_str() == Some(&*id.to_string()));
-    if !id_matches {
-        return Err(ConstitutionRule::Id.into());
+        let claimed = object.remove("id");
+        let id = ContentId::of(&object.canonical());
+        let id_matches = claimed.as_ref().and_then(ContentId::from_json) == Some(id);
+        if !id_matches {
+            return Err(ConstitutionRule::Id.into());
+        }
+        Ok(Constitution {
+            id,
+            object,
+            name,
+            founders,
+            roles,
+            assigned,
+            succeeds,
+            first_keys,
+        })
     }
-    Ok(Constitution {
-        id,
-        object,
-        name,
-        founders,
-        roles,
-        assigned,
-        succeeds,
-        first_keys,
-    })
 }
 
 /// Checks that the format, the resolver and all members are supported.
 fn check_supported(object: &Object) -> Result<(), UnsupportedFeature> {
-    if str_member(object, "minca") != Some(FORMAT) {
+    if object.str_member("minca") != Some(FORMAT) {
         return Err(UnsupportedFeature::Format);
     }
-    if str_member(object, "resolver") != Some(RESOLVER) {
+    if object.str_member("resolver") != Some(RESOLVER) {
         return Err(UnsupportedFeature::Resolver);
     }
-    let known = |name: &Text| name.as_str().is_some_and(|name| MEMBERS.contains(&name));
-    if object.iter().any(|(name, _)| !known(name)) {
+    if !object.has_only(&MEMBERS) {
         return Err(UnsupportedFeature::Member);
     }
     Ok(())
@@ -217,9 +223,9 @@ fn name(object: &Object) -> Option<Text> {
     (name.code_points() <= MAX_NAME).then(|| name.clone())
 }
 
-/// Returns `true` for a private space.
-fn visibility(object: &Object) -> Option<bool> {
-    match str_member(object, "visibility")? {
+/// Parses `visibility`.
+fn is_private(object: &Object) -> Option<bool> {
+    match object.str_member("visibility")? {
         "public" => Some(false),
         "private" => Some(true),
         _ => None,
@@ -244,17 +250,27 @@ fn founders(object: &Object) -> Option<Vec<Text>> {
     (founders.iter().all(is_account) && all_distinct(&founders)).then_some(founders)
 }
 
-fn roles(object: &Object) -> Option<Vec<FoundingRole>> {
+fn roles(object: &Object) -> Option<Vec<RoleDefinition>> {
     let list = object.get("roles")?.as_array()?;
     if list.len() > MAX_ROLES {
         return None;
     }
-    let roles: Vec<FoundingRole> = list.iter().map(role::parse).collect::<Option<_>>()?;
+    let roles: Vec<RoleDefinition> = list.iter().map(founding_role).collect::<Option<_>>()?;
     let names: Vec<&str> = roles.iter().map(|role| &*role.name).collect();
     all_distinct(&names).then_some(roles)
 }
 
-fn assigned(object: &Object, founding: &[FoundingRole]) -> Option<Vec<FoundingAssignment>> {
+/// Unlike a `sys.role` record, a founding role has bare `{ cmd, pol }` grants, and its `nests` must
+/// not be `null`.
+fn founding_role(value: &Value) -> Option<RoleDefinition> {
+    let role = value.as_object()?;
+    if role.get("nests") == Some(&Value::Null) {
+        return None;
+    }
+    RoleDefinition::from_json(role, |grant| grant.len() == 2)
+}
+
+fn assigned(object: &Object, founding: &[RoleDefinition]) -> Option<Vec<FoundingAssignment>> {
     let Some(assigned) = object.get("assigned") else {
         return Some(Vec::new());
     };
@@ -285,9 +301,7 @@ fn succeeds(object: &Object) -> Result<Option<ContentId>, ConstitutionRule> {
     let Some(succeeds) = object.get("succeeds") else {
         return Ok(None);
     };
-    let id = succeeds
-        .as_str()
-        .and_then(|text| ContentId::parse(text).ok());
+    let id = ContentId::from_json(succeeds);
     id.map(Some).ok_or(ConstitutionRule::Succeeds)
 }
 
@@ -300,14 +314,12 @@ fn first_keys(object: &Object, is_private: bool) -> Result<Option<FirstKeys>, Co
             Ok(None)
         };
     }
-    let read_key = str_member(object, "readKey").and_then(|text| Did::parse(text).ok());
+    let read_key = object
+        .str_member("readKey")
+        .and_then(|text| Did::parse(text).ok());
     let read_key = read_key.ok_or(ConstitutionRule::ReadKey)?;
-    if !is_base64url_member(object, "encryptionKeyId", KEY_ID_LEN) {
-        return Err(ConstitutionRule::EncryptionKeyId);
-    }
-    let encryption_key_id = str_member(object, "encryptionKeyId")
-        .unwrap_or_default()
-        .into();
+    let key_id = base64url_member(object, "encryptionKeyId", KEY_ID_LEN);
+    let encryption_key_id = key_id.ok_or(ConstitutionRule::EncryptionKeyId)?.into();
     Ok(Some(FirstKeys {
         read_key,
         encryption_key_id,
@@ -320,12 +332,10 @@ fn is_account(text: &Text) -> bool {
     text.as_wtf8().starts_with(b"did:key:")
 }
 
-fn str_member<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
-    object.get(name)?.as_str()
-}
-
-fn is_base64url_member(object: &Object, name: &str, len: usize) -> bool {
-    str_member(object, name).is_some_and(|text| is_base64url(text, len))
+fn base64url_member<'a>(object: &'a Object, name: &str, len: usize) -> Option<&'a str> {
+    object
+        .str_member(name)
+        .filter(|text| is_base64url(text, len))
 }
 
 fn all_distinct<T: Ord>(items: &[T]) -> bool {

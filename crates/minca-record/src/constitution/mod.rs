@@ -5,13 +5,12 @@ mod role;
 
 pub use check::{ConstitutionError, ConstitutionRule, UnsupportedFeature};
 pub use role::{
-    FoundingGrant, FoundingRole, MAX_GRANTS, MAX_NESTS, MAX_TITLE, is_role_name, is_title,
-    parse_nests,
+    Grant, MAX_GRANTS, MAX_NESTS, MAX_TITLE, RoleDefinition, is_role_name, is_title, parse_nests,
 };
 
 use crate::crypto::content_id::ContentId;
 use crate::identity::did::Did;
-use crate::json::{Object, Text, Value};
+use crate::json::{Object, Text};
 
 /// Whether the bodies of a space's records are sealed (03 §8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,22 +46,13 @@ pub struct Constitution {
     object: Object,
     name: Text,
     founders: Vec<Text>,
-    roles: Vec<FoundingRole>,
+    roles: Vec<RoleDefinition>,
     assigned: Vec<FoundingAssignment>,
     succeeds: Option<ContentId>,
     first_keys: Option<FirstKeys>,
 }
 
 impl Constitution {
-    /// Validates a space in its wire form: the constitution plus an `id` member (03 §1.2).
-    ///
-    /// # Errors
-    /// Returns [`ConstitutionError::NotJudged`] if the format, the resolver or a member is
-    /// unsupported, and otherwise [`ConstitutionError::Refused`] with the first rule that failed.
-    pub fn check(space: Value) -> Result<Constitution, ConstitutionError> {
-        check::check(space)
-    }
-
     /// The space's id.
     pub fn id(&self) -> ContentId {
         self.id
@@ -101,7 +91,7 @@ impl Constitution {
 
     /// Whether record bodies are sealed.
     pub fn is_private(&self) -> bool {
-        self.visibility() == Visibility::Private
+        self.first_keys.is_some()
     }
 
     /// The accounts that nobody else can remove: 1 to 16 strings that start with `did:key:` but
@@ -111,7 +101,7 @@ impl Constitution {
     }
 
     /// The founding roles.
-    pub fn roles(&self) -> &[FoundingRole] {
+    pub fn roles(&self) -> &[RoleDefinition] {
         &self.roles
     }
 

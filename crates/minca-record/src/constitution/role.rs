@@ -1,4 +1,4 @@
-//! Founding roles and their grants (03 §2.1).
+//! Role definitions and their grants (03 §2.1), as found in a constitution or a `sys.role` record.
 
 use crate::json::{Object, Text, Value};
 use crate::policy::Policy;
@@ -15,72 +15,80 @@ pub const MAX_TITLE: usize = 80;
 
 const MAX_ROLE_NAME: usize = 40;
 
-/// The initial definition of a role, from the constitution.
+/// A role's definition: its grants and nested roles (03 §2.4).
 #[derive(Clone, Debug, PartialEq)]
-pub struct FoundingRole {
+pub struct RoleDefinition {
     /// `^[a-z0-9][a-z0-9._-]{0,39}$`.
     pub name: Box<str>,
-    /// Human-readable title.
+    /// The display name.
     pub title: Option<Text>,
     /// At most 64 grants.
-    pub grants: Vec<FoundingGrant>,
-    /// Up to 16 other roles whose grants this role inherits. They need not be founding roles.
+    pub grants: Vec<Grant>,
+    /// Up to 16 other roles whose grants this role inherits. They need not exist.
     pub nests: Vec<Box<str>>,
 }
 
 /// Permission to run a command with arguments that satisfy a policy.
 #[derive(Clone, Debug, PartialEq)]
-pub struct FoundingGrant {
-    /// The command path. It need not be a known command.
+pub struct Grant {
+    /// The command path, which may be application-defined.
     pub cmd: Text,
     /// The policy that the arguments must satisfy.
     pub pol: Policy,
+    /// The canonical JSON of `{ cmd, pol }`, used to compare the grants of rival definitions (03
+    /// §2.4).
+    pub canonical: Vec<u8>,
 }
 
-/// Parses a founding role. Returns `None` if it is malformed.
-pub(super) fn parse(value: &Value) -> Option<FoundingRole> {
-    let object = value.as_object()?;
-    let known = |name: &Text| {
-        name.as_str()
-            .is_some_and(|name| matches!(name, "name" | "title" | "grants" | "nests"))
-    };
-    if !object.iter().all(|(name, _)| known(name)) {
-        return None;
+impl RoleDefinition {
+    /// Parses a definition. Returns `None` if it is malformed or `is_valid_grant` rejects a grant.
+    /// That function must check the members of a grant other than `cmd` and `pol`.
+    pub fn from_json(
+        object: &Object,
+        is_valid_grant: impl Fn(&Object) -> bool,
+    ) -> Option<RoleDefinition> {
+        if !object.has_only(&["name", "title", "grants", "nests"]) {
+            return None;
+        }
+        let name = object
+            .str_member("name")
+            .filter(|name| is_role_name(name))?;
+        let title = match object.get("title") {
+            None => None,
+            Some(title) => Some(title.as_text().filter(|title| is_title(title))?.clone()),
+        };
+        let grants = object.get("grants")?.as_array()?;
+        if grants.len() > MAX_GRANTS {
+            return None;
+        }
+        let parse_grant = |grant: &Value| {
+            Grant::from_json(grant.as_object().filter(|grant| is_valid_grant(grant))?)
+        };
+        let grants = grants.iter().map(parse_grant).collect::<Option<_>>()?;
+        let nests = match object.get("nests") {
+            None | Some(Value::Null) => Vec::new(),
+            Some(nests) => parse_nests(nests, name)?,
+        };
+        Some(RoleDefinition {
+            name: name.into(),
+            title,
+            grants,
+            nests,
+        })
     }
-    let name = object
-        .get("name")?
-        .as_str()
-        .filter(|name| is_role_name(name))?;
-    let title = match object.get("title") {
-        None => None,
-        Some(title) => Some(title.as_text().filter(|title| is_title(title))?.clone()),
-    };
-    let grants = object.get("grants")?.as_array()?;
-    if grants.len() > MAX_GRANTS {
-        return None;
-    }
-    let grants = grants.iter().map(parse_grant).collect::<Option<_>>()?;
-    let nests = match object.get("nests") {
-        None => Vec::new(),
-        Some(nests) => parse_nests(nests, name)?,
-    };
-    Some(FoundingRole {
-        name: name.into(),
-        title,
-        grants,
-        nests,
-    })
 }
 
-fn parse_grant(value: &Value) -> Option<FoundingGrant> {
-    let object: &Object = value.as_object().filter(|object| object.len() == 2)?;
-    let cmd = object
-        .get("cmd")?
-        .as_text()
-        .filter(|cmd| is_command(cmd))?
-        .clone();
-    let pol = Policy::from_json(object.get("pol")?).ok()?;
-    Some(FoundingGrant { cmd, pol })
+impl Grant {
+    /// Parses the members `cmd` and `pol`, ignoring any others. Returns `None` if either is missing
+    /// or malformed.
+    pub fn from_json(object: &Object) -> Option<Grant> {
+        let (cmd, pol) = (object.get("cmd")?, object.get("pol")?);
+        Some(Grant {
+            cmd: cmd.as_text().filter(|cmd| is_command(cmd))?.clone(),
+            pol: Policy::from_json(pol).ok()?,
+            canonical: Object::from([("cmd", cmd.clone()), ("pol", pol.clone())]).canonical(),
+        })
+    }
 }
 
 /// Whether `text` is a valid role name: `^[a-z0-9][a-z0-9._-]{0,39}$`.

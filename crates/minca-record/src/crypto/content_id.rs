@@ -8,6 +8,7 @@ use data_encoding::BASE32_NOPAD;
 use thiserror::Error;
 
 use super::hash::sha256;
+use crate::json::Value;
 
 /// Length of a content id, in characters.
 pub const CONTENT_ID_LENGTH: usize = 53;
@@ -44,6 +45,11 @@ impl ContentId {
             .decode_mut(&characters, &mut digest)
             .map_err(|_| ContentIdError)?;
         Ok(ContentId(digest))
+    }
+
+    /// Like [`ContentId::parse`], for a JSON string.
+    pub fn from_json(value: &Value) -> Option<ContentId> {
+        ContentId::parse(value.as_str()?).ok()
     }
 
     /// Wraps a SHA-256 digest, such as a sync item id (05 §2).
@@ -98,6 +104,12 @@ impl fmt::Display for ContentId {
 impl fmt::Debug for ContentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+impl From<ContentId> for Value {
+    fn from(id: ContentId) -> Value {
+        id.to_string().into()
     }
 }
 

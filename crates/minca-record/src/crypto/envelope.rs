@@ -17,8 +17,6 @@ pub const AT_REST: &str = "minca/at-rest/v1";
 pub(crate) const VERSION: u8 = 0x01;
 
 const NONCE_LENGTH: usize = 12;
-const TAG_LENGTH: usize = 16;
-const ENVELOPE_OVERHEAD: usize = 1 + NONCE_LENGTH + TAG_LENGTH;
 
 /// Decryption failed: the envelope is too short, has an unknown version, or was sealed with a
 /// different key, label or context. The error does not distinguish these cases.
@@ -40,11 +38,7 @@ pub fn seal(
     nonce: [u8; NONCE_LENGTH],
 ) -> Result<Vec<u8>, SealError> {
     let sealed = seal_gcm(key, nonce, &additional_data(label, bound), plaintext)?;
-    let mut envelope = Vec::with_capacity(ENVELOPE_OVERHEAD + plaintext.len());
-    envelope.push(VERSION);
-    envelope.extend_from_slice(&nonce);
-    envelope.extend_from_slice(&sealed);
-    Ok(envelope)
+    Ok([&[VERSION][..], &nonce, &sealed].concat())
 }
 
 /// Decrypts an envelope that was sealed with the same `key`, `label` and `bound`.
@@ -54,12 +48,8 @@ pub fn open(
     bound: &Object,
     envelope: &[u8],
 ) -> Result<Vec<u8>, OpenError> {
-    let Some((&[VERSION], rest)) = envelope.split_first_chunk::<1>() else {
-        return Err(OpenError);
-    };
-    let Some((nonce, sealed)) = rest.split_first_chunk::<NONCE_LENGTH>() else {
-        return Err(OpenError);
-    };
+    let rest = envelope.strip_prefix(&[VERSION]).ok_or(OpenError)?;
+    let (nonce, sealed) = rest.split_first_chunk::<NONCE_LENGTH>().ok_or(OpenError)?;
     open_gcm(key, *nonce, &additional_data(label, bound), sealed)
 }
 
@@ -70,9 +60,7 @@ pub fn seal_bare(
     plaintext: &[u8],
     nonce: [u8; NONCE_LENGTH],
 ) -> Result<Vec<u8>, SealError> {
-    let mut sealed = nonce.to_vec();
-    sealed.extend_from_slice(&seal_gcm(key, nonce, &[], plaintext)?);
-    Ok(sealed)
+    Ok([&nonce[..], &seal_gcm(key, nonce, &[], plaintext)?].concat())
 }
 
 /// Decrypts the output of [`seal_bare`].

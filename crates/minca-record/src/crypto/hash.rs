@@ -35,11 +35,8 @@ impl Sha256Hasher {
 
     /// Returns the digest.
     pub fn finish(self) -> [u8; 32] {
-        let mut hash = [0; 32];
-        for (to, from) in hash.iter_mut().zip(self.0.finish().as_ref()) {
-            *to = *from;
-        }
-        hash
+        let digest = self.0.finish();
+        std::array::from_fn(|index| digest.as_ref()[index])
     }
 }
 

@@ -1,6 +1,7 @@
 //! Single-message HPKE (RFC 9180) in base mode, for encrypting to a key agreement key (01 §9.2).
 //!
-//! The suite is DHKEM(P-256, HKDF-SHA256), HKDF-SHA256, AES-256-GCM.
+//! The suite is DHKEM(P-256, HKDF-SHA256), HKDF-SHA256, AES-256-GCM. The `hpke` crate is not used
+//! because it cannot take a given ephemeral key, as the test vectors require (decision 0001).
 
 use hkdf::Hkdf;
 use sha2::Sha256;
@@ -28,10 +29,8 @@ pub fn seal(
     let encapsulated = ephemeral.public().uncompressed();
     let shared = shared_secret(&ephemeral.agree(recipient), &encapsulated, recipient);
     let (key, nonce) = key_schedule(&shared, &context(label, bound));
-    let mut sealed = vec![VERSION];
-    sealed.extend_from_slice(&encapsulated);
-    sealed.extend_from_slice(&seal_gcm(&key, nonce, &[], plaintext)?);
-    Ok(sealed)
+    let ciphertext = seal_gcm(&key, nonce, &[], plaintext)?;
+    Ok([&[VERSION][..], &encapsulated, &ciphertext].concat())
 }
 
 /// Decrypts a message that was sealed to `recipient` with the same `label` and `bound`.
@@ -41,12 +40,10 @@ pub fn open(
     bound: &Object,
     sealed: &[u8],
 ) -> Result<Vec<u8>, OpenError> {
-    let Some((&[VERSION], rest)) = sealed.split_first_chunk::<1>() else {
-        return Err(OpenError);
-    };
-    let Some((encapsulated, ciphertext)) = rest.split_first_chunk::<ENCAPSULATED_LENGTH>() else {
-        return Err(OpenError);
-    };
+    let rest = sealed.strip_prefix(&[VERSION]).ok_or(OpenError)?;
+    let (encapsulated, ciphertext) = rest
+        .split_first_chunk::<ENCAPSULATED_LENGTH>()
+        .ok_or(OpenError)?;
     let ephemeral = AgreementPublicKey::from_sec1(encapsulated).map_err(|_| OpenError)?;
     let shared = shared_secret(
         &recipient.agree(&ephemeral),

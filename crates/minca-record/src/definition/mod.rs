@@ -116,10 +116,7 @@ impl DefinitionError {
 /// Returns the first invalid member.
 pub fn parse_definition(key: &str, body: &Value) -> Result<Definition, DefinitionError> {
     let body = body.as_object().ok_or(DefinitionError::NotObject)?;
-    let name = body
-        .get("name")
-        .and_then(Value::as_str)
-        .filter(|name| is_definable(name));
+    let name = body.str_member("name").filter(|name| is_definable(name));
     let name = name.ok_or(DefinitionError::Name)?;
     if key.strip_prefix(DEFINITION_KEY_PREFIX) != Some(name) {
         return Err(DefinitionError::Key);

@@ -5,7 +5,7 @@ use aws_lc_rs::hmac;
 use super::KeyPart;
 use crate::crypto::content_id::ContentId;
 use crate::identity::derive::{SpaceKey, hkdf};
-use crate::json::{Text, Value};
+use crate::json::Value;
 use crate::version::links::Link;
 use crate::version::record_key::owned_key;
 
@@ -68,20 +68,14 @@ fn mac_input(
     for part in parts {
         text.push('\n');
         match part {
-            KeyPart::Author => {
-                text.push_str("@author=");
-                text.push_str(root);
-            }
+            KeyPart::Author => text.extend(["@author=", root]),
             KeyPart::Link(rel) => {
                 let link = links.iter().find(|link| *rel == *link.rel)?;
-                text.push_str("link:");
-                text.push_str(link.rel);
-                text.push('=');
-                text.push_str(link.to);
+                text.extend(["link:", link.rel, "=", link.to]);
             }
             KeyPart::Field(field) => {
                 let value = body.as_object()?.get_text(field)?;
-                push_text(&mut text, field);
+                text.push_str(&field.to_string_lossy());
                 text.push('=');
                 // A canonical form is always UTF-8 (02 §1).
                 text.push_str(&String::from_utf8_lossy(&value.canonical()));
@@ -89,10 +83,4 @@ fn mac_input(
         }
     }
     Some(text)
-}
-
-/// Appends `field`, replacing lone surrogates with U+FFFD as ECMAScript's encoder does.
-fn push_text(text: &mut String, field: &Text) {
-    let replaced = |unit: Result<char, _>| unit.unwrap_or(char::REPLACEMENT_CHARACTER);
-    text.extend(char::decode_utf16(field.utf16_units()).map(replaced));
 }

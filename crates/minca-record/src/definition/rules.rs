@@ -136,7 +136,7 @@ pub fn check_rules(
     check_fixed(access, definition, version, first)
 }
 
-/// 02 §8.4.
+/// The tags must be exactly those that the collection's topics yield (02 §8.4).
 fn check_tags(
     access: &BodyAccess,
     definition: &Definition,
@@ -163,11 +163,7 @@ fn check_tags(
         Some(Value::String(text)) => text.is_empty() && expected.is_empty(),
         Some(_) => definition.topics.is_empty(),
     };
-    if is_match {
-        Ok(())
-    } else {
-        Err(RuleError::Tags)
-    }
+    is_match.then_some(()).ok_or(RuleError::Tags)
 }
 
 /// A first version must be retained if `onePer` or `fixed` depends on it (02 §4.5).
@@ -180,7 +176,7 @@ fn check_retain(definition: &Definition, version: &Version) -> Result<(), RuleEr
     Ok(())
 }
 
-/// 02 §7.3.
+/// A first version's key must be the one that `onePer` derives (02 §7.3).
 fn check_one_per(
     access: &BodyAccess,
     definition: &Definition,
@@ -207,14 +203,11 @@ fn check_one_per(
         body,
         &version.links().collect::<Vec<_>>(),
     );
-    if key.as_deref() == Some(version.key()) {
-        Ok(())
-    } else {
-        Err(RuleError::OnePer)
-    }
+    let is_derived = key.as_deref() == Some(version.key());
+    is_derived.then_some(()).ok_or(RuleError::OnePer)
 }
 
-/// 02 §7.4.
+/// An edit must not change a `fixed` field (02 §7.4).
 fn check_fixed(
     access: &BodyAccess,
     definition: &Definition,
@@ -230,11 +223,7 @@ fn check_fixed(
     let is_unchanged = fields
         .iter()
         .all(|name| field(body, name) == field(first, name));
-    if is_unchanged {
-        Ok(())
-    } else {
-        Err(RuleError::Fixed)
-    }
+    is_unchanged.then_some(()).ok_or(RuleError::Fixed)
 }
 
 /// A top-level field of `body`, if it is an object.

@@ -60,12 +60,11 @@ fn is_one_of(value: &Value) -> bool {
         let Some(object) = value.as_object() else {
             return false;
         };
-        let known = |name: Option<&str>| matches!(name, Some("const" | "title" | "description"));
         object.contains("const")
             && object
                 .get("title")
                 .is_none_or(|title| title.as_text().is_some())
-            && object.iter().all(|(name, _)| known(name.as_str()))
+            && object.has_only(&["const", "title", "description"])
     };
     value
         .as_array()
@@ -74,9 +73,5 @@ fn is_one_of(value: &Value) -> bool {
 
 fn is_choices_from(object: &Object) -> bool {
     let is_field = |field: &Value| field.as_text().is_some_and(|field| !field.is_empty());
-    object
-        .get("rel")
-        .and_then(Value::as_str)
-        .is_some_and(is_rel)
-        && object.get("field").is_some_and(is_field)
+    object.str_member("rel").is_some_and(is_rel) && object.get("field").is_some_and(is_field)
 }

@@ -85,18 +85,12 @@ fn path_values(body: &Value, path: &str) -> Vec<Vec<u8>> {
     }
     let is_taggable =
         |value: &&Value| matches!(value, Value::String(_) | Value::Bool(_) | Value::Number(_));
-    match value {
-        Value::Array(list) => list
-            .iter()
-            .filter(is_taggable)
-            .map(Value::canonical)
-            .collect(),
-        value => Some(value)
-            .filter(is_taggable)
-            .into_iter()
-            .map(Value::canonical)
-            .collect(),
-    }
+    let values = value.as_array().unwrap_or(std::slice::from_ref(value));
+    values
+        .iter()
+        .filter(is_taggable)
+        .map(Value::canonical)
+        .collect()
 }
 
 /// The HMAC key for tags (02 §8.2).

@@ -1,10 +1,30 @@
 //! Percent-encoding for file names and store keys (05 §10, §14.2).
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode_byte, utf8_percent_encode};
+
+/// The bytes that `encodeURIComponent` escapes.
+const URI_COMPONENT: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'!')
+    .remove(b'~')
+    .remove(b'*')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')');
+
 /// Encodes a key or path segment as a file name: every byte of its UTF-8 not in
 /// `a-z 0-9 . _ -` becomes `%` and two upper-case hex digits (05 §14.2).
 pub fn encode_file_name(key: &str) -> String {
-    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
-    percent_encode(key, is_plain)
+    let mut name = String::with_capacity(key.len());
+    for byte in key.bytes() {
+        match byte {
+            b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' => name.push(char::from(byte)),
+            _ => name.push_str(percent_encode_byte(byte)),
+        }
+    }
+    name
 }
 
 /// The inverse of [`encode_file_name`]. Returns `None` for an invalid escape or invalid UTF-8.
@@ -29,29 +49,7 @@ pub fn decode_file_name(name: &str) -> Option<String> {
 /// Encodes like ECMAScript's `encodeURIComponent`, which leaves `A-Z a-z 0-9 - _ . ! ~ * ' ( )`
 /// unescaped (05 §10, `i/` entries; 08 §14.1).
 pub fn encode_uri_component(text: &str) -> String {
-    let is_plain = |byte: u8| {
-        byte.is_ascii_alphanumeric()
-            || matches!(
-                byte,
-                b'-' | b'_' | b'.' | b'!' | b'~' | b'*' | b'\'' | b'(' | b')'
-            )
-    };
-    percent_encode(text, is_plain)
-}
-
-fn percent_encode(text: &str, is_plain: impl Fn(u8) -> bool) -> String {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if is_plain(byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            out.push(char::from(HEX[usize::from(byte >> 4)]));
-            out.push(char::from(HEX[usize::from(byte & 0xF)]));
-        }
-    }
-    out
+    utf8_percent_encode(text, URI_COMPONENT).to_string()
 }
 
 fn hex_digit(byte: u8) -> Option<u8> {

@@ -27,7 +27,7 @@ impl FileRef {
     /// Parses one entry of `files`. Members other than `hash` and `size` are ignored.
     fn from_json(entry: &Value) -> Option<FileRef> {
         let entry = entry.as_object()?;
-        let id = FileId::parse(entry.get("hash")?.as_str()?)?;
+        let id = FileId::parse(entry.str_member("hash")?)?;
         let size = entry.get("size")?.as_u64()?;
         (1..=MAX_FILE_SIZE)
             .contains(&size)
@@ -39,14 +39,8 @@ impl FileRef {
 /// ids. A delete references none (02 §12). A malformed `files` member never causes the version to
 /// be refused.
 pub fn file_refs(version: &Version) -> Vec<FileRef> {
-    if version.deleted() {
-        return Vec::new();
-    }
-    parse_file_refs(version.member("files"))
-}
+    let files = version.member("files").filter(|_| !version.deleted());
 
-/// Like [`file_refs`], given the `files` member.
-pub(super) fn parse_file_refs(files: Option<&Value>) -> Vec<FileRef> {
     let mut refs: Vec<FileRef> = Vec::new();
     let entries = files.and_then(Value::as_array).unwrap_or_default();
     for file in entries.iter().filter_map(FileRef::from_json) {

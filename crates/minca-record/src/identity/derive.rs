@@ -91,6 +91,11 @@ impl SpaceKey {
         SpaceKey(bytes)
     }
 
+    /// Parses the JSON encoding: 32 bytes in base64url.
+    pub fn parse(text: &str) -> Option<SpaceKey> {
+        base64url::decode_exact(text).ok().map(SpaceKey)
+    }
+
     /// The raw bytes, for use as input to another derivation.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0

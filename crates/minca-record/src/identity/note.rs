@@ -19,6 +19,10 @@ pub const MAX_NONCE_LENGTH: usize = 64;
 /// Maximum length of the space id in a note's `sub`, in characters.
 const MAX_SUBJECT_SPACE: usize = 128;
 
+const PAYLOAD_MEMBERS: [&str; 9] = [
+    "iss", "aud", "sub", "cmd", "pol", "nonce", "meta", "exp", "nbf",
+];
+
 /// Why a note is invalid. Reports the first step of 01 §7.5 that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoteError {
@@ -147,9 +151,7 @@ impl UnverifiedNote {
         author: Option<&Did>,
     ) -> Result<UnverifiedNote, NoteShapeError> {
         let note = value.as_object().ok_or(expected("an object"))?;
-        let has_type = note
-            .get("type")
-            .is_some_and(|kind| kind.as_text().is_some_and(|kind| kind == NOTE_TYPE));
+        let has_type = note.str_member("type") == Some(NOTE_TYPE);
         let (Some(payload), Some(sig), true, 3) = (
             note.get("payload").and_then(Value::as_object),
             note.get("sig"),
@@ -170,32 +172,31 @@ impl UnverifiedNote {
             return Err(expected("at most 16384 bytes"));
         }
 
-        let text_member = |name: &str| payload.get(name).and_then(Value::as_text);
         let issuer = payload
-            .get("iss")
-            .and_then(Value::as_str)
+            .str_member("iss")
             .ok_or(expected("iss to be a P-256 DID"))?;
         let issuer_key = PublicKey::parse(issuer).map_err(|_| expected("iss to be a P-256 DID"))?;
         let audience = payload
-            .get("aud")
-            .and_then(Value::as_str)
+            .str_member("aud")
             .and_then(|audience| parse_did_with_hint(audience, author))
             .ok_or(expected("aud to be a P-256 DID"))?;
-        let subject = payload.get("sub").and_then(Value::as_str);
+        let subject = payload.str_member("sub");
         let space = subject.and_then(subject_space);
         let is_subject_valid = space.is_some()
             || subject
                 .and_then(|subject| parse_did_with_hint(subject, Some(&issuer_key.did())))
                 .ok_or(expected("sub to be a P-256 DID or space:<id>"))?
                 == issuer_key.did();
-        let command = text_member("cmd")
+        let command = payload
+            .get("cmd")
+            .and_then(Value::as_text)
             .filter(|cmd| is_command(cmd))
             .ok_or(expected("cmd to be a command path"))?;
         let policy = payload
             .get("pol")
             .and_then(|policy| Policy::from_json(policy).ok())
             .ok_or(expected("pol to be a policy"))?;
-        if !text_member("nonce").is_some_and(is_nonce) {
+        if !payload.str_member("nonce").is_some_and(is_nonce) {
             return Err(expected(
                 "nonce to be 1 to 64 characters of A-Z a-z 0-9 - _",
             ));
@@ -204,9 +205,9 @@ impl UnverifiedNote {
             return Err(expected("meta to be an object at most 32 levels deep"));
         }
         let seconds = |name| payload.get(name).and_then(Value::as_u64);
-        let expires = seconds("exp").ok_or(expected("exp to be whole seconds"))?;
+        let expires_at = seconds("exp").ok_or(expected("exp to be whole seconds"))?;
         let not_before = seconds("nbf").ok_or(expected("nbf to be whole seconds"))?;
-        if payload.iter().any(|(name, _)| !is_payload_member(name)) {
+        if !payload.has_only(&PAYLOAD_MEMBERS) {
             return Err(expected("no unknown members in payload"));
         }
 
@@ -216,7 +217,7 @@ impl UnverifiedNote {
             space: space.map(Box::from),
             command: command.clone(),
             policy,
-            expires_at: expires,
+            expires_at,
             not_before,
         };
         Ok(UnverifiedNote {
@@ -259,17 +260,9 @@ fn subject_space(subject: &str) -> Option<&str> {
     ((1..=MAX_SUBJECT_SPACE).contains(&id.len()) && id.bytes().all(is_allowed)).then_some(id)
 }
 
-fn is_payload_member(name: &Text) -> bool {
-    const MEMBERS: [&str; 9] = [
-        "iss", "aud", "sub", "cmd", "pol", "nonce", "meta", "exp", "nbf",
-    ];
-    MEMBERS.iter().any(|member| name == member)
-}
-
-fn is_nonce(nonce: &Text) -> bool {
-    let is_in_alphabet = |nonce: &str| is_base64url(nonce, nonce.len());
-    (1..=MAX_NONCE_LENGTH).contains(&nonce.utf16_len())
-        && nonce.as_str().is_some_and(is_in_alphabet)
+/// Whether `nonce` is valid for a note or a role's grant: 1 to 64 base64url characters (01 §7.1).
+pub fn is_nonce(nonce: &str) -> bool {
+    (1..=MAX_NONCE_LENGTH).contains(&nonce.len()) && is_base64url(nonce, nonce.len())
 }
 
 /// Parses a DID, skipping the point check if it equals the already validated `known`.

@@ -45,6 +45,17 @@ impl Object {
         Some(&self.members[index].1)
     }
 
+    /// The member called `name`, if it is a string without lone surrogates.
+    pub fn str_member(&self, name: &str) -> Option<&str> {
+        self.get(name)?.as_str()
+    }
+
+    /// Whether every member's name is one of `names`.
+    pub fn has_only(&self, names: &[&str]) -> bool {
+        self.iter()
+            .all(|(name, _)| names.iter().any(|known| name == known))
+    }
+
     /// Whether there is a member called `name`.
     pub fn contains(&self, name: &str) -> bool {
         self.search(name.as_bytes()).is_ok()
@@ -81,6 +92,15 @@ impl Object {
     /// Whether there are no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    /// Like [`Value::depth`]. An object with only scalar members has depth 1.
+    pub fn depth(&self) -> usize {
+        1 + self
+            .iter()
+            .map(|(_, value)| value.depth())
+            .max()
+            .unwrap_or(0)
     }
 
     fn search(&self, name: &[u8]) -> Result<usize, usize> {

@@ -357,13 +357,8 @@ impl<'a> Parser<'a> {
     fn parse_hex_unit(&mut self) -> Result<u16, JsonError> {
         let mut unit = 0;
         for _ in 0..4 {
-            let digit = match self.peek()? {
-                byte @ b'0'..=b'9' => byte - b'0',
-                byte @ b'a'..=b'f' => byte - b'a' + 10,
-                byte @ b'A'..=b'F' => byte - b'A' + 10,
-                _ => return Err(self.unexpected("a hex digit")),
-            };
-            unit = unit << 4 | u16::from(digit);
+            let digit = char::from(self.peek()?).to_digit(16);
+            unit = unit << 4 | digit.ok_or_else(|| self.unexpected("a hex digit"))? as u16;
             self.pos += 1;
         }
         Ok(unit)

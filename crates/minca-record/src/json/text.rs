@@ -1,5 +1,6 @@
 //! The JSON string type. It may contain lone surrogates (02 §1) and is stored as WTF-8.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -24,6 +25,14 @@ impl Text {
         match &self.0 {
             Repr::Utf8(text) => Some(text),
             Repr::Surrogates(_) => None,
+        }
+    }
+
+    /// The string with each lone surrogate replaced by U+FFFD, as ECMAScript encodes it to UTF-8.
+    pub fn to_string_lossy(&self) -> Cow<'_, str> {
+        match self.as_str() {
+            Some(text) => text.into(),
+            None => String::from_utf16_lossy(&self.utf16_units().collect::<Vec<_>>()).into(),
         }
     }
 

@@ -26,6 +26,11 @@ pub enum Value {
 }
 
 impl Value {
+    /// Builds an array.
+    pub fn array(elements: impl IntoIterator<Item = impl Into<Value>>) -> Value {
+        Value::Array(elements.into_iter().map(Into::into).collect())
+    }
+
     /// Whether the value is `null`.
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
@@ -108,17 +113,6 @@ impl Value {
             Value::Object(object) => object.depth(),
             _ => 0,
         }
-    }
-}
-
-impl Object {
-    /// Like [`Value::depth`]. An object with only scalar members has depth 1.
-    pub fn depth(&self) -> usize {
-        1 + self
-            .iter()
-            .map(|(_, value)| value.depth())
-            .max()
-            .unwrap_or(0)
     }
 }
 

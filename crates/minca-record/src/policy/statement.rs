@@ -1,7 +1,5 @@
 //! Parses policy statements and evaluates them in three-valued logic (01 §7.4).
 
-use std::rc::Rc;
-
 use thiserror::Error;
 
 use super::BODY_ARGUMENT;
@@ -261,31 +259,22 @@ impl Statement {
             Kind::Or(list) if list.is_empty() => Outcome::True,
             Kind::Or(list) => disjunction(list.iter().map(|statement| statement.evaluate(scope))),
             Kind::Not(inner) => inner.evaluate(scope).negated(),
-            Kind::All(selector, inner) => over_elements(scope.find(selector), |elements| {
-                conjunction(
-                    elements
-                        .iter()
-                        .map(|element| inner.evaluate(Scope::Element(element))),
-                )
-            }),
-            Kind::Any(selector, inner) => over_elements(scope.find(selector), |elements| {
-                disjunction(
-                    elements
-                        .iter()
-                        .map(|element| inner.evaluate(Scope::Element(element))),
-                )
-            }),
+            Kind::All(selector, inner) | Kind::Any(selector, inner) => {
+                let Some(selection) = scope.find(selector) else {
+                    return Outcome::NoData;
+                };
+                let Some(elements) = selection.elements() else {
+                    return Outcome::False;
+                };
+                let outcomes = elements
+                    .iter()
+                    .map(|element| inner.evaluate(Scope::Element(element)));
+                match self.0 {
+                    Kind::All(..) => conjunction(outcomes),
+                    _ => disjunction(outcomes),
+                }
+            }
         }
-    }
-}
-
-fn over_elements<'a>(
-    selection: Option<Selection<'a>>,
-    evaluate: impl Fn(Rc<[Selection<'a>]>) -> Outcome,
-) -> Outcome {
-    match selection {
-        Some(selection) => selection.elements().map_or(Outcome::False, evaluate),
-        None => Outcome::NoData,
     }
 }
 

@@ -137,9 +137,6 @@ impl std::fmt::Display for SegmentName {
 }
 
 fn hash_prefix(bytes: &[u8]) -> [u8; HASH_BYTES] {
-    let mut prefix = [0; HASH_BYTES];
-    for (to, from) in prefix.iter_mut().zip(sha256(bytes)) {
-        *to = from;
-    }
-    prefix
+    let hash = sha256(bytes);
+    std::array::from_fn(|index| hash[index])
 }

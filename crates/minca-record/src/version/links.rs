@@ -25,8 +25,8 @@ impl<'a> Link<'a> {
         if object.len() != 2 {
             return None;
         }
-        let rel = object.get("rel")?.as_str()?;
-        let to = object.get("to")?.as_str()?;
+        let rel = object.str_member("rel")?;
+        let to = object.str_member("to")?;
         (is_rel(rel) && is_record_key(to)).then_some(Link { rel, to })
     }
 }

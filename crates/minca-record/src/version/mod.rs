@@ -97,7 +97,7 @@ impl Version {
 
     /// The `space` member, if it is a canonical space id.
     pub fn space(&self) -> Option<ContentId> {
-        as_id(self.object.get("space")?)
+        ContentId::from_json(self.object.get("space")?)
     }
 
     /// The record key.
@@ -208,9 +208,7 @@ impl Version {
 
     /// The canonical form of this copy, with all of its members.
     pub fn canonical(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.object.write_canonical_without(&[], &mut out);
-        out
+        self.object.canonical()
     }
 
     /// The version's JSON object.
@@ -251,9 +249,4 @@ impl std::fmt::Debug for Version {
 /// and ties go to the id that sorts first as a string.
 pub fn supersedes(a_seq: u64, a_id: ContentId, b_seq: u64, b_id: ContentId) -> bool {
     a_seq > b_seq || (a_seq == b_seq && a_id < b_id)
-}
-
-/// Parses a JSON string as a content id.
-fn as_id(value: &Value) -> Option<ContentId> {
-    ContentId::parse(value.as_str()?).ok()
 }

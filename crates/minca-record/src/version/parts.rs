@@ -38,7 +38,7 @@ impl VersionParts {
 /// Prints only lengths, to keep the version's contents out of logs.
 impl std::fmt::Debug for VersionParts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Parts")
+        f.debug_struct("VersionParts")
             .field("envelope", &self.envelope.len())
             .field("proof", &self.proof.as_ref().map(Vec::len))
             .field("body", &self.body.as_ref().map(Vec::len))

@@ -3,6 +3,7 @@
 use data_encoding::BASE32_NOPAD;
 
 use crate::crypto::hash::sha256_of_parts;
+use crate::encoding::hex::is_hex;
 
 /// Maximum length of a record key, in characters (02 §10).
 pub const MAX_RECORD_KEY: usize = 128;
@@ -30,9 +31,7 @@ pub fn owner_part(key: &str) -> Option<&str> {
 
 /// Whether `key` is a shared key: `^one:[0-9a-f]{40}$` (02 §4.1).
 pub fn is_shared_key(key: &str) -> bool {
-    key.strip_prefix("one:").is_some_and(|hex| {
-        hex.len() == 40 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
-    })
+    key.strip_prefix("one:").is_some_and(|hex| is_hex(hex, 40))
 }
 
 /// Derives the owner part of the keys of the account with DID `root` (02 §4.1).

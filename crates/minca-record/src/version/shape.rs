@@ -2,7 +2,7 @@
 
 use super::links::are_links;
 use super::record_key::is_record_key;
-use super::{Chain, LogPosition, UNSIGNED, Version, as_id};
+use super::{Chain, LogPosition, UNSIGNED, Version};
 use crate::crypto::content_id::ContentId;
 use crate::crypto::hash::sha256_of_parts;
 use crate::identity::signature::{Signature, parse_signature};
@@ -142,13 +142,16 @@ pub(super) fn parse(value: Value, log_rule: LogRule) -> Result<Version, ShapeErr
         return Err(ShapeError::TooLarge(size));
     }
 
-    let id = object.get("id").and_then(as_id).ok_or(ShapeError::Id)?;
+    let id = object
+        .get("id")
+        .and_then(ContentId::from_json)
+        .ok_or(ShapeError::Id)?;
     let author = object
         .get("author")
         .and_then(Value::as_text)
         .cloned()
         .ok_or(ShapeError::Author)?;
-    let collection = object.get("collection").and_then(Value::as_str);
+    let collection = object.str_member("collection");
     let collection = collection.ok_or(ShapeError::Collection)?.into();
     let created_at = object.get("createdAt").and_then(Value::as_text);
     let created_at = created_at.ok_or(ShapeError::CreatedAt)?.clone();
@@ -218,7 +221,7 @@ fn canonical_size(object: &Object, signed_part: &[u8], body: Option<&[u8]>) -> u
 }
 
 fn key(object: &Object) -> Option<Box<str>> {
-    let key = object.get("key")?.as_str()?;
+    let key = object.str_member("key")?;
     is_record_key(key).then(|| key.into())
 }
 
@@ -232,7 +235,7 @@ fn reference_text(value: &Value) -> Option<&Text> {
 /// Parses `log.prev` or an entry of `seen`. A string that is not a content id is allowed but
 /// matches no version, so it maps to the hash of bytes that are not JSON.
 fn reference(value: &Value) -> Option<ContentId> {
-    as_id(value).or_else(|| {
+    ContentId::from_json(value).or_else(|| {
         let digest = sha256_of_parts(&[b"\0", reference_text(value)?.as_wtf8()]);
         Some(ContentId::from_digest(digest))
     })
@@ -252,7 +255,7 @@ fn chain(object: &Object, seq: u64, own_id: ContentId) -> Result<Option<Chain>, 
 
 /// Parses an id, rejecting the version's own.
 fn other_id(value: &Value, own_id: ContentId) -> Option<ContentId> {
-    as_id(value).filter(|id| *id != own_id)
+    ContentId::from_json(value).filter(|id| *id != own_id)
 }
 
 fn seen(object: &Object) -> Result<Vec<ContentId>, ShapeError> {
@@ -283,11 +286,7 @@ fn check_body(object: &Object, deleted: bool) -> Result<(), ShapeError> {
     } else {
         object.get("bodyHash").and_then(reference_text).is_some()
     };
-    if is_valid {
-        Ok(())
-    } else {
-        Err(ShapeError::Body)
-    }
+    is_valid.then_some(()).ok_or(ShapeError::Body)
 }
 
 fn log(object: &Object, own_id: ContentId) -> Option<LogPosition> {
@@ -302,5 +301,5 @@ fn log(object: &Object, own_id: ContentId) -> Option<LogPosition> {
 }
 
 fn signature(object: &Object) -> Option<Signature> {
-    parse_signature(object.get("signature")?.as_str()?).ok()
+    parse_signature(object.str_member("signature")?).ok()
 }

@@ -32,7 +32,7 @@ impl VerifiedVersion {
             None => author,
             Some(proof) => {
                 let payload = proof.as_object()?.get("payload")?.as_object()?;
-                dids.parse(payload.get("iss")?.as_str()?).ok()?
+                dids.parse(payload.str_member("iss")?).ok()?
             }
         };
         Some(VerifiedVersion {

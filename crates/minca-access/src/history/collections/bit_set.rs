@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::history::EventIndex;
+use super::EventIndex;
 
 const WORD_BITS: usize = 64;
 const CHUNK_WORDS: usize = 32;

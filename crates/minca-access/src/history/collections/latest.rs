@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::history::{EventIndex, KeyIndex};
+use super::{EventIndex, KeyIndex};
 
 const DIGIT_BITS: u32 = 4;
 const FANOUT: usize = 1 << DIGIT_BITS;

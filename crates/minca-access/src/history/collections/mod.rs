@@ -4,3 +4,8 @@
 pub(super) mod bit_set;
 pub(super) mod interner;
 pub(super) mod latest;
+
+/// An event's position in this replay's topological order.
+pub(super) type EventIndex = u32;
+/// An interned record key, local to this replay.
+pub(super) type KeyIndex = u32;

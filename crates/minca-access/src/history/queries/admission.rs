@@ -23,8 +23,7 @@ impl History {
     /// Checks conditions 3 and 4 of 03 §3.4. Conditions 1 and 2 were checked when the event was
     /// parsed.
     pub fn admit(&self, event: &Event) -> Admission {
-        let missing = event.seen.iter().filter(|id| !self.is_placeable(id));
-        let missing: Vec<ContentId> = missing.copied().collect();
+        let missing: Vec<ContentId> = self.pending.missing(&self.arena, event).collect();
         if !missing.is_empty() {
             return Admission::SeenMissing(missing);
         }
@@ -88,7 +87,7 @@ impl History {
             .assignment_slots
             .iter()
             .map(|(_, slots)| slots.len() as u64);
-        let ready_roles = self.ready.iter().filter_map(|event| match &event.kind {
+        let ready_roles = self.pending.ready().filter_map(|event| match &event.kind {
             Kind::Role(role) => Some(role),
             _ => None,
         });
@@ -100,10 +99,10 @@ impl History {
             weights.sum::<u64>()
         };
         HistorySize {
-            events: (arena.events.len() + self.ready.len()) as u64 + 1,
+            events: (arena.events.len() + self.pending.ready().len()) as u64 + 1,
             definitions: arena.role_definition_count + ready_roles.clone().count() as u64,
             grant_weight: arena.total_grant_weight + ready_roles.map(role_weight).sum::<u64>(),
-            max_roles: role_counts.max().unwrap_or(0) + self.ready.len() as u64 + 1,
+            max_roles: role_counts.max().unwrap_or(0) + self.pending.ready().len() as u64 + 1,
         }
     }
 

@@ -6,6 +6,8 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Text};
 use minca_record::requirement::COLLECTION_DEFINE;
 
+use crate::history::History;
+use crate::history::collections::EventIndex;
 use crate::history::collections::interner::Name;
 use crate::history::resolver::arena::{Change, PlacedEvent};
 use crate::history::resolver::refusal::{
@@ -17,7 +19,6 @@ use crate::history::resolver::strikes::is_step_down;
 use crate::history::resolver::validity::ViewMode;
 use crate::history::resolver::view::View;
 use crate::history::resolver::work::Work;
-use crate::history::{EventIndex, History};
 
 /// An account's founder status and roles in one state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,27 +97,13 @@ impl History {
     pub fn explain_event(&mut self, id: &ContentId) -> Option<EventExplanation> {
         self.settle();
         let index = *self.arena.by_id.get(id)?;
-        let event = self.arena.event(index);
-        let author_status = |mode: ViewMode<'_>, work: &mut Work| {
-            let view = View {
-                arena: &self.arena,
-                mode,
-                state: mode.state_before(&self.arena, index),
-                scope: Some(&event.ancestors),
-            };
-            member_status(view, event.root, work)
-        };
-        let work = &mut self.work;
-        let author_among_valid = match self.validity.states.contains_key(&index) {
-            true => Some(author_status(ViewMode::Valid(&self.validity), work)),
-            false => None,
-        };
-        let own = View {
-            arena: &self.arena,
-            mode: ViewMode::Own,
-            state: &event.own_view,
-            scope: Some(&event.ancestors),
-        };
+        let (arena, work) = (&self.arena, &mut self.work);
+        let event = arena.event(index);
+        let author_among_valid = self.validity.states.contains_key(&index).then(|| {
+            let valid = View::before(arena, ViewMode::Valid(&self.validity), index);
+            member_status(valid, event.root, work)
+        });
+        let own = View::before(arena, ViewMode::Own, index);
         Some(EventExplanation {
             author: member_status(own, event.root, work),
             author_among_valid,
@@ -284,11 +271,7 @@ fn openers(
     arguments: impl Fn(Name) -> Object,
 ) -> Vec<(Text, Object)> {
     let invite = view.invite(invite);
-    let by = invite.iter().flat_map(|invite| &invite.latest_events);
-    let mut openers: Vec<Name> = by.map(|opening| view.arena.event(*opening).root).collect();
-    openers.sort_unstable();
-    openers.dedup();
-    let openers = openers.into_iter();
+    let openers = invite.iter().flat_map(|invite| invite.openers(view.arena));
     let openers = openers.map(|opener| (view.text(opener).clone(), arguments(opener)));
     let mut openers: Vec<(Text, Object)> = openers.collect();
     openers.sort_by(|a, b| a.0.cmp(&b.0));

@@ -12,6 +12,8 @@ use minca_record::json::{Object, Text, Value};
 use minca_record::requirement::{RECORD_DELETE, RECORD_WRITE};
 use minca_record::version::Version;
 
+use crate::history::History;
+use crate::history::collections::EventIndex;
 use crate::history::collections::bit_set::BitSet;
 use crate::history::collections::interner::Name;
 use crate::history::resolver::arena::Change;
@@ -19,7 +21,6 @@ use crate::history::resolver::permission::{Arguments, BodyMode, Invocation};
 use crate::history::resolver::seen::{SeenView, closure, resolve_heads};
 use crate::history::resolver::view::View;
 use crate::history::resolver::work::Work;
-use crate::history::{EventIndex, History};
 
 /// The fields of a version that the history needs to judge it.
 #[derive(Clone, Copy, Debug)]

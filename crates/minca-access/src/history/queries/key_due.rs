@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 
+use crate::history::History;
+use crate::history::collections::EventIndex;
 use crate::history::collections::interner::Name;
 use crate::history::resolver::arena::Change;
 use crate::history::resolver::state::MergedState;
 use crate::history::resolver::validity::ViewMode;
 use crate::history::resolver::view::View;
-use crate::history::{EventIndex, History};
 
 impl History {
     /// `keyDue` of the current state. True if a holder of the current key is no longer a reader, or
@@ -23,7 +24,8 @@ impl History {
     }
 
     fn compute_key_due(&mut self) -> bool {
-        let key_change = self.current_view().lowest_latest(self.arena.key_change_key);
+        let (current, _) = self.current_view();
+        let key_change = current.lowest_latest(current.arena.key_change_key);
         self.has_unseen_reader_removal(key_change) || self.has_former_key_holder(key_change)
     }
 
@@ -59,8 +61,8 @@ impl History {
     /// key change's own view, and the target of each valid assignment or unassignment that the
     /// key change had not seen, if that event left it a member.
     fn has_former_key_holder(&mut self, key_change: Option<EventIndex>) -> bool {
-        let (arena, work) = (&self.arena, &mut self.work);
-        let current = View::unscoped(arena, ViewMode::Valid(&self.validity), &self.current);
+        let (current, work) = self.current_view();
+        let arena = current.arena;
         let readers: HashSet<Name> = current.members(work).into_iter().collect();
         let start = MergedState::start(arena.founders.len());
         let key_change_view =

@@ -1,17 +1,69 @@
-//! Queries that a host needs in addition to verdicts: collection definitions, past membership and
+//! Queries about the current or an earlier state: snapshots, membership, collection definitions and
 //! read keys.
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Text;
 
+use crate::history::History;
+use crate::history::collections::EventIndex;
 use crate::history::resolver::refusal::key_change_fields;
 use crate::history::resolver::seen::resolve_heads;
-use crate::history::resolver::validity::ViewMode;
-use crate::history::resolver::view::{DefinitionState, View};
-use crate::history::{EventIndex, History};
+use crate::history::resolver::view::DefinitionState;
+use crate::history::snapshot::State;
 
 impl History {
+    /// The current state: the merge of the valid events.
+    pub fn current(&mut self) -> State {
+        let key_due = self.is_key_due();
+        let (view, work) = self.current_view();
+        State {
+            key_due,
+            ..State::from_view(view, work)
+        }
+    }
+
+    /// `at(seen, within)`: the state that a record is judged by (03 §4.6). An empty `within` is not
+    /// the same as an absent one.
+    ///
+    /// # Errors
+    /// The given ids that are missing or waiting.
+    pub fn at(
+        &mut self,
+        seen: &[ContentId],
+        within: Option<&[ContentId]>,
+    ) -> Result<State, Vec<ContentId>> {
+        self.settle();
+        let heads = resolve_heads(&self.arena, seen)?;
+        if let Some(within) = within {
+            let within = resolve_heads(&self.arena, within)?;
+            return Ok(self.at_within(heads, within, State::from_view));
+        }
+        let seen = self.seen_view(&heads);
+        let view = seen.at(&self.arena, &self.validity);
+        Ok(State::from_view(view, &mut self.work))
+    }
+
+    /// `seenAs(seen)`: the state as a record's writer saw it (03 §4.6).
+    ///
+    /// # Errors
+    /// The ids in `seen` that are missing or waiting.
+    pub fn seen_as(&mut self, seen: &[ContentId]) -> Result<State, Vec<ContentId>> {
+        self.settle();
+        let heads = resolve_heads(&self.arena, seen)?;
+        let seen = self.seen_view(&heads);
+        let view = seen.seen_as(&self.arena, &self.validity);
+        Ok(State::from_view(view, &mut self.work))
+    }
+
+    /// Whether an account is a member, and therefore a reader, in the current state.
+    pub fn is_member(&mut self, account: &Did) -> bool {
+        self.settle();
+        let (view, work) = self.current_view();
+        let account = view.arena.names.get_did(account);
+        account.is_some_and(|account| view.is_member(account, work))
+    }
+
     /// A collection's definition as of `at(seen)` (03 §5.2 step 9): the change in force, or the
     /// rivals sorted by id if it is contested. Empty if there is none or `seen` is not placed.
     pub fn definition_candidates(
@@ -76,20 +128,20 @@ impl History {
                         is_applied(index) && arena.assigns(*index, account, slot.role).is_some()
                     })
             });
-        let current = View::unscoped(arena, ViewMode::Valid(validity), &self.current);
-        was_reader && !current.is_member(account, &mut self.work)
+        let (current, work) = self.current_view();
+        was_reader && !current.is_member(account, work)
     }
 
     /// The read keys of a private space, with the current one last. Empty for a public space.
     pub fn read_keys(&mut self) -> Vec<Text> {
         self.settle();
-        let Some((_, first)) = &self.arena.first_key else {
+        let (view, work) = self.current_view();
+        let Some((_, first)) = &view.arena.first_key else {
             return Vec::new();
         };
-        let view = View::unscoped(&self.arena, ViewMode::Valid(&self.validity), &self.current);
-        let changes = view.key_changes(&mut self.work).into_iter();
+        let changes = view.key_changes(work).into_iter();
         let changes =
-            changes.filter_map(|index| Some(key_change_fields(self.arena.event(index))?.1));
+            changes.filter_map(|index| Some(key_change_fields(view.arena.event(index))?.1));
         std::iter::once(first).chain(changes).cloned().collect()
     }
 }

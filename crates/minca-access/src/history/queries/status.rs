@@ -4,10 +4,11 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Text;
 
+use crate::history::History;
+use crate::history::collections::EventIndex;
 use crate::history::resolver::arena::Change;
 use crate::history::resolver::refusal::Refusal;
 use crate::history::resolver::seen::{closure, resolve_heads};
-use crate::history::{EventIndex, History};
 
 /// The outcome of the replay for one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl History {
     /// The status of an event, or `None` if it has not been added.
     pub fn status(&mut self, id: &ContentId) -> Option<Status> {
         self.settle();
-        if self.waiting.contains_key(id) {
+        if self.pending.is_waiting(id) {
             return Some(Status::Waiting);
         }
         let index = *self.arena.by_id.get(id)?;
@@ -81,7 +82,7 @@ impl History {
     pub fn ids(&mut self) -> Vec<ContentId> {
         self.settle();
         let placed = self.arena.by_id.keys();
-        let mut ids: Vec<ContentId> = placed.chain(self.waiting.keys()).copied().collect();
+        let mut ids: Vec<ContentId> = placed.chain(self.pending.waiting_ids()).copied().collect();
         ids.sort_unstable();
         ids
     }

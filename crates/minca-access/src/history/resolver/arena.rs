@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::json::{Object, Text, Value};
+use minca_record::json::Text;
 use minca_record::policy::Policy;
 
 use super::refusal::Refusal;
 use super::state::MergedState;
 use crate::event::record_keys;
-use crate::event::{Event, Grant, Kind};
+use crate::event::{Event, Grant, Kind, RoleDefinition};
 use crate::history::collections::bit_set::BitSet;
 use crate::history::collections::interner::{Interner, Name, NameMap};
-use crate::history::snapshot::RoleState;
-use crate::history::{EventIndex, KeyIndex};
+use crate::history::collections::{EventIndex, KeyIndex};
 
 /// An interned grant. Grants with the same canonical `{ cmd, pol }` share an id.
 pub(crate) type GrantId = u32;
@@ -89,6 +88,27 @@ pub(crate) enum Change {
     Succeed,
 }
 
+impl Change {
+    /// The account that a removal, stepdown or unassignment takes access from.
+    pub(crate) fn reduced_account(&self) -> Option<Name> {
+        match *self {
+            Change::Remove { did }
+            | Change::StepDown { did }
+            | Change::Assign {
+                did,
+                assigned: false,
+                ..
+            } => Some(did),
+            _ => None,
+        }
+    }
+
+    /// Any member can create any number of these events. They are never heads and never struck.
+    pub(crate) fn is_revoke_or_fork(&self) -> bool {
+        matches!(self, Change::Revoke { .. } | Change::Fork { .. })
+    }
+}
+
 /// The grants and nested roles of a role definition.
 #[derive(Debug)]
 pub(crate) struct RoleGrants {
@@ -128,6 +148,8 @@ pub(crate) struct Arena {
     /// At most 16, so that a state can track them in a bitmask.
     pub(crate) founders: Vec<Name>,
     pub(crate) founding_roles: NameMap<RoleGrants>,
+    /// The founding roles as written, for snapshots.
+    pub(crate) founding_definitions: Vec<RoleDefinition>,
     pub(crate) is_private: bool,
     /// The constitution's key id and read key.
     pub(crate) first_key: Option<(Text, Text)>,
@@ -165,6 +187,7 @@ impl Arena {
             allowed: BitSet::default(),
             founders: Vec::new(),
             founding_roles: NameMap::default(),
+            founding_definitions: constitution.roles().to_vec(),
             is_private: constitution.is_private(),
             first_key: constitution.first_keys().map(|keys| {
                 let key_id = Text::from(&*keys.encryption_key_id);
@@ -192,13 +215,9 @@ impl Arena {
         arena.keepers_key = arena.intern_key(record_keys::KEEPERS);
         let founders = constitution.founders().iter();
         arena.founders = founders.map(|did| arena.names.intern(did)).collect();
-        for (role, grants) in constitution
-            .roles()
-            .iter()
-            .zip(founding_grants(constitution))
-        {
+        for role in constitution.roles() {
             let name = arena.names.intern_str(&role.name);
-            let definition = arena.intern_definition(&grants, &role.nests);
+            let definition = arena.intern_definition(role);
             *arena.founding_roles.entry(name) = Some(definition);
         }
         for assigned in constitution.assigned() {
@@ -213,12 +232,12 @@ impl Arena {
         arena
     }
 
-    fn intern_key(&mut self, intern_key: &str) -> KeyIndex {
-        if let Some(existing) = self.key_indexes.get(intern_key) {
+    fn intern_key(&mut self, key: &str) -> KeyIndex {
+        if let Some(existing) = self.key_indexes.get(key) {
             return *existing;
         }
         let index = self.events_by_key.len() as KeyIndex;
-        self.key_indexes.insert(intern_key.into(), index);
+        self.key_indexes.insert(key.into(), index);
         self.events_by_key.push(Vec::new());
         index
     }
@@ -238,8 +257,9 @@ impl Arena {
         }
     }
 
-    fn intern_definition(&mut self, grants: &[Grant], nests: &[Box<str>]) -> RoleGrants {
-        let mut ids: Vec<GrantId> = grants
+    fn intern_definition(&mut self, role: &RoleDefinition) -> RoleGrants {
+        let mut ids: Vec<GrantId> = role
+            .grants
             .iter()
             .map(|grant| self.intern_grant(grant))
             .collect();
@@ -250,25 +270,26 @@ impl Arena {
         self.total_grant_weight += weights.sum::<u64>();
         RoleGrants {
             grants: ids.into(),
-            nests: nests
+            nests: role
+                .nests
                 .iter()
                 .map(|nest| self.names.intern_str(nest))
                 .collect(),
         }
     }
 
-    fn intern_grant(&mut self, intern_grant: &Grant) -> GrantId {
-        if let Some(existing) = self.grant_ids.get(&intern_grant.canonical) {
+    fn intern_grant(&mut self, grant: &Grant) -> GrantId {
+        if let Some(existing) = self.grant_ids.get(&grant.canonical) {
             return *existing;
         }
         let id = self.grants.len() as GrantId;
-        self.distinct_grant_weight += intern_grant.pol.weight() as u64 + 1;
-        self.grant_ids.insert(intern_grant.canonical.clone(), id);
+        self.distinct_grant_weight += grant.pol.weight() as u64 + 1;
+        self.grant_ids.insert(grant.canonical.clone(), id);
         self.grants.push(InternedGrant {
-            cmd: intern_grant.cmd.clone(),
-            pol: intern_grant.pol.clone(),
-            weight: intern_grant.pol.weight() as u64 + 1,
-            reads_body: intern_grant.pol.reads_body(),
+            cmd: grant.cmd.clone(),
+            pol: grant.pol.clone(),
+            weight: grant.pol.weight() as u64 + 1,
+            reads_body: grant.pol.reads_body(),
         });
         id
     }
@@ -313,6 +334,10 @@ impl Arena {
     ) -> Option<EventIndex> {
         let events = events.into_iter();
         events.min_by(|a, b| self.id(*a).cmp(self.id(*b)))
+    }
+
+    pub(crate) fn sort_by_id(&self, events: &mut [EventIndex]) {
+        events.sort_by_key(|index| self.id(*index));
     }
 
     /// Interns an event's names and computes its ancestors. The caller must fill in its own view
@@ -366,7 +391,7 @@ impl Arena {
     fn intern_change(&mut self, kind: &Kind, key: KeyIndex) -> Change {
         match kind {
             Kind::Role(role) => {
-                let definition = self.intern_definition(&role.grants, &role.nests);
+                let definition = self.intern_definition(role);
                 let role = self.names.intern_str(&role.name);
                 *self.role_keys.entry(role) = Some(key);
                 Change::Role { role, definition }
@@ -436,43 +461,4 @@ impl Arena {
             }
         }
     }
-}
-
-/// The constitution's roles as named definitions.
-pub(crate) fn founding_definitions(constitution: &Constitution) -> Vec<(Text, RoleState)> {
-    let roles = constitution
-        .roles()
-        .iter()
-        .zip(founding_grants(constitution));
-    let roles = roles.map(|(role, grants)| {
-        let definition = RoleState {
-            event: constitution.id(),
-            by: None,
-            title: role.title.clone(),
-            grants,
-            nests: role.nests.clone(),
-        };
-        (Text::from(&*role.name), definition)
-    });
-    roles.collect()
-}
-
-/// The grants of each founding role. Their canonical JSON comes from the constitution as written.
-fn founding_grants(constitution: &Constitution) -> Vec<Vec<Grant>> {
-    let raw = constitution.object().get("roles").and_then(Value::as_array);
-    let raw = raw.into_iter().flatten().map(|role| {
-        let grants = role.as_object().and_then(|role| role.get("grants"));
-        grants.and_then(Value::as_array).unwrap_or_default()
-    });
-    let roles = constitution.roles().iter().zip(raw);
-    let with_canonical = roles.map(|(role, raw)| {
-        let grants = role.grants.iter().zip(raw);
-        let grants = grants.map(|(grant, raw)| Grant {
-            cmd: grant.cmd.clone(),
-            pol: grant.pol.clone(),
-            canonical: raw.as_object().map(Object::canonical).unwrap_or_default(),
-        });
-        grants.collect()
-    });
-    with_canonical.collect()
 }

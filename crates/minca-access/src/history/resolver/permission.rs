@@ -16,7 +16,7 @@ use super::state::MergedState;
 use super::validity::ViewMode;
 use super::view::View;
 use super::work::{CachedInvocation, DefinerResults, Work};
-use crate::history::EventIndex;
+use crate::history::collections::EventIndex;
 use crate::history::collections::interner::{Name, NameSet};
 
 /// Results with a longer cache key, in bytes, are not cached.
@@ -242,13 +242,10 @@ impl<'a> Search<'a> {
         };
         if let Some(definition) = events.get(candidate.confirmed_definers).copied() {
             let mode = top.mode.for_event(definition);
-            return match self.check_definer(definition, mode, work) {
-                Some(is_allowed) => {
-                    self.record_definer_result(is_allowed);
-                    None
-                }
-                None => None,
-            };
+            if let Some(is_allowed) = self.check_definer(definition, mode, work) {
+                self.record_definer_result(is_allowed);
+            }
+            return None;
         }
         if candidate.fits {
             return Some(true);

@@ -103,9 +103,6 @@ pub enum Refusal {
     /// The relay list is invalid.
     #[error("the list of relays is invalid")]
     InvalidRelays,
-    /// The keeper list is invalid.
-    #[error("the list of keepers is invalid")]
-    InvalidKeepers,
 }
 
 impl Refusal {
@@ -132,7 +129,6 @@ impl Refusal {
             Refusal::PublicSpace => "public-space",
             Refusal::KeyUsed => "key-used",
             Refusal::InvalidRelays => "relays",
-            Refusal::InvalidKeepers => "keepers",
         }
     }
 }
@@ -232,14 +228,13 @@ pub(crate) fn target_arguments(
     is_self: bool,
     roles: &[Name],
 ) -> Object {
-    let names = roles.iter();
-    let names = names.map(|role| Value::from(view.text(*role).clone()));
+    let names = roles.iter().map(|role| view.text(*role).clone());
     let mut arguments = Object::new();
     if let Some(role) = role {
         arguments.insert("role", view.text(role).clone());
     }
     arguments.insert("self", is_self);
-    arguments.insert("roles", names.collect::<Vec<Value>>());
+    arguments.insert("roles", Value::array(names));
     arguments
 }
 
@@ -269,17 +264,10 @@ impl Assignment {
             return Err(Refusal::RoleUnknown);
         }
         let roles = view.roles_of(self.target, work);
-        let mut openers: Vec<Name> = invite
-            .latest_events
-            .iter()
-            .map(|opening| view.arena.event(*opening).root)
-            .collect();
-        openers.sort_unstable();
-        openers.dedup();
         // The arguments differ only in `self`, so openers with the same `self` and roles need only
         // one check.
         let mut checked = HashSet::new();
-        for opener in openers {
+        for opener in invite.openers(view.arena) {
             let is_self = opener == self.target;
             if !view.is_founder(opener) && !checked.insert((is_self, view.roles_of(opener, work))) {
                 continue;
@@ -324,9 +312,7 @@ impl Assignment {
         }
         let roles = view.roles_of(self.target, work);
         let arguments = target_arguments(view, Some(self.role), self.author == self.target, &roles);
-        let invocation = Invocation::new(cmd, &arguments);
-        let is_allowed = view.may(self.author, invocation, work);
-        is_allowed.then_some(()).ok_or(Refusal::NotGranted)
+        check_command(view, self.author, cmd, &arguments, work)
     }
 }
 
@@ -342,9 +328,7 @@ fn check_remove(view: View<'_>, account: Name, did: Name, work: &mut Work) -> Re
     }
     let roles = view.roles_of(did, work);
     let arguments = target_arguments(view, None, false, &roles);
-    let invocation = Invocation::new(MEMBER_REMOVE, &arguments);
-    let is_allowed = view.may(account, invocation, work);
-    is_allowed.then_some(()).ok_or(Refusal::NotGranted)
+    check_command(view, account, MEMBER_REMOVE, &arguments, work)
 }
 
 /// Requires `/space/succeed`. If no member holds it, any member may name a successor.

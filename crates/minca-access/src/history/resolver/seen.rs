@@ -12,7 +12,7 @@ use super::strikes::{StrikeIndex, StruckSet};
 use super::validity::{Revalidation, Validity, ViewMode};
 use super::view::View;
 use super::work::Work;
-use crate::history::EventIndex;
+use crate::history::collections::EventIndex;
 use crate::history::collections::bit_set::BitSet;
 
 /// The closure of one `seen` and the two states derived from it.
@@ -191,40 +191,27 @@ impl ViewCache {
         stale: Option<Arc<SeenView>>,
         work: &mut Work,
     ) -> SeenView {
+        let (arena, strike_index) = (history.arena, history.strike_index);
         let events = match &stale {
             Some(stale) => stale.events.clone(),
-            None => closure(history.arena, heads),
+            None => closure(arena, heads),
         };
         work.spent += events.words() * (1 + heads.len() as u64);
-        let at = MergedState::merge(
-            history.arena,
-            ViewMode::Valid(history.validity),
-            heads,
-            &events,
-            work,
-        );
-        let disarmed = history.strike_index.disarmed.intersection(&events).len();
+        let mode = ViewMode::Valid(history.validity);
+        let at = MergedState::merge(arena, mode, heads, &events, work);
+        let disarmed = strike_index.disarmed.intersection(&events).len();
         // Validity within `events` changes only when one of its stepdowns is disarmed.
         let stale = stale.filter(|stale| stale.disarmed == disarmed);
-        let isolated =
-            match history
-                .strike_index
-                .is_self_contained(history.arena, &events, &mut work.spent)
-            {
-                true => None,
-                false => Some(
-                    match stale.as_ref().and_then(|stale| stale.isolated.as_ref()) {
-                        Some(isolated) => isolated.clone(),
-                        None => {
-                            let validity = self.validity_among(history, &events, work);
-                            let mode = ViewMode::Valid(&validity);
-                            let state =
-                                MergedState::merge(history.arena, mode, heads, &events, work);
-                            (validity, state)
-                        }
-                    },
-                ),
-            };
+        let is_self_contained = strike_index.is_self_contained(arena, &events, &mut work.spent);
+        let isolated = (!is_self_contained).then(|| {
+            let reusable = stale.and_then(|stale| stale.isolated.clone());
+            reusable.unwrap_or_else(|| {
+                let validity = self.validity_among(history, &events, work);
+                let mode = ViewMode::Valid(&validity);
+                let state = MergedState::merge(arena, mode, heads, &events, work);
+                (validity, state)
+            })
+        });
         SeenView {
             events,
             at,
@@ -255,7 +242,7 @@ impl ViewCache {
         let last = self.last_isolated.as_deref();
         let last = last.and_then(|last| Some((&last.isolated.as_ref()?.0, &last.events)));
         if let Some(last) = last
-            && last.1.difference(scope).next().is_none()
+            && last.1.is_subset(scope)
             && first_change(last.0, last.1) > first_change(base.0, base.1)
         {
             base = last;

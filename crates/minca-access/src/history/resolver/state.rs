@@ -6,7 +6,7 @@ use super::validity::ViewMode;
 use super::work::Work;
 use crate::history::collections::bit_set::BitSet;
 use crate::history::collections::latest::{Latest, LatestByKey};
-use crate::history::{EventIndex, KeyIndex};
+use crate::history::collections::{EventIndex, KeyIndex};
 
 /// Up to this many new events on one key are compared pairwise. Larger batches use the union of
 /// their ancestors.

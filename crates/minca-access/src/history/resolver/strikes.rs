@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::arena::{Arena, Change, PlacedEvent};
-use crate::history::EventIndex;
+use crate::history::collections::EventIndex;
 use crate::history::collections::bit_set::BitSet;
 use crate::history::collections::interner::Name;
 
@@ -41,11 +41,6 @@ fn covers(arena: &Arena, reduction: &PlacedEvent, event: &PlacedEvent) -> bool {
             arena.names.resolve(event.collection),
             event.event.log_position,
         )
-}
-
-/// Whether the event is a revoke or fork proof, which no reduction reaches.
-fn is_unreachable(change: &Change) -> bool {
-    matches!(change, Change::Revoke { .. } | Change::Fork { .. })
 }
 
 /// A stepdown is never struck, but strikes on it still count when components are found: a
@@ -93,7 +88,7 @@ impl StrikeIndex {
         let forks = self.forks.get(&(event.author, event.collection));
         let forks = forks.into_iter().flatten().copied();
         let forks = forks.filter(|fork| fork_position(arena, *fork) <= event.event.log_position);
-        if is_unreachable(&event.change) {
+        if event.change.is_revoke_or_fork() {
             return Vec::new();
         }
         let is_unseen = |other: &EventIndex| !event.ancestors.contains(*other);
@@ -124,13 +119,6 @@ impl StrikeIndex {
     fn find_targets(&self, arena: &Arena, index: EventIndex, spent: &mut u64) -> Vec<EventIndex> {
         let event = arena.event(index);
         let (reached, reaches_ancestors) = match event.change {
-            Change::Remove { did }
-            | Change::StepDown { did }
-            | Change::Assign {
-                did,
-                assigned: false,
-                ..
-            } => (self.by_root.get(&did), false),
             Change::Invite {
                 invite,
                 open: false,
@@ -138,7 +126,10 @@ impl StrikeIndex {
             } => (self.joins.get(&invite), false),
             Change::Revoke { target } => (self.by_author.get(&target), true),
             Change::Fork { writer, .. } => (self.by_author.get(&writer), true),
-            _ => return Vec::new(),
+            _ => match event.change.reduced_account() {
+                Some(account) => (self.by_root.get(&account), false),
+                None => return Vec::new(),
+            },
         };
         let reached = reached.map_or(&[][..], Vec::as_slice);
         *spent += reached.len() as u64;
@@ -168,7 +159,7 @@ impl StrikeIndex {
 
     fn register(&mut self, arena: &Arena, index: EventIndex) {
         let event = arena.event(index);
-        if !is_unreachable(&event.change) {
+        if !event.change.is_revoke_or_fork() {
             self.by_root.entry(event.root).or_default().push(index);
             let by_author = match event.change {
                 Change::StepDown { .. } => &mut self.step_downs,
@@ -179,14 +170,13 @@ impl StrikeIndex {
         if let Some(invite) = via_invite(&event.change) {
             self.joins.entry(invite).or_default().push(index);
         }
+        if let Some(account) = event.change.reduced_account() {
+            self.account_reductions
+                .entry(account)
+                .or_default()
+                .push(index);
+        }
         match event.change {
-            Change::Remove { did }
-            | Change::StepDown { did }
-            | Change::Assign {
-                did,
-                assigned: false,
-                ..
-            } => self.account_reductions.entry(did).or_default().push(index),
             Change::Invite {
                 invite,
                 open: false,
@@ -341,47 +331,46 @@ fn strongly_connected_components(arena: &Arena, nodes: &BitSet) -> Vec<Vec<Event
     let mut visited = BitSet::default();
     let mut finished = Vec::new();
     for start in nodes.iter() {
-        if visited.contains(start) {
-            continue;
-        }
-        visited.insert(start);
-        let mut path = vec![start];
-        while let Some(top) = path.last() {
-            match arena.event(*top).strikes.last_common(nodes, &visited) {
-                Some(next) => {
-                    visited.insert(next);
-                    path.push(next);
-                }
-                None => {
-                    finished.push(*top);
-                    path.pop();
-                }
-            }
-        }
+        finished.extend(post_order(start, nodes, &mut visited, |index| {
+            &arena.event(index).strikes
+        }));
     }
-    let mut assigned = BitSet::default();
+    let mut visited = BitSet::default();
     let mut components = Vec::new();
     for start in finished.into_iter().rev() {
-        if assigned.contains(start) {
-            continue;
+        let mut component = post_order(start, nodes, &mut visited, |index| {
+            &arena.event(index).struck_by
+        });
+        if !component.is_empty() {
+            component.sort_unstable();
+            components.push(component);
         }
-        assigned.insert(start);
-        let mut component = vec![start];
-        let mut path = vec![start];
-        while let Some(top) = path.last() {
-            match arena.event(*top).struck_by.last_common(nodes, &assigned) {
-                Some(next) => {
-                    assigned.insert(next);
-                    component.push(next);
-                    path.push(next);
-                }
-                None => {
-                    path.pop();
-                }
-            }
-        }
-        component.sort_unstable();
-        components.push(component);
     }
     components
+}
+
+/// Iterative depth-first search from `start` over the unvisited `nodes`. Returns the nodes in the
+/// order they were finished, which is empty if `start` was already visited.
+fn post_order<'a>(
+    start: EventIndex,
+    nodes: &BitSet,
+    visited: &mut BitSet,
+    edges: impl Fn(EventIndex) -> &'a BitSet,
+) -> Vec<EventIndex> {
+    let mut finished = Vec::new();
+    if visited.contains(start) {
+        return finished;
+    }
+    visited.insert(start);
+    let mut path = vec![start];
+    while let Some(top) = path.last() {
+        match edges(*top).last_common(nodes, visited) {
+            Some(next) => {
+                visited.insert(next);
+                path.push(next);
+            }
+            None => finished.extend(path.pop()),
+        }
+    }
+    finished
 }

@@ -9,7 +9,7 @@ use super::state::MergedState;
 use super::strikes::StruckSet;
 use super::view::View;
 use super::work::{Generation, Work};
-use crate::history::EventIndex;
+use crate::history::collections::EventIndex;
 use crate::history::collections::bit_set::BitSet;
 
 /// Selects the events that a view merges, and the views in which role definitions are judged.
@@ -121,15 +121,8 @@ impl Validity {
         index: EventIndex,
         work: &mut Work,
     ) -> Option<Refusal> {
-        let event = arena.event(index);
-        let mode = ViewMode::Valid(self);
-        let view = View {
-            arena,
-            mode,
-            state: mode.state_before(arena, index),
-            scope: Some(&event.ancestors),
-        };
-        refusal(view, event, work)
+        let view = View::before(arena, ViewMode::Valid(self), index);
+        refusal(view, arena.event(index), work)
     }
 
     /// The approximate size in bytes.

@@ -9,7 +9,7 @@ use super::validity::ViewMode;
 use super::work::Work;
 use crate::history::collections::bit_set::BitSet;
 use crate::history::collections::interner::Name;
-use crate::history::{EventIndex, KeyIndex};
+use crate::history::collections::{EventIndex, KeyIndex};
 
 /// A merged state together with the set of events that it was merged from.
 #[derive(Clone, Copy)]
@@ -30,6 +30,17 @@ pub(crate) struct InviteState {
     pub(crate) event: EventIndex,
     /// The invite's latest events.
     pub(crate) latest_events: Vec<EventIndex>,
+}
+
+impl InviteState {
+    /// The distinct roots of the latest events.
+    pub(crate) fn openers(&self, arena: &Arena) -> Vec<Name> {
+        let events = self.latest_events.iter();
+        let mut openers: Vec<Name> = events.map(|index| arena.event(*index).root).collect();
+        openers.sort_unstable();
+        openers.dedup();
+        openers
+    }
 }
 
 /// The merge of a collection's latest definitions.
@@ -58,6 +69,16 @@ impl<'a> View<'a> {
             mode,
             state,
             scope: None,
+        }
+    }
+
+    /// The merge of an event's ancestors: `V(e)` or `W(e)`, depending on `mode`.
+    pub(crate) fn before(arena: &'a Arena, mode: ViewMode<'a>, index: EventIndex) -> View<'a> {
+        View {
+            arena,
+            mode,
+            state: mode.state_before(arena, index),
+            scope: Some(&arena.event(index).ancestors),
         }
     }
 
@@ -104,8 +125,7 @@ impl<'a> View<'a> {
     pub(crate) fn has_role(&self, account: Name, role: Name, work: &mut Work) -> bool {
         let removals = self.latest_removals(account, work);
         let slots = self.assignment_slots(account).iter();
-        let slots = slots.filter(|slots| slots.role == role);
-        slots.into_iter().any(|slot| {
+        slots.filter(|slot| slot.role == role).any(|slot| {
             self.resolve_assignment(account, slot, &removals, work)
                 .is_some()
         })
@@ -147,16 +167,16 @@ impl<'a> View<'a> {
     fn resolve_assignment(
         &self,
         account: Name,
-        at: &AssignmentSlot,
+        slot: &AssignmentSlot,
         removals: &BitSet,
         work: &mut Work,
     ) -> Option<Option<EventIndex>> {
-        let latest = self.latest(at.key);
+        let latest = self.latest(slot.key);
         work.spent += 1 + latest.len() as u64 * (1 + removals.words());
-        let assigned_flag = |index: &EventIndex| self.arena.assigns(*index, account, at.role);
+        let assigned_flag = |index: &EventIndex| self.arena.assigns(*index, account, slot.role);
         let mut flags = latest.iter().filter_map(assigned_flag).peekable();
         if flags.peek().is_none() {
-            return (at.is_founding && removals.is_empty()).then_some(None);
+            return (slot.is_founding && removals.is_empty()).then_some(None);
         }
         if !flags.all(|is_assigned| is_assigned) {
             return None;
@@ -246,7 +266,7 @@ impl<'a> View<'a> {
             self.definition_from_winner(winner, key, work)
         } else {
             let mut contested = latest.to_vec();
-            contested.sort_by(|a, b| self.arena.id(*a).cmp(self.arena.id(*b)));
+            self.arena.sort_by_id(&mut contested);
             DefinitionState::Contested(contested)
         };
         work.cache_definition(generation, latest, &state);
@@ -335,12 +355,12 @@ impl<'a> View<'a> {
     /// latest change with the lowest id.
     pub(crate) fn key_changes(&self, work: &mut Work) -> Vec<EventIndex> {
         let key = self.arena.key_change_key;
-        let Some(current) = self.arena.min_by_id(self.latest(key).iter().copied()) else {
+        let Some(current) = self.lowest_latest(key) else {
             return Vec::new();
         };
         let mut changes = self.events_on(key, work);
         changes.retain(|change| *change != current);
-        changes.sort_by(|a, b| self.arena.id(*a).cmp(self.arena.id(*b)));
+        self.arena.sort_by_id(&mut changes);
         changes.push(current);
         changes
     }
@@ -354,7 +374,7 @@ impl<'a> View<'a> {
     pub(crate) fn role_definitions(&self, role: Name) -> Vec<EventIndex> {
         let key = self.arena.role_keys.get(role);
         let mut definitions = key.map_or(Vec::new(), |key| self.latest(*key).to_vec());
-        definitions.sort_by(|a, b| self.arena.id(*a).cmp(self.arena.id(*b)));
+        self.arena.sort_by_id(&mut definitions);
         definitions
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::view::DefinitionState;
-use crate::history::EventIndex;
+use crate::history::collections::EventIndex;
 
 /// The capacity of the definer cache. An entry takes about 50 bytes.
 const MAX_DEFINER_RESULTS: usize = 1 << 16;

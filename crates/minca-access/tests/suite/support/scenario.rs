@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use minca_access::case::{Case, Probe};
+use minca_access::case::{Case, Probe, ProbeBody};
 use minca_access::history::History;
 use minca_access::{Cutoff, Event, Grant, Kind, RoleDefinition, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
-use minca_record::policy::Policy;
+
 use minca_record::signing::SigningKey;
 
 use crate::support::cases::differences;
@@ -144,15 +144,9 @@ pub fn role_with_policy(name: &str, cmd: &str, pol: &str) -> Kind {
 }
 
 fn role_definition<'a>(name: &str, grants: impl IntoIterator<Item = (&'a str, &'a str)>) -> Kind {
-    let grants = grants.into_iter().map(|(cmd, pol)| {
-        let json = grant_json(cmd, pol);
-        let pol = json.as_object().and_then(|object| object.get("pol"));
-        Grant {
-            cmd: cmd.into(),
-            pol: Policy::from_json(pol.unwrap()).unwrap(),
-            canonical: json.canonical(),
-        }
-    });
+    let grants = grants
+        .into_iter()
+        .map(|(cmd, pol)| Grant::from_json(grant_json(cmd, pol).as_object().unwrap()).unwrap());
     Kind::Role(RoleDefinition {
         name: name.into(),
         title: None,
@@ -302,10 +296,8 @@ impl Scenario {
             log_position: 0,
             deletes: false,
             by_creator: true,
-            body: Some("text".into()),
+            body: ProbeBody::Readable(Some("text".into())),
             within: within.map(<[ContentId]>::to_vec),
-            blind: false,
-            stub: false,
         });
         id
     }

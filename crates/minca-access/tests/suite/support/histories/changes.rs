@@ -6,7 +6,6 @@ use minca_access::{Cutoff, Event, Grant, Keeper, Kind, RoleDefinition};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Text, Value};
-use minca_record::policy::Policy;
 
 use super::generator::Generator;
 use super::identities::{accounts, invite_keys, read_keys, signing_keys};
@@ -219,14 +218,7 @@ fn role_definition(rng: &mut TestRng) -> RoleDefinition {
         &ROLES[..]
     };
     let name = *rng.pick(candidates).unwrap();
-    let grant = |json: &Value| {
-        let object = json.as_object().unwrap();
-        Grant {
-            cmd: object.get("cmd").and_then(Value::as_text).unwrap().clone(),
-            pol: Policy::from_json(object.get("pol").unwrap()).unwrap(),
-            canonical: json.canonical(),
-        }
-    };
+    let grant = |json: &Value| Grant::from_json(json.as_object().unwrap()).unwrap();
     RoleDefinition {
         name: name.into(),
         title: rng.chance(10).then(|| "A title".into()),

@@ -1,6 +1,6 @@
 //! Generates random records to judge.
 
-use minca_access::case::Probe;
+use minca_access::case::{Probe, ProbeBody};
 use minca_record::content_id::ContentId;
 
 use super::generator::Generator;
@@ -39,15 +39,11 @@ pub fn probe(generator: &Generator, seed: u64) -> Probe {
         author = *rng.pick(&signing_keys(&root)).unwrap();
     }
     let deletes = rng.chance(20);
-    let (blind, stub) = match rng.below(10) {
-        0 if !deletes => (true, false),
-        1 | 2 if !deletes => (false, true),
-        _ => (false, false),
-    };
-    let body = if deletes || blind || stub {
-        None
-    } else {
-        body(&mut rng)
+    let body = match rng.below(10) {
+        _ if deletes => ProbeBody::Readable(None),
+        0 => ProbeBody::Sealed,
+        1 | 2 => ProbeBody::Stub,
+        _ => ProbeBody::Readable(body(&mut rng)),
     };
     Probe {
         id: ContentId::of(&seed.to_be_bytes()),
@@ -62,7 +58,5 @@ pub fn probe(generator: &Generator, seed: u64) -> Probe {
         within: rng
             .chance(20)
             .then(|| generator.random_seen(&author, &mut rng)),
-        blind,
-        stub,
     }
 }

@@ -48,13 +48,6 @@ impl Model {
         ])
     }
 
-    /// The ids that a writer puts in `seen`, sorted.
-    pub fn head_ids(&self) -> Vec<ContentId> {
-        let mut heads: Vec<_> = self.heads().iter().map(|event| self.id(*event)).collect();
-        heads.sort();
-        heads
-    }
-
     fn heads(&self) -> Set {
         let may_be_head =
             |event: &usize| !matches!(self.kind(*event), Kind::Revoke { .. } | Kind::Fork { .. });

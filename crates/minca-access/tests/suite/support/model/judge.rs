@@ -1,7 +1,7 @@
 //! Reference model: judges a record (03 §5.1, and §5.2 steps 5 to 8 and 10).
 
 use minca_access::Kind;
-use minca_access::case::Probe;
+use minca_access::case::{Probe, ProbeBody};
 use minca_record::json::{Object, Text, Value};
 
 use super::may::{BodyMode, Invocation};
@@ -25,11 +25,7 @@ fn verdict(verdict: &'static str, step: u32) -> Verdict {
 impl Model {
     /// `judge` from 03 §5.1.
     pub fn judge(&self, record: &Probe) -> Verdict {
-        let body_mode = if record.blind || record.stub {
-            BodyMode::Trusted
-        } else {
-            BodyMode::Readable
-        };
+        let body_mode = body_mode(record);
         let (Some(seen), Some(within)) = (
             self.closure(&record.seen),
             self.closure(record.within.as_deref().unwrap_or_default()),
@@ -92,16 +88,12 @@ impl Model {
         let Some(seen) = self.closure(&record.seen) else {
             return ("not-yet", "5.2.5".to_owned());
         };
-        let body_mode = if record.blind || record.stub {
-            BodyMode::Trusted
-        } else {
-            BodyMode::Readable
-        };
+        let body_mode = body_mode(record);
         let state = self.merge_valid_among(&seen, &seen);
         if !state.is_member(&did_text(record.root)) || !needs(&state, record, body_mode) {
             return ("refused", "5.2.7".to_owned());
         }
-        if record.stub && !record.blind && !needs(&state, record, BodyMode::Missing) {
+        if record.body == ProbeBody::Stub && !needs(&state, record, BodyMode::Missing) {
             return ("not-yet", "5.2.8".to_owned());
         }
         let judged = self.judge(record);
@@ -144,7 +136,7 @@ fn needs(state: &State, record: &Probe, body: BodyMode) -> bool {
     if record.deletes {
         return state.may(&root, &Invocation::new("/record/delete", arguments));
     }
-    if let Some(body) = &record.body {
+    if let ProbeBody::Readable(Some(body)) = &record.body {
         arguments.insert("body", body.clone());
     }
     let write = Invocation {
@@ -153,4 +145,11 @@ fn needs(state: &State, record: &Probe, body: BodyMode) -> bool {
         body,
     };
     state.may(&root, &write)
+}
+
+fn body_mode(record: &Probe) -> BodyMode {
+    match record.body {
+        ProbeBody::Readable(_) => BodyMode::Readable,
+        ProbeBody::Sealed | ProbeBody::Stub => BodyMode::Trusted,
+    }
 }
