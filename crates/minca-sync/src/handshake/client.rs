@@ -1,11 +1,6 @@
 //! Client side of the handshake: authenticates the node and checks the pin (04 §5.2).
 
-use minca_record::{
-    did::Did,
-    json::{Object, Value},
-    note::Note,
-    signature::parse_signature,
-};
+use minca_record::{did::Did, json::Object, note::Note, signature::parse_signature};
 
 use super::{MAX_HANDSHAKE_BYTES, Nonce, parse_object, welcome_label};
 use crate::{close::Close, frame::Frame};
@@ -73,7 +68,7 @@ pub fn check_welcome(
     let node = challenge.node;
     let welcome = parse_bounded_object(message, "welcome").ok_or(WelcomeError::Invalid)?;
     let label = welcome_label(client.space, &node, client.nonce);
-    let signature = welcome.get("sig").and_then(Value::as_str);
+    let signature = welcome.str_member("sig");
     let signature = signature.and_then(|text| parse_signature(text).ok());
     let is_signed = signature.is_some_and(|signature| node.public_key().verify(&label, &signature));
     if did_field(&welcome, "did") != Some(node) || !is_signed {
@@ -94,7 +89,7 @@ fn challenge_from_frame(message: Frame<'_>) -> Option<Challenge> {
     Some(Challenge {
         node: did_field(&object, "did")?,
         read_key: did_field(&object, "readKey"),
-        nonce: Nonce::parse(object.get("nonce")?.as_str()?)?,
+        nonce: Nonce::parse(object.str_member("nonce")?)?,
     })
 }
 
@@ -107,5 +102,5 @@ fn parse_bounded_object(message: Frame<'_>, kind: &str) -> Option<Object> {
 }
 
 fn did_field(object: &Object, name: &str) -> Option<Did> {
-    Did::parse(object.get(name)?.as_str()?).ok()
+    Did::parse(object.str_member(name)?).ok()
 }

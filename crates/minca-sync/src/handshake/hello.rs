@@ -52,8 +52,8 @@ pub fn parse_hello(message: Frame<'_>) -> Result<Hello, Close> {
 }
 
 fn hello_from_json(object: &Object) -> Option<Hello> {
-    let did = object.get("did")?.as_str()?;
-    let nonce = Nonce::parse(object.get("nonce")?.as_str()?)?;
+    let did = object.str_member("did")?;
+    let nonce = Nonce::parse(object.str_member("nonce")?)?;
     if !looks_like_a_did(did) {
         return None;
     }
@@ -93,5 +93,5 @@ fn looks_like_a_did(text: &str) -> bool {
 }
 
 fn string_field(object: &Object, name: &str) -> Option<Box<str>> {
-    object.get(name)?.as_str().map(Box::from)
+    object.str_member(name).map(Box::from)
 }

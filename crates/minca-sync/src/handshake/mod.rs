@@ -14,7 +14,7 @@ pub use label::{PEER_LABEL, hello_label, welcome_label};
 pub use nonce::Nonce;
 pub use write::{write_challenge, write_hello, write_welcome};
 
-use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
 
 use crate::frame::Frame;
 
@@ -31,5 +31,5 @@ fn parse_object(message: Frame<'_>, kind: &str) -> Option<Object> {
         return None;
     };
     let object = from_slice(text, MAX_MESSAGE_DEPTH).ok()?.into_object()?;
-    (object.get("type").and_then(Value::as_str) == Some(kind)).then_some(object)
+    (object.str_member("type") == Some(kind)).then_some(object)
 }

@@ -161,7 +161,7 @@ impl FileDone {
 }
 
 fn parse_file_id(object: &Object) -> Result<FileId, MessageError> {
-    let hash = object.get("hash").and_then(Value::as_str);
+    let hash = object.str_member("hash");
     hash.and_then(FileId::parse)
         .ok_or(MessageError::InvalidHash)
 }
@@ -180,7 +180,7 @@ fn parse_chunk_index(value: &Value) -> Option<u32> {
 }
 
 fn parse_bytes(object: &Object) -> Option<Vec<u8>> {
-    let text = object.get("bytes")?.as_str()?;
+    let text = object.str_member("bytes")?;
     if text.len() > MAX_FILE_BYTES * 4 / 3 {
         return None;
     }

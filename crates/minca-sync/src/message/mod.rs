@@ -1,4 +1,7 @@
 //! Parsing, validation and serialization of sync messages (05 §4, §16.6).
+//!
+//! Each message type has a variant in [`Message`], a `from_json` in the file of that name, and a
+//! `write_*` function in `write.rs`.
 
 mod file;
 mod hello;
@@ -8,7 +11,6 @@ mod stored;
 mod versions;
 mod want;
 mod write;
-mod write_file;
 
 use minca_record::json::{Object, Value};
 
@@ -23,11 +25,10 @@ pub use stored::{MAX_STORED_IDS, Stored};
 pub use versions::{PushUpdate, Versions, prepare_batch};
 pub use want::{MAX_IDS, Want};
 pub use write::{
-    write_hello, write_not_held, write_push_update, write_reconcile, write_reconciled,
-    write_stored, write_unreadable, write_versions, write_want,
+    write_file_bytes, write_file_done, write_hello, write_not_held, write_push_update,
+    write_reconcile, write_reconciled, write_stored, write_unreadable, write_versions, write_want,
+    write_want_file,
 };
-
-pub use write_file::{write_file_bytes, write_file_done, write_want_file};
 
 /// The `v` field of every sync message (`SYNC_PROTOCOL_VERSION` in the specification).
 pub const SYNC_VERSION: u64 = 8;
@@ -150,7 +151,7 @@ pub fn exceeded_limit(payload: &Value) -> Option<&'static str> {
             .and_then(Value::as_object)
             .map_or(0, Object::len)
     };
-    let (limit, is_over) = match object.get("type").and_then(Value::as_str)? {
+    let (limit, is_over) = match object.str_member("type")? {
         "hello" => ("hello_collections", sums() > MAX_HELLO_COLLECTIONS),
         "want" => ("want_ids", entries("ids") > MAX_IDS),
         "versions" => {

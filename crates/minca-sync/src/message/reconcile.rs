@@ -75,7 +75,7 @@ impl Reconciled {
 }
 
 fn decode_message(object: &Object) -> Option<Vec<u8>> {
-    let text = object.get("message")?.as_str()?;
+    let text = object.str_member("message")?;
     if text.len() > (MAX_NEGENTROPY_BYTES * 4).div_ceil(3) {
         return None;
     }

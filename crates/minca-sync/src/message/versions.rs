@@ -69,7 +69,7 @@ pub fn prepare_batch(versions: Vec<Value>, holds: &Holds) -> Vec<Object> {
 }
 
 fn collection(version: &Object) -> Option<&str> {
-    version.get("collection")?.as_str()
+    version.str_member("collection")
 }
 
 fn seq(version: &Object) -> f64 {

@@ -2,15 +2,18 @@
 //! to a buffer.
 
 use minca_record::{
-    base64url, content_id::ContentId, hex, json::Value, version::MAX_VERSION_BYTES,
+    base64url, content_id::ContentId, files::FileId, hex, json::Value, version::MAX_VERSION_BYTES,
 };
 
-use super::{Holds, RequestId, SYNC_VERSION};
+use super::{Holds, Part, PartSelection, RequestId, SYNC_VERSION};
 use crate::shallow::Depth;
 use crate::sum::FINGERPRINT_BYTES;
 
 /// Collection names up to this many bytes of JSON always fit in a hello.
 const SHORT_NAME_BYTES: usize = 512;
+
+/// Upper bound on the size of a `file` message, excluding its encoded data.
+const MAX_FILE_OVERHEAD_BYTES: usize = 256;
 
 /// Writes a `hello`. `sums` has the fingerprint of each held, non-empty collection. Peers ignore a
 /// hello with more than [`MAX_HELLO_COLLECTIONS`](super::MAX_HELLO_COLLECTIONS) of them.
@@ -139,21 +142,61 @@ pub fn write_stored<'a>(out: &mut Vec<u8>, ids: impl IntoIterator<Item = &'a Con
     out.push(b'}');
 }
 
-pub(super) fn begin_message(out: &mut Vec<u8>, kind: &str) {
+/// Writes a `want-file`.
+pub fn write_want_file(out: &mut Vec<u8>, id: RequestId, file: &FileId, selection: &PartSelection) {
+    begin_file_message(out, "want-file", id, file);
+    let fields = match selection {
+        PartSelection::Chunks(range) => {
+            format!(",\"chunks\":[{},{}]}}", range.start(), range.end())
+        }
+        PartSelection::List => ",\"list\":true}".to_owned(),
+    };
+    out.extend_from_slice(fields.as_bytes());
+}
+
+/// Writes a `file` message with at most [`MAX_FILE_BYTES`](super::MAX_FILE_BYTES) bytes, starting
+/// at `offset` within `part`.
+pub fn write_file_bytes(
+    out: &mut Vec<u8>,
+    id: RequestId,
+    file: &FileId,
+    part: Part,
+    offset: u64,
+    bytes: &[u8],
+) {
+    // Include the overhead, so that the buffer is not reallocated after the data is appended.
+    out.reserve_exact(bytes.len().div_ceil(3) * 4 + MAX_FILE_OVERHEAD_BYTES);
+    begin_file_message(out, "file", id, file);
+    out.extend_from_slice(b",\"chunk\":");
+    write_part(out, part);
+    out.extend_from_slice(format!(",\"at\":{offset},\"bytes\":\"").as_bytes());
+    base64url::append(bytes, out);
+    out.extend_from_slice(b"\"}");
+}
+
+/// Writes the `file-done` that ends the reply to a `want-file`.
+pub fn write_file_done(out: &mut Vec<u8>, id: RequestId, file: &FileId, missing: &[Part]) {
+    begin_file_message(out, "file-done", id, file);
+    out.extend_from_slice(b",\"missing\":");
+    write_array(out, missing, |out, part| write_part(out, *part));
+    out.push(b'}');
+}
+
+fn begin_message(out: &mut Vec<u8>, kind: &str) {
     let head = format!("{{\"v\":{SYNC_VERSION},\"type\":\"{kind}\"");
     out.extend_from_slice(head.as_bytes());
 }
 
-pub(super) fn write_id(out: &mut Vec<u8>, id: RequestId) {
+fn write_id(out: &mut Vec<u8>, id: RequestId) {
     out.extend_from_slice(b",\"id\":");
     id.write(out);
 }
 
-pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
+fn write_string(out: &mut Vec<u8>, text: &str) {
     Value::from(text).write_canonical(out);
 }
 
-pub(super) fn write_array<T>(
+fn write_array<T>(
     out: &mut Vec<u8>,
     entries: impl IntoIterator<Item = T>,
     mut write: impl FnMut(&mut Vec<u8>, T),
@@ -170,11 +213,25 @@ pub(super) fn write_array<T>(
 
 fn write_negentropy(out: &mut Vec<u8>, message: &[u8]) {
     out.extend_from_slice(b",\"message\":\"");
-    out.extend_from_slice(base64url::encode(message).as_bytes());
+    base64url::append(message, out);
     out.push(b'"');
 }
 
 fn write_content_ids<'a>(out: &mut Vec<u8>, ids: impl IntoIterator<Item = &'a ContentId>) {
     out.extend_from_slice(b",\"ids\":");
     write_array(out, ids, |out, id| write_string(out, &id.to_string()));
+}
+
+fn begin_file_message(out: &mut Vec<u8>, kind: &str, id: RequestId, file: &FileId) {
+    begin_message(out, kind);
+    write_id(out, id);
+    out.extend_from_slice(format!(",\"hash\":\"{file}\"").as_bytes());
+}
+
+fn write_part(out: &mut Vec<u8>, part: Part) {
+    let text = match part {
+        Part::Chunk(index) => index.to_string(),
+        Part::List => "\"list\"".to_owned(),
+    };
+    out.extend_from_slice(text.as_bytes());
 }

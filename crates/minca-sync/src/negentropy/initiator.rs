@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::{
     Bound, FrameLimit, IdDiff, ItemSet, NegentropyError, NotLoaded,
     message::{VERSION, Writer},
-    reconciler::{Progress, Reconciler, checked_version},
+    reconciler::{Progress, Reconciler, Role, validated_version},
     split::split,
 };
 
@@ -49,12 +49,12 @@ impl Initiator {
     /// # Errors
     /// Returns [`NegentropyError`] if the message is malformed or has an unsupported version.
     pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, NegentropyError> {
-        let version = checked_version(&message)?;
+        let version = validated_version(&message)?;
         if version != VERSION {
             return Err(NegentropyError::UnsupportedVersion(version));
         }
         Ok(Self {
-            reconciler: Reconciler::new(message, limit, true),
+            reconciler: Reconciler::new(message, limit, Role::Initiator),
         })
     }
 

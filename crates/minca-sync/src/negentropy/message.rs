@@ -128,11 +128,7 @@ pub(super) fn validate(message: &[u8]) -> Result<(), NegentropyError> {
 
 /// The 32-byte ids of an id list.
 pub(super) fn ids(list: &[u8]) -> impl Iterator<Item = [u8; 32]> + '_ {
-    list.chunks_exact(ID_BYTES).map(|bytes| {
-        let mut id = [0; ID_BYTES];
-        id.copy_from_slice(bytes);
-        id
-    })
+    list.as_chunks().0.iter().copied()
 }
 
 /// Builds an outgoing message.

@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use super::{
     Bound, FrameLimit, ItemSet, NotLoaded,
-    diff::IdDiff,
     id_list::IdListComparison,
     message::{self, Mark, RangePayload, Reader, WireRange, Writer},
     set::MissingRanges,
@@ -21,6 +20,24 @@ const MAX_LOAD_BATCH: usize = 64;
 
 /// Number of local items compared with an id list between pauses.
 const WINDOW: usize = 4096;
+
+/// The differences found by an initiator, oldest first. The same id may be reported in several
+/// rounds (05 §3.4).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct IdDiff {
+    /// Ids that we have and the peer lacks.
+    pub have: Vec<[u8; 32]>,
+    /// Ids that the peer has and we lack.
+    pub need: Vec<[u8; 32]>,
+}
+
+/// The side of a session. The roles differ only in how they handle an id list: the initiator
+/// compares it with its own items, and the responder replies with its own ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Initiator,
+    Responder,
+}
 
 /// The result of [`Reconciler::run`].
 pub(super) enum Progress {
@@ -80,8 +97,9 @@ pub(super) struct Reconciler {
     limit: FrameLimit,
     out: Writer,
     cursor: Cursor,
-    /// Differences found so far. `None` in a responder.
-    diff: Option<IdDiff>,
+    role: Role,
+    /// Differences found so far. Always empty in a responder.
+    diff: IdDiff,
     /// The initiator's interrupted id list comparison, if any.
     comparison: Option<IdListComparison>,
     /// The set generation for which the stored indices are valid.
@@ -93,13 +111,14 @@ pub(super) struct Reconciler {
 }
 
 impl Reconciler {
-    pub(super) fn new(message: Vec<u8>, limit: FrameLimit, is_initiator: bool) -> Self {
+    pub(super) fn new(message: Vec<u8>, limit: FrameLimit, role: Role) -> Self {
         Self {
             message,
             limit,
             out: Writer::new(),
             cursor: Cursor::new(),
-            diff: is_initiator.then(IdDiff::default),
+            role,
+            diff: IdDiff::default(),
             comparison: None,
             generation: None,
             requested: Vec::new(),
@@ -125,7 +144,7 @@ impl Reconciler {
     }
 
     pub(super) fn take_diff(&mut self) -> IdDiff {
-        self.diff.replace(IdDiff::default()).unwrap_or_default()
+        std::mem::take(&mut self.diff)
     }
 
     /// Takes the reply. Call this once, after [`Progress::Done`].
@@ -256,7 +275,7 @@ impl Reconciler {
                     split(&mut self.out, set, local, &range.bound)?;
                 }
             }
-            RangePayload::Ids(theirs) if self.diff.is_some() => {
+            RangePayload::Ids(theirs) if self.role == Role::Initiator => {
                 self.cursor.skip_pending = true;
                 if looking_ahead {
                     return Ok(());
@@ -331,7 +350,7 @@ impl Reconciler {
         set: &impl ItemSet,
         mut comparison: IdListComparison,
     ) -> Result<(), Halt> {
-        let diff = self.diff.get_or_insert_default();
+        let diff = &mut self.diff;
         loop {
             let window = comparison.window(WINDOW);
             if window.is_empty() {
@@ -361,7 +380,7 @@ impl Reconciler {
 }
 
 /// Returns the message's version byte. Also validates the body if the version is supported.
-pub(super) fn checked_version(bytes: &[u8]) -> Result<u8, message::NegentropyError> {
+pub(super) fn validated_version(bytes: &[u8]) -> Result<u8, message::NegentropyError> {
     let version = message::version(bytes)?;
     if version == message::VERSION {
         message::validate(bytes)?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::{
     FrameLimit, ItemSet, NegentropyError,
     message::VERSION,
-    reconciler::{Progress, Reconciler, checked_version},
+    reconciler::{Progress, Reconciler, Role, validated_version},
 };
 
 /// Computes the reply to one message. A responder keeps no state between messages.
@@ -43,9 +43,10 @@ impl Responder {
     /// Returns [`NegentropyError`] if the message is malformed. An unsupported version is not an
     /// error: the reply then consists of the supported version byte.
     pub fn new(message: Vec<u8>, limit: FrameLimit) -> Result<Self, NegentropyError> {
-        let version = checked_version(&message)?;
+        let version = validated_version(&message)?;
         Ok(Self {
-            reconciler: (version == VERSION).then(|| Reconciler::new(message, limit, false)),
+            reconciler: (version == VERSION)
+                .then(|| Reconciler::new(message, limit, Role::Responder)),
         })
     }
 

@@ -94,9 +94,7 @@ impl Sum {
         input.extend_from_slice(&self.value());
         varint::write(&mut input, self.count);
         let digest = sha256(&input);
-        let mut fingerprint = [0; FINGERPRINT_BYTES];
-        fingerprint.copy_from_slice(&digest[..FINGERPRINT_BYTES]);
-        fingerprint
+        std::array::from_fn(|index| digest[index])
     }
 }
 
@@ -110,12 +108,15 @@ impl<'a> FromIterator<&'a [u8; 32]> for Sum {
     }
 }
 
-fn limbs(id: &[u8; 32]) -> [u64; 4] {
-    let mut limbs = [0; 4];
-    for (limb, chunk) in limbs.iter_mut().zip(id.chunks_exact(8)) {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(chunk);
-        *limb = u64::from_le_bytes(bytes);
+impl<'a> std::iter::Sum<&'a Sum> for Sum {
+    fn sum<I: Iterator<Item = &'a Sum>>(parts: I) -> Self {
+        let mut sum = Self::EMPTY;
+        parts.for_each(|part| sum.merge(part));
+        sum
     }
-    limbs
+}
+
+fn limbs(id: &[u8; 32]) -> [u64; 4] {
+    let (chunks, _) = id.as_chunks();
+    std::array::from_fn(|index| u64::from_le_bytes(chunks[index]))
 }

@@ -34,24 +34,18 @@ impl RunSums {
 
     /// Recomputes the sums after the runs from index `from` onwards have changed.
     pub(super) fn rebuild(&mut self, runs: &[CachedRun], from: usize) {
-        let sum = |sums: &[Sum]| {
-            let mut sum = Sum::EMPTY;
-            sums.iter().for_each(|part| sum.merge(part));
-            sum
-        };
         self.last_lookup.set(None);
         let group = from / FANOUT;
         self.groups.truncate(group);
         for runs in runs[group * FANOUT..].chunks(FANOUT) {
-            let mut sum = Sum::EMPTY;
-            runs.iter().for_each(|run| sum.merge(&run.sum));
-            self.groups.push(sum);
+            self.groups.push(runs.iter().map(|run| &run.sum).sum());
         }
         let block = group / FANOUT;
         self.blocks.truncate(block);
         let groups = self.groups[block * FANOUT..].chunks(FANOUT);
-        self.blocks.extend(groups.map(sum));
-        self.total = sum(&self.blocks);
+        self.blocks
+            .extend(groups.map(|sums| sums.iter().sum::<Sum>()));
+        self.total = self.blocks.iter().sum();
     }
 
     /// Returns the run that contains the item at `index`, and the sum of all earlier runs. If
@@ -87,14 +81,9 @@ impl RunSums {
     /// The sum of all runs before `run`.
     pub(super) fn prefix_sum(&self, runs: &[CachedRun], run: usize) -> Sum {
         let (group, block) = (run / FANOUT, run / FANOUT / FANOUT);
-        let mut sum = Sum::EMPTY;
-        self.blocks[..block]
-            .iter()
-            .for_each(|block_sum| sum.merge(block_sum));
-        let groups = self.groups[block * FANOUT..group].iter();
-        groups.for_each(|group_sum| sum.merge(group_sum));
-        let runs = runs[group * FANOUT..run].iter();
-        runs.for_each(|earlier| sum.merge(&earlier.sum));
-        sum
+        let blocks = self.blocks[..block].iter();
+        let groups = &self.groups[block * FANOUT..group];
+        let runs = runs[group * FANOUT..run].iter().map(|earlier| &earlier.sum);
+        blocks.chain(groups).chain(runs).sum()
     }
 }
