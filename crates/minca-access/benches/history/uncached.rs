@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use minca_access::{Cutoff, Kind};
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
+use minca_record::policy::MAX_POLICY_STATEMENTS;
 
 use crate::builder::{ADMINS, Builder, role};
 use crate::hostile::{Shape, merge_heads};
@@ -126,7 +127,8 @@ fn openers(builder: &Builder, size: usize) -> Builder {
 
 /// A policy of maximum weight that visits every element of `.roles` and holds.
 fn max_weight_policy(salt: usize) -> String {
-    let statements: Vec<String> = (0..1_000)
+    // `all` and `and` count towards the limit.
+    let statements: Vec<String> = (0..MAX_POLICY_STATEMENTS - 2)
         .map(|n| format!(r#"["!=",".","x{salt}.{n}"]"#))
         .collect();
     format!(r#"[["all",".roles",["and",[{}]]]]"#, statements.join(","))
