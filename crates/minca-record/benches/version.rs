@@ -41,7 +41,7 @@ fn main() {
     let verify = time("verify a signature", || {
         key.verify(black_box(&signed), &signature)
     });
-    let ingest = time("read, write and hash a version", || {
+    let ingest = time("parse, serialize and hash a version", || {
         let version = json::from_slice(black_box(&text), MAX_MESSAGE_DEPTH).unwrap();
         let object = version.as_object().unwrap();
         let mut out = Vec::with_capacity(text.len());
@@ -51,10 +51,10 @@ fn main() {
         object.get("body").unwrap().write_canonical(&mut out);
         (id, ContentId::of(&out))
     });
-    time("  of which read", || {
+    time("  of which parse", || {
         json::from_slice(black_box(&text), MAX_MESSAGE_DEPTH).unwrap()
     });
-    time("  of which write", || {
+    time("  of which serialize", || {
         let mut out = Vec::with_capacity(text.len());
         object.write_canonical(&mut out);
         out
@@ -75,7 +75,7 @@ fn main() {
         "MISSED"
     };
     println!(
-        "{} bytes read, written and hashed in {:.1} % of a verify; bar {:.0} %: {verdict}",
+        "{} bytes parsed, serialized and hashed in {:.1} % of a verification; target {:.0} %: {verdict}",
         text.len(),
         ratio * 100.0,
         TARGET_RATIO * 100.0

@@ -68,16 +68,16 @@ fn bench_inserts(items: &[Item]) -> ItemRuns {
     }
     let scattered_time = thread_cpu_time() - started;
     assert_eq!(set.total().count(), items.len() as u64);
-    for (position, time) in [("at the end", append_time), ("all over", scattered_time)] {
+    for (position, time) in [("appending", append_time), ("scattered", scattered_time)] {
         let per_item = micros(time) / half as f64;
         println!(
-            "an insert {position} of a set of up to {ITEMS} items: {per_item:.2} µs, {:.2} of the bar, {TARGET_MICROS} µs",
+            "{position} insert, up to {ITEMS} items: {per_item:.2} µs, {:.2} × target ({TARGET_MICROS} µs)",
             per_item / TARGET_MICROS
         );
     }
     let per_item = (resident_bytes() - before) as f64 / items.len() as f64;
     println!(
-        "a set of {ITEMS} items in memory: {per_item:.1} bytes an item, {:.2} of the bar, 64",
+        "memory for {ITEMS} items: {per_item:.1} bytes per item, {:.2} × target (64 bytes)",
         per_item / 64.0
     );
     set
@@ -138,8 +138,8 @@ fn compare(
     }
     let ratio = micros(our_time) / micros(their_time);
     println!(
-        "{differences} different of {ITEMS} items: {} rounds, {bytes} bytes, the same as the crate's; \
-         answered in {our_time:.2?}, by the crate in {their_time:.2?}: {ratio:.4} of it, {:.2} of the bar, {target:.3}",
+        "{differences} differences in {ITEMS} items: {} rounds, {bytes} bytes; \
+         ours {our_time:.2?}, reference crate {their_time:.2?}, ratio {ratio:.4}, {:.2} × target ({target:.3})",
         messages.len(),
         ratio / target,
     );

@@ -103,6 +103,34 @@ impl Builder {
         id
     }
 
+    /// Adds definitions of the role `deep`, each authorized only by the previous one, until the
+    /// history has `len` events. The authors, `ADMINS + 1` and `ADMINS + 2`, hold `deep` through a
+    /// chain of `links` nested roles. Returns the new head.
+    pub fn add_definer_chain(
+        &mut self,
+        seen: &[ContentId],
+        grants: &[(&str, &str)],
+        links: usize,
+        len: usize,
+    ) -> Vec<ContentId> {
+        let mut seen = vec![self.add(0, seen, role("deep", grants, &[]))];
+        let mut outermost = "deep".to_owned();
+        for link in (0..links).rev() {
+            let name = format!("link{link}");
+            seen = vec![self.add(0, &seen, role(&name, &[], &[outermost]))];
+            outermost = name;
+        }
+        for account in [ADMINS + 1, ADMINS + 2] {
+            let kind = self.assign(account, &outermost, true);
+            seen = vec![self.add(0, &seen, kind)];
+        }
+        while self.events.len() < len {
+            let by = ADMINS + 1 + self.events.len() % 2;
+            seen = vec![self.add(by, &seen, role("deep", grants, &[]))];
+        }
+        seen
+    }
+
     pub fn assign(&self, account: usize, role: &str, assigned: bool) -> Kind {
         Kind::Assign {
             did: self.did_text(account),

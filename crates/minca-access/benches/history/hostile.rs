@@ -23,11 +23,12 @@ pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
             "cyclic nesting of 16 roles each, then checks",
             cyclic_nesting,
         ),
-        ("definer chain", definer_chain),
-        (
-            "definer chain through 300 nested roles",
-            nested_definer_chain,
-        ),
+        ("definer chain", |builder, size| {
+            definer_chain(builder, size, 0)
+        }),
+        ("definer chain through 300 nested roles", |builder, size| {
+            definer_chain(builder, size, size * 3 / 20)
+        }),
         ("two accounts unassigning each other", mutual_unassignments),
         ("all admins removing each other", mutual_removals),
         ("two branches, merged repeatedly", branches),
@@ -167,48 +168,11 @@ fn cyclic_nesting(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-/// A chain of definitions of one role, each authorized only by the previous one. It is followed by
-/// changes with distinct arguments, whose permission checks walk the whole chain.
-pub fn definer_chain(builder: &Builder, size: usize) -> Builder {
+/// A definer chain through `links` nested roles, followed by changes whose permission checks walk
+/// the whole chain.
+fn definer_chain(builder: &Builder, size: usize, links: usize) -> Builder {
     let mut built = builder.empty_copy();
-    let allowed_grants = [("/role", "[]")];
-    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
-    for account in [ADMINS + 1, ADMINS + 2] {
-        let kind = built.assign(account, "deep", true);
-        seen = vec![built.add(0, &seen, kind)];
-    }
-    while built.events.len() < size / 2 {
-        let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
-    }
-    while built.events.len() < size {
-        let kind = built.assign(ADMINS + 3 + built.events.len() % 2_000, "member", true);
-        seen = vec![built.add(ADMINS + 1, &seen, kind)];
-    }
-    built
-}
-
-/// Like [`definer_chain`], but each permission check also walks a chain of nested roles.
-pub fn nested_definer_chain(builder: &Builder, size: usize) -> Builder {
-    let mut built = builder.empty_copy();
-    let allowed_grants = [("/role", "[]")];
-    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
-    let links = size * 3 / 20;
-    for link in (0..links).rev() {
-        let next = match link + 1 == links {
-            true => "deep".to_owned(),
-            false => format!("link{}", link + 1),
-        };
-        seen = vec![built.add(0, &seen, role(&format!("link{link}"), &[], &[next]))];
-    }
-    for account in [ADMINS + 1, ADMINS + 2] {
-        let kind = built.assign(account, "link0", true);
-        seen = vec![built.add(0, &seen, kind)];
-    }
-    while built.events.len() < size / 2 {
-        let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
-    }
+    let mut seen = built.add_definer_chain(&[], &[("/role", "[]")], links, size / 2);
     while built.events.len() < size {
         let kind = built.assign(ADMINS + 3 + built.events.len() % 2_000, "member", true);
         seen = vec![built.add(ADMINS + 1, &seen, kind)];

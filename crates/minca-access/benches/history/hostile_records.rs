@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use minca_access::Kind;
 use minca_access::history::{Body, Record, RecordInvocation};
-use minca_record::content_id::ContentId;
+
 use minca_record::json::{self, Value};
 
-use crate::builder::{ADMINS, Builder, role};
+use crate::builder::{ADMINS, Builder};
 use crate::hostile::branches;
 use crate::{Stopwatch, replay, resident_bytes};
 
@@ -156,27 +156,11 @@ fn unseen_reductions(builder: &Builder) -> Builder {
 fn nested(builder: &Builder) -> Builder {
     let mut built = builder.empty_copy();
     let kind = built.assign(ADMINS + 1_990, "member", true);
-    let mut seen = vec![built.add(1, &[], kind)];
-    let allowed_grants = [("/role", "[]"), ("/record", "[]")];
-    seen = vec![built.add(0, &seen, role("deep", &allowed_grants, &[]))];
-    let links = 300;
-    for link in (0..links).rev() {
-        let next = match link + 1 == links {
-            true => "deep".to_owned(),
-            false => format!("link{}", link + 1),
-        };
-        seen = vec![built.add(0, &seen, role(&format!("link{link}"), &[], &[next]))];
-    }
-    for account in [ADMINS + 1, ADMINS + 2] {
-        let kind = built.assign(account, "link0", true);
-        seen = vec![built.add(0, &seen, kind)];
-    }
-    while built.events.len() < SIZE - 1 {
-        let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
-    }
+    let first = built.add(1, &[], kind);
+    let grants = [("/role", "[]"), ("/record", "[]")];
+    built.add_definer_chain(&[first], &grants, 300, SIZE - 1);
     let target = built.did_text(1);
-    built.add(1, &[] as &[ContentId], Kind::Revoke { target });
+    built.add(1, &[], Kind::Revoke { target });
     built
 }
 
@@ -188,15 +172,6 @@ fn policies(builder: &Builder) -> Builder {
         r#"[["all",".body.list",["and",[{}]]]]"#,
         statements.join(",")
     );
-    let allowed_grants = [("/role", "[]"), ("/record", &*pol)];
-    let mut seen = vec![built.add(0, &[], role("deep", &allowed_grants, &[]))];
-    for account in [ADMINS + 1, ADMINS + 2] {
-        let kind = built.assign(account, "deep", true);
-        seen = vec![built.add(0, &seen, kind)];
-    }
-    while built.events.len() < SIZE {
-        let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
-    }
+    built.add_definer_chain(&[], &[("/role", "[]"), ("/record", &pol)], 0, SIZE);
     built
 }

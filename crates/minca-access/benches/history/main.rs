@@ -34,14 +34,14 @@ fn main() {
             .is_none_or(|filter| name.contains(filter.as_str()))
     };
     let builder = Builder::new();
-    if is_selected("usual") {
+    if is_selected("typical") {
         println!("typical histories, median of {ROUNDS}");
         bench_chain(&builder);
         bench_one_more_event(&builder);
         bench_large_history(&builder);
         bench_uncached_view(&builder);
     }
-    if is_selected("usual") || is_selected("judged") {
+    if is_selected("typical") || is_selected("judge") {
         bench_judge(&builder);
     }
     println!("hostile histories: steps and time by number of events");
@@ -91,7 +91,7 @@ fn median(mut times: Vec<Duration>) -> Duration {
 
 fn report(name: &str, time: Duration, target_time: Duration) {
     let ratio = time.as_secs_f64() / target_time.as_secs_f64();
-    println!("  {name:<52} {time:>10.2?}   {ratio:>6.3} of the target, {target_time:?}");
+    println!("  {name:<52} {time:>10.2?}   {ratio:>6.3} × target ({target_time:?})");
 }
 
 /// A linear chain of `member` assignments, made by the founder and the admins in turn.
@@ -195,7 +195,7 @@ fn bench_large_history(builder: &Builder) {
         Duration::from_secs(1),
     );
     println!(
-        "  {:<52} {:>8} MB   {:>6.3} of the target, 200 MB",
+        "  {:<52} {:>8} MB   {:>6.3} × target (200 MB)",
         "    and memory",
         grown >> 20,
         grown as f64 / (200 << 20) as f64

@@ -66,23 +66,8 @@ fn define(name: String, deleted: bool) -> Kind {
 fn definer_chain(builder: &Builder, size: usize, links: usize, struck: bool) -> Builder {
     let mut built = builder.empty_copy();
     let allowed_grants = [("/role", "[]"), ("/collection/define", "[]")];
-    let mut seen = add_strike_target(&mut built, struck);
-    seen = vec![built.add(0, &seen, role("deep", &allowed_grants, &[]))];
-    for link in (0..links).rev() {
-        let next = match link + 1 == links {
-            true => "deep".to_owned(),
-            false => format!("link{}", link + 1),
-        };
-        seen = vec![built.add(0, &seen, role(&format!("link{link}"), &[], &[next]))];
-    }
-    for account in [ADMINS + 1, ADMINS + 2] {
-        let kind = built.assign(account, "link0", true);
-        seen = vec![built.add(0, &seen, kind)];
-    }
-    while built.events.len() < size / 2 {
-        let by = ADMINS + 1 + built.events.len() % 2;
-        seen = vec![built.add(by, &seen, role("deep", &allowed_grants, &[]))];
-    }
+    let seen = add_strike_target(&mut built, struck);
+    let seen = built.add_definer_chain(&seen, &allowed_grants, links, size / 2);
     while built.events.len() < size - usize::from(struck) {
         let kind = define(format!("app.c{}", built.events.len()), false);
         built.add(ADMINS + 1, &seen, kind);
