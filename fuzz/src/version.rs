@@ -34,10 +34,10 @@ pub fn run(data: &[u8]) {
         return;
     };
     let verdict = check(value.clone(), *SPACE);
-    if let Ok(checked) = &verdict {
+    if let Ok(verified) = &verdict {
         assert_eq!(
-            checked.version.author(),
-            &checked.author.to_string().as_str()
+            verified.version.author(),
+            &verified.author.to_string().as_str()
         );
     }
     let version = match Version::from_json(value.clone()) {
@@ -106,10 +106,10 @@ fn check_signed(version: Version) {
     }
     sign(&mut object);
     match check(object.into(), *SPACE) {
-        Ok(checked) => {
-            assert_eq!(checked.author, AUTHOR.did());
-            assert_eq!(check_id(&checked.version), Ok(()));
-            assert_eq!(check_space_and_form(&checked.version, *SPACE), Ok(()));
+        Ok(verified) => {
+            assert_eq!(verified.author, AUTHOR.did());
+            assert_eq!(check_id(&verified.version), Ok(()));
+            assert_eq!(check_space_and_form(&verified.version, *SPACE), Ok(()));
         }
         Err(VersionError::Note(_) | VersionError::NoteTime | VersionError::NoteScope) => {
             assert!(has_note)

@@ -115,7 +115,7 @@ within,
             240..244 => (0..70).map(|step| self.id(step % (count + 1))).collect(),
             // The event itself, or a later one that may never be generated.
             244..250 => vec![self.id(count + byte(bytes)? % 4)],
-            _ => vec![self.space, ContentId::of(b"an event nobody has")],
+            _ => vec![self.space, ContentId::of(b"a missing event")],
         })
     }
 

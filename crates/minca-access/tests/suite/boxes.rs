@@ -1,6 +1,6 @@
 //! Tests for key boxes and member keys (03 §9).
 
-use crate::support::{space, test_space, to_value, vectors};
+use crate::support::{space, test_space, text, to_value, vectors};
 use minca_access::{
     BOXES, KeyBox, KeyBoxError, MEMBER_KEYS, current_member_key, member_key_body,
     readers_without_box, record_keys, seal_box,
@@ -17,10 +17,6 @@ use minca_record::requirement::is_access_collection;
 use minca_record::signing::SigningKey;
 use minca_record::version::{VerifiedVersion, Version};
 use proptest::prelude::*;
-
-fn text(value: &serde_json::Value) -> &str {
-    value.as_str().unwrap()
-}
 
 fn scalar(value: &serde_json::Value) -> AgreementKey {
     let scalar: [u8; 32] = hex::decode(text(value)).unwrap().try_into().unwrap();

@@ -33,15 +33,15 @@ fn parsed_events_match_the_vectors() {
     for (kind, cases) in events {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());
-            let checked = check(to_value(&case["version"]), space);
-            let result = match &checked {
-                Ok(checked) => parse_event(checked, space).map_err(|error| error.reason()),
+            let verified = check(to_value(&case["version"]), space);
+            let result = match &verified {
+                Ok(verified) => parse_event(verified, space).map_err(|error| error.reason()),
                 Err(refusal) => Err(refusal.reason()),
             };
             let context = format!("{kind}: {}", case["name"]);
             match result {
                 Ok(event) => {
-                    let version = checked.unwrap().version;
+                    let version = verified.unwrap().version;
                     let mut expected = case["yields"].clone();
                     // A `seen` entry that is not a content id becomes an id that matches nothing.
                     if expected["seen"][0] == "x" {
@@ -75,14 +75,14 @@ fn parse_errors_match_the_vectors() {
             };
             let space = space(&vectors, case["space"].as_str().unwrap());
             // Refusals under part 02 are tested in `minca-record`.
-            let Ok(checked) = check(to_value(&case["version"]), space) else {
+            let Ok(verified) = check(to_value(&case["version"]), space) else {
                 continue;
             };
             // The vectors also use this reason for a missing version.
             if expected_reason == "proof:has-body" {
                 continue;
             }
-            let error = parse_event(&checked, space).unwrap_err();
+            let error = parse_event(&verified, space).unwrap_err();
             let reason = error.reason();
             let expected_reason = expected_reason
                 .strip_prefix("proof:")

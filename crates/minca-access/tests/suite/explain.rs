@@ -29,10 +29,10 @@ fn describe(requirement: &Requirement) -> String {
             format!("{command} {arguments}")
         }
         Requirement::OpenerCommand { command, openers } => {
-            format!("{command} of {}", openers.len())
+            format!("{command}, openers: {}", openers.len())
         }
         Requirement::Membership => "membership".to_owned(),
-        Requirement::SelfAction => "own choice".to_owned(),
+        Requirement::SelfAction => "self action".to_owned(),
     }
 }
 
@@ -121,7 +121,7 @@ fn stepdown_reached_by_a_revoke_is_reported_as_disarmed() {
     assert_eq!(history.disarmed_by(&revoke), []);
     assert_eq!(
         describe(&explain(&mut history, stepdown).requirement),
-        "own choice"
+        "self action"
     );
     assert_eq!(
         describe(&explain(&mut history, revoke).requirement),
@@ -148,7 +148,7 @@ fn join_requires_permission_from_the_invite_openers() {
         br#"{"role":"member","roles":[],"self":false}"#
     );
     let requirement = explain(&mut history, too_early).requirement;
-    assert_eq!(describe(&requirement), "/role/assign of 0");
+    assert_eq!(describe(&requirement), "/role/assign, openers: 0");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests for parsing, validating and creating invites (03 §7).
 
-use crate::support::{account, parse_kind, test_space, to_value, vectors};
+use crate::support::{account, parse_kind, test_space, text, to_value, vectors};
 use data_encoding::BASE32_NOPAD;
 use minca_access::{
     Invitation, InvitationDraft, Invite, InviteError, Kind, MAX_INVITE_ROLE_LEN, check_invitation,
@@ -16,10 +16,6 @@ use minca_record::json::{Object, Value};
 use minca_record::signing::SigningKey;
 use minca_record::url::MAX_URLS;
 use proptest::prelude::*;
-
-fn text(value: &serde_json::Value) -> &str {
-    value.as_str().unwrap()
-}
 
 fn secret(vectors: &serde_json::Value) -> [u8; 32] {
     base64url::decode_exact(text(&vectors["invite"]["secret"])).unwrap()

@@ -1,6 +1,6 @@
 //! Boundary tests for each size limit of access events.
 
-use crate::support::{account, checked, parse_kind, test_space};
+use crate::support::{account, parse_kind, test_space, unsigned_version};
 use minca_access::{
     EventError, Kind, MAX_COPIES, MAX_CUTOFF_POSITIONS, MAX_KEEPER_DID_LEN, MAX_KEEPER_NAME_LEN,
     MAX_KEEPERS, MAX_KEY_ID_LEN, MAX_RELAYS, parse_event, record_keys,
@@ -20,7 +20,7 @@ fn strings(count: usize, word: &str) -> Value {
 
 fn parse_cutoff(cutoff: Value) -> Result<minca_access::Cutoff, EventError> {
     let body = Object::from([("did", DID.into()), ("cutoff", cutoff)]);
-    let version = checked("sys.remove", &record_keys::remove(&DID.into()), body.into());
+    let version = unsigned_version("sys.remove", &record_keys::remove(&DID.into()), body.into());
     parse_event(&version, test_space()).map(|event| event.cutoff)
 }
 

@@ -9,15 +9,15 @@
 mod access_sections;
 mod boxes;
 mod case_format;
-mod earlier;
+mod event_properties;
 mod events;
 mod examples;
 mod explain;
 mod invitations;
+mod key_changes;
 mod limits;
 mod long_histories;
 mod model_cases;
-mod properties;
 mod random_histories;
 mod relays;
 mod replay_cases;

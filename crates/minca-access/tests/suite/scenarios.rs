@@ -45,8 +45,8 @@ fn event_that_depends_on_a_struck_definition_is_struck() {
 #[test]
 fn former_founder_cannot_backdate_changes() {
     let mut scenario = Scenario::new(&[ALICE, BOB]);
-    let stays = scenario.add(ALICE, &[], assign(ALICE, "member"));
-    let carol = scenario.add(BOB, &[stays], assign(CAROL, "admin"));
+    let own_role = scenario.add(ALICE, &[], assign(ALICE, "member"));
+    let carol = scenario.add(BOB, &[own_role], assign(CAROL, "admin"));
     let stepdown = scenario.add(ALICE, &[carol], step_down(ALICE));
     let backdated = scenario.add(ALICE, &[carol], assign(DAN, "admin"));
     let too_early = scenario.add(CAROL, &[carol], remove(ALICE));
@@ -304,7 +304,7 @@ fn key_is_due_while_a_member_of_its_own_view_is_not_a_reader() {
     let outcome = scenario.replay();
     assert_eq!(outcome.status(dan), "struck");
     assert!(outcome.key_due());
-    // The struck assignment stays in the own view of every later key, until a removal.
+    // The struck assignment own_role in the own view of every later key, until a removal.
     let second = scenario.add(ALICE, &[key_change, demotion], key("b", 2));
     assert!(scenario.replay().key_due());
     let removal = scenario.add(ALICE, &[second], remove(DAN));
@@ -381,11 +381,11 @@ fn unauthorized_record_by_a_revoked_key_is_judged_withdrawn_but_refused_standing
 fn assignments_with_colliding_record_keys_stay_distinct() {
     let mut scenario = Scenario::new(&[ALICE]);
     let colliding_did: Text = format!("{}|x", text(BOB).as_str().unwrap()).into();
-    let nobody = scenario.add(ALICE, &[], assign_text(&colliding_did, "member"));
-    let refused = scenario.add(ALICE, &[nobody], assign(BOB, "x|member"));
-    let record = scenario.record_in("sys.profile", BOB, 0, &[nobody, refused], None);
+    let colliding = scenario.add(ALICE, &[], assign_text(&colliding_did, "member"));
+    let refused = scenario.add(ALICE, &[colliding], assign(BOB, "x|member"));
+    let record = scenario.record_in("sys.profile", BOB, 0, &[colliding, refused], None);
     let outcome = scenario.replay();
-    assert_eq!(outcome.status(nobody), "applied");
+    assert_eq!(outcome.status(colliding), "applied");
     assert_eq!(outcome.status(refused), "refused");
     assert_eq!(outcome.roles_of(BOB), "{}");
     assert_eq!(outcome.verdict(record), "refused at 3");

@@ -1,6 +1,6 @@
 //! Tests for short links and sealed invites (03 §7.7).
 
-use crate::support::{to_value, vectors};
+use crate::support::{text, to_value, vectors};
 use minca_access::{
     AnyInvite, Invite, InviteError, MAX_BLOB_CHARACTERS, OpenLinkError, ParseShortLinkError,
     SealInviteError, ShortLink, UnsealInviteError, extract_invite, parse_any_invite, seal_invite,
@@ -9,10 +9,6 @@ use minca_record::base64url;
 use minca_record::json::{Object, Value};
 use minca_record::url::RelayUrl;
 use proptest::prelude::*;
-
-fn text(value: &serde_json::Value) -> &str {
-    value.as_str().unwrap()
-}
 
 fn bytes<const LENGTH: usize>(value: &serde_json::Value) -> [u8; LENGTH] {
     base64url::decode_exact(text(value)).unwrap()

@@ -458,7 +458,7 @@ proptest! {
     fn serde_json_output_parses_to_the_same_value(theirs in serde_values()) {
         for text in [serde_json::to_vec(&theirs).unwrap(), serde_json::to_vec_pretty(&theirs).unwrap()] {
             let ours = json::from_slice(&text, MAX_MESSAGE_DEPTH).unwrap();
-            prop_assert!(same(&ours, &theirs), "{} read as {:?}", theirs, ours);
+            prop_assert!(same(&ours, &theirs), "{} parsed as {:?}", theirs, ours);
         }
     }
 
@@ -466,7 +466,7 @@ proptest! {
     fn serde_json_parses_the_canonical_form(theirs in serde_values()) {
         let ours = json::from_slice(theirs.to_string().as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
         let reparsed: serde_json::Value = serde_json::from_slice(&ours.canonical()).unwrap();
-        prop_assert!(same(&ours, &reparsed), "{} written as {}", theirs, reparsed);
+        prop_assert!(same(&ours, &reparsed), "{} serialized as {}", theirs, reparsed);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Collection rules, checked both with and without access to record bodies (02 §7, §8.4, §9.4).
 
-use crate::support::{section, string, to_value};
+use crate::support::{changed_version, section, string, to_value};
 use minca_record::content_id::ContentId;
 use minca_record::definition::{Definition, DefinitionStatus, parse_definition};
 use minca_record::rules::{BodyAccess, FirstVersion, RuleError, check_final, check_rules};
@@ -25,18 +25,8 @@ fn definition(rules: Value, topics: Value) -> Definition {
     parse_definition(&format!("collection:{COLLECTION}"), &to_value(&body)).expect("a definition")
 }
 
-/// The first vector version with `changes` applied. The value `"absent"` removes a member.
 fn version(changes: &[(&str, Value)]) -> Version {
-    let mut version = section("records.json", "versions")[0]["version"].clone();
-    let object = version.as_object_mut().unwrap();
-    for (name, value) in changes {
-        if *value == "absent" {
-            object.remove(*name);
-        } else {
-            object.insert((*name).to_owned(), value.clone());
-        }
-    }
-    Version::from_json(to_value(&version)).expect("a version")
+    Version::from_json(to_value(&changed_version(changes))).expect("a version")
 }
 
 fn edit(changes: &[(&str, Value)]) -> Version {

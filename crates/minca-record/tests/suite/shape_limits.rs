@@ -1,28 +1,14 @@
 //! Boundary tests for every limit on a version's shape (02 §4.6, §10).
 
-use crate::support::{section, to_value};
+use crate::support::{changed_version, section, to_value};
 use minca_record::version::Version;
 use serde_json::{Value, json};
 
 const MAX_INTEGER: u64 = (1 << 53) - 1;
 
-/// The first vector version with `changes` applied. The value `"absent"` removes a member.
-fn changed(changes: &[(&str, Value)]) -> Value {
-    let mut version = section("records.json", "versions")[0]["version"].clone();
-    let object = version.as_object_mut().unwrap();
-    for (name, value) in changes {
-        if *value == "absent" {
-            object.remove(*name);
-        } else {
-            object.insert((*name).to_owned(), value.clone());
-        }
-    }
-    version
-}
-
 /// The shape error's reason code for a version with these changes, if any.
 fn rejection_reason(changes: &[(&str, Value)]) -> Option<&'static str> {
-    Version::from_json(to_value(&changed(changes)))
+    Version::from_json(to_value(&changed_version(changes)))
         .err()
         .map(|error| error.reason())
 }
@@ -211,7 +197,7 @@ fn shape_checks_run_in_protocol_order() {
 
 #[test]
 fn lone_surrogates_are_accepted_in_unrestricted_strings() {
-    let text = serde_json::to_string(&changed(&[])).unwrap();
+    let text = serde_json::to_string(&changed_version(&[])).unwrap();
     let parse_with = |name: &str, value: &str| {
         let text = format!(
             "{},\"{name}\":\"{value}\"}}",

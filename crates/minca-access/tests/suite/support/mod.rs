@@ -27,6 +27,11 @@ pub(crate) fn to_value(value: &serde_json::Value) -> Value {
     minca_record::json::from_slice(&text, MAX_MESSAGE_DEPTH).expect("a JSON value")
 }
 
+/// A vector's value that must be a string.
+pub(crate) fn text(value: &serde_json::Value) -> &str {
+    value.as_str().expect("a string")
+}
+
 /// The id of a space in the vectors.
 pub(crate) fn space(vectors: &serde_json::Value, name: &str) -> ContentId {
     let space = &vectors["spaces"][name];
@@ -46,7 +51,7 @@ pub(crate) fn test_space() -> ContentId {
 
 /// An unsigned, retained version by [`account`] in [`test_space`], treated as having passed 02 §9
 /// steps 1 to 6.
-pub(crate) fn checked(collection: &str, key: &str, body: Value) -> VerifiedVersion {
+pub(crate) fn unsigned_version(collection: &str, key: &str, body: Value) -> VerifiedVersion {
     let id = ContentId::of(b"some version").to_string();
     let author = account();
     let version = Object::from([
@@ -79,7 +84,10 @@ pub(crate) fn parse_kind(
     key: &str,
     body: impl Into<Value>,
 ) -> Result<Kind, EventError> {
-    let event = parse_event(&checked(collection, key, body.into()), test_space())?;
+    let event = parse_event(
+        &unsigned_version(collection, key, body.into()),
+        test_space(),
+    )?;
     Ok(event.kind)
 }
 

@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 /// A section of a vector file.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn section(file: &str, name: &str) -> Value {
     let mut file = vectors(file);
     match file.get_mut(name) {
@@ -20,7 +19,6 @@ pub(crate) fn vectors(file: &str) -> Value {
 }
 
 /// A member that is a list.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn list<'a>(case: &'a Value, name: &str) -> &'a [Value] {
     case[name]
         .as_array()
@@ -28,7 +26,6 @@ pub(crate) fn list<'a>(case: &'a Value, name: &str) -> &'a [Value] {
 }
 
 /// A member that is a string.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn string<'a>(case: &'a Value, name: &str) -> &'a str {
     case[name]
         .as_str()
@@ -36,7 +33,6 @@ pub(crate) fn string<'a>(case: &'a Value, name: &str) -> &'a str {
 }
 
 /// Converts a vector's JSON value to this crate's value type.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn to_value(value: &Value) -> minca_record::json::Value {
     let text = serde_json::to_vec(value).expect("a JSON text");
     minca_record::json::from_slice(&text, minca_record::json::MAX_MESSAGE_DEPTH)
@@ -44,15 +40,27 @@ pub(crate) fn to_value(value: &Value) -> minca_record::json::Value {
 }
 
 /// A member that is a content id.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn id(case: &Value, name: &str) -> minca_record::content_id::ContentId {
     string(case, name).parse().expect("a content id")
 }
 
 /// Converts a vector's JSON object to this crate's object type.
-#[allow(dead_code, reason = "not every test binary uses it")]
 pub(crate) fn to_object(value: &Value) -> minca_record::json::Object {
     to_value(value)
         .into_object()
         .unwrap_or_else(|| panic!("not an object: {value}"))
+}
+
+/// The first vector version with `changes` applied. The value `"absent"` removes a member.
+pub(crate) fn changed_version(changes: &[(&str, Value)]) -> Value {
+    let mut version = section("records.json", "versions")[0]["version"].clone();
+    let object = version.as_object_mut().unwrap();
+    for (name, value) in changes {
+        if *value == "absent" {
+            object.remove(*name);
+        } else {
+            object.insert((*name).to_owned(), value.clone());
+        }
+    }
+    version
 }

@@ -198,7 +198,7 @@ impl Generator {
             _ => {
                 let mut seen = self.heads(&all, true);
                 seen.truncate(2);
-                seen.push(ContentId::of(b"an event nobody has"));
+                seen.push(ContentId::of(b"a missing event"));
                 return seen;
             }
         };
@@ -258,7 +258,7 @@ impl Generator {
             }
             88..91 => vec![self.space],
             91..94 => Vec::new(),
-            _ => vec![ContentId::of(b"an event nobody has")],
+            _ => vec![ContentId::of(b"a missing event")],
         }
     }
 

@@ -52,7 +52,7 @@ impl Model {
         let may_be_head =
             |event: &usize| !matches!(self.kind(*event), Kind::Revoke { .. } | Kind::Fork { .. });
         let all: Set = self.valid.iter().copied().filter(may_be_head).collect();
-        let was_seen = |event: &usize| all.iter().any(|other| self.did_see(*other, *event));
+        let was_seen = |event: &usize| all.iter().any(|other| self.saw(*other, *event));
         all.iter()
             .copied()
             .filter(|event| !was_seen(event))

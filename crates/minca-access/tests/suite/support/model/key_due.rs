@@ -19,8 +19,7 @@ impl Model {
     }
 
     fn seen_by_current_key(&self, event: usize) -> bool {
-        self.current_key()
-            .is_some_and(|key| self.did_see(key, event))
+        self.current_key().is_some_and(|key| self.saw(key, event))
     }
 
     /// Whether a valid event that the current key change had not seen removed a reader from its own

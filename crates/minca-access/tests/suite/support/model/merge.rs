@@ -49,7 +49,7 @@ impl Model {
 
     /// The events of `set` that no other event in it saw, sorted by id.
     fn latest(&self, set: &Set) -> Vec<usize> {
-        let was_seen = |event: &usize| set.iter().any(|other| self.did_see(*other, *event));
+        let was_seen = |event: &usize| set.iter().any(|other| self.saw(*other, *event));
         let latest = set
             .iter()
             .copied()
@@ -151,8 +151,7 @@ impl Model {
         let is_removal =
             |event: &usize| matches!(self.kind(*event), Kind::Remove { did } if did == account);
         let removals = self.latest(&set.iter().copied().filter(is_removal).collect());
-        let saw_removals =
-            |event: &usize| removals.iter().all(|other| self.did_see(*event, *other));
+        let saw_removals = |event: &usize| removals.iter().all(|other| self.saw(*event, *other));
         latest.iter().copied().find(saw_removals)
     }
 
@@ -193,7 +192,7 @@ impl Model {
             let firsts = self.first_definitions(*event, all);
             firsts
                 .iter()
-                .all(|other| other == event || self.did_see(*event, *other))
+                .all(|other| other == event || self.saw(*event, *other))
         };
         let one_definer =
             definers.len() == 1 && (!definers.contains(&None) || latest.iter().all(saw_firsts));
@@ -211,16 +210,15 @@ impl Model {
 
     /// The first definitions since the deletes that `winner` saw, excluding deletes.
     fn first_definitions(&self, winner: usize, all: &Set) -> Set {
-        let is_removal = |event: &&usize| self.is_deleted(**event) && self.did_see(winner, **event);
+        let is_removal = |event: &&usize| self.is_deleted(**event) && self.saw(winner, **event);
         let removals: Vec<usize> = all.iter().filter(is_removal).copied().collect();
-        let saw_removals = |event: usize| removals.iter().all(|other| self.did_see(event, *other));
+        let saw_removals = |event: usize| removals.iter().all(|other| self.saw(event, *other));
         let candidates: Set = all
             .iter()
             .copied()
             .filter(|other| !self.is_deleted(*other) && saw_removals(*other))
             .collect();
-        let saw_none =
-            |event: &&usize| !candidates.iter().any(|other| self.did_see(**event, *other));
+        let saw_none = |event: &&usize| !candidates.iter().any(|other| self.saw(**event, *other));
         candidates.iter().filter(saw_none).copied().collect()
     }
 

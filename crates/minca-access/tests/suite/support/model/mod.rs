@@ -212,7 +212,7 @@ impl Model {
     }
 
     /// Whether `event` saw `other`.
-    fn did_see(&self, event: usize, other: usize) -> bool {
+    fn saw(&self, event: usize, other: usize) -> bool {
         self.ancestors[&event].contains(&other)
     }
 

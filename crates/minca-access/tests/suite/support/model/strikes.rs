@@ -76,7 +76,7 @@ impl Model {
             Kind::StepDown { .. } => ignores_ancestry,
             _ => false,
         };
-        let are_concurrent = !self.did_see(reduction, event) && !self.did_see(event, reduction);
+        let are_concurrent = !self.saw(reduction, event) && !self.saw(event, reduction);
         reduction != event
             && !is_exempt
             && (ignores_ancestry || are_concurrent)

@@ -1,6 +1,6 @@
 //! Property tests for event parsing, with arbitrary and mutated bodies.
 
-use crate::support::{checked, space, test_space, to_value, vectors};
+use crate::support::{space, test_space, to_value, unsigned_version, vectors};
 use minca_access::parse_event;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
@@ -107,14 +107,14 @@ fn valid_versions() -> Vec<(VerifiedVersion, ContentId)> {
     valid
 }
 
-fn with_member(checked: &VerifiedVersion, name: &str, value: Value) -> VerifiedVersion {
-    let mut object = checked.version.object().clone();
+fn with_member(verified: &VerifiedVersion, name: &str, value: Value) -> VerifiedVersion {
+    let mut object = verified.version.object().clone();
     let mut body = object.remove("body").unwrap().into_object().unwrap();
     body.insert(name, value);
     object.insert("body", body);
     VerifiedVersion {
         version: Version::from_json(object.into()).unwrap(),
-        ..checked.clone()
+        ..verified.clone()
     }
 }
 
@@ -150,7 +150,7 @@ proptest! {
         body in values(),
     ) {
         let prefix = collection.strip_prefix("sys.").unwrap();
-        let version = checked(collection, &format!("{prefix}:{suffix}"), body);
+        let version = unsigned_version(collection, &format!("{prefix}:{suffix}"), body);
         let event = parse_event(&version, test_space());
         if collection == "sys.collection" {
             prop_assert!(event.is_ok());
@@ -164,10 +164,10 @@ fn changing_a_member_changes_or_invalidates_the_event() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = values();
     let (mut changed, mut rejected) = (0, 0);
-    for (index, (checked, space)) in valid.iter().enumerate() {
-        let before = parse_event(checked, *space).unwrap();
-        let collection = checked.version.collection();
-        let body = checked.version.body().unwrap().as_object().unwrap();
+    for (index, (verified, space)) in valid.iter().enumerate() {
+        let before = parse_event(verified, *space).unwrap();
+        let collection = verified.version.collection();
+        let body = verified.version.body().unwrap().as_object().unwrap();
         let (_, members) = MEMBERS_BY_COLLECTION
             .iter()
             .find(|(name, _)| *name == collection)
@@ -184,10 +184,10 @@ fn changing_a_member_changes_or_invalidates_the_event() {
                 valid
                     .iter()
                     .enumerate()
-                    .filter_map(|(other, (checked, _))| {
+                    .filter_map(|(other, (verified, _))| {
                         let is_comparable =
-                            other != index && checked.version.collection() == collection;
-                        let body = checked.version.body().unwrap().as_object().unwrap();
+                            other != index && verified.version.collection() == collection;
+                        let body = verified.version.body().unwrap().as_object().unwrap();
                         is_comparable.then(|| body.get(name).cloned()).flatten()
                     }),
             );
@@ -195,7 +195,7 @@ fn changing_a_member_changes_or_invalidates_the_event() {
                 .into_iter()
                 .filter(|value| normalize(name, value) != normalize(name, old))
             {
-                match parse_event(&with_member(checked, name, value), *space) {
+                match parse_event(&with_member(verified, name, value), *space) {
                     Ok(after) => {
                         let has_changed =
                             after.kind != before.kind || after.cutoff != before.cutoff;
