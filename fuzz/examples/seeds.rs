@@ -1,10 +1,9 @@
-//! Generates each target's seed corpus, mostly from the test vectors: `cargo run --example seeds --
-//! <folder>`. Then run `./minimise` to keep only the inputs that add coverage.
+//! Generates each target's seed corpus, mostly from the test vectors. `renew-corpus` runs this as
+//! `cargo run --example seeds -- <folder>`, then keeps only the inputs that add coverage.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
 use minca_record::derive::invite_link_seal_key;
 use minca_record::envelope::open_bare;
 use minca_record::{base64url, hex};
@@ -46,6 +45,7 @@ fn main() {
     let [identity, network, records, sync, access] =
         ["identity", "network", "records", "sync", "access"].map(vectors);
 
+    // JSON.
     let json = texts(&records["canonicalJson"], "json")
         .chain(texts(&records["notJson"], "json"))
         .chain(texts(&records["numbers"], "json"))
@@ -56,6 +56,7 @@ fn main() {
     seeds.write("json_read", json.clone());
     seeds.write("json_differential", json);
 
+    // DIDs and other text formats.
     let points = find_all(&identity, &|value| value.get("compressed").is_some());
     let points = points
         .iter()
@@ -69,11 +70,12 @@ fn main() {
         .flat_map(|section| strings(&records[section]));
     seeds.write("text", text.chain(strings(&identity["base64url"])));
 
+    // Versions and other signed or hashed objects.
     let versions = find_all(&records, &|value| value.get("seq").is_some());
-    let signed_first = versions
+    let to_be_signed = versions
         .iter()
         .map(|version| format!("\n{version}").into_bytes());
-    seeds.write("version", versions.iter().map(bytes).chain(signed_first));
+    seeds.write("version", versions.iter().map(bytes).chain(to_be_signed));
 
     let is_parsable = |value: &Value| {
         ["minca", "sig", "schema"]
@@ -94,17 +96,18 @@ fn main() {
     let values = values.chain(pairs).chain(with_definitions).chain(loose);
     seeds.write("readers", values.map(|value| bytes(&value)));
 
+    // Policies.
     let data = &identity["selectors"]["data"];
     let selected =
         list(&identity["selectors"]["select"]).map(|case| json!([case["selector"], data]));
     let evaluated =
         list(&identity["policies"]["cases"]).map(|case| json!([case["policy"], case["args"]]));
-    let formed = ["wellFormed", "illFormed"].into_iter();
-    let formed = formed.flat_map(|section| list(&identity["policies"][section]));
-    let formed = formed.map(|policy| json!([policy, data]));
+    let syntax_cases = ["wellFormed", "illFormed"].into_iter();
+    let syntax_cases = syntax_cases.flat_map(|section| list(&identity["policies"][section]));
+    let syntax_cases = syntax_cases.map(|policy| json!([policy, data]));
     let policies = selected
         .chain(evaluated)
-        .chain(formed)
+        .chain(syntax_cases)
         .map(|value| bytes(&value));
     seeds.write(
         "policy",
@@ -116,6 +119,7 @@ fn main() {
         (0..32u8).map(|seed| minca_record::hash::sha256(&[seed]).to_vec()),
     );
 
+    // Set reconciliation.
     seeds.write(
         "item_runs",
         (0..24u8).map(|seed| {
@@ -137,6 +141,7 @@ fn main() {
     });
     seeds.write("negentropy", messages.chain(ranges));
 
+    // Network messages.
     let payloads = list(&sync["messages"]).map(|case| bytes(&case["message"]));
     let envelopes = list(&sync["messages"]).map(|case| {
         bytes(&json!({"type": "sync", "from": "did:key:z", "payload": case["message"]}))
@@ -164,6 +169,7 @@ fn main() {
 
     seeds.write("web_socket", frames());
 
+    // Segments and URLs.
     let segments = texts(&records["segments"], "text").chain(texts(&records["segments"], "name"));
     seeds.write(
         "segment",
@@ -178,6 +184,7 @@ fn main() {
     ];
     seeds.write("url", urls.chain(relays.map(|url| url.as_bytes().to_vec())));
 
+    // Invites.
     let invites = texts(&access["invitations"]["cases"], "invite");
     let bodies = list(&access["invitations"]["cases"]).filter_map(invitation_body);
     let in_links = texts(&access["invitations"]["inLinks"], "text");
@@ -191,6 +198,7 @@ fn main() {
     let sealed = list(&access["shortLinks"]["cases"]).flat_map(sealed_invites);
     seeds.write("sealed_invite", sealed);
 
+    // Access histories.
     let histories = (0..200u8).map(|seed| {
         let parts = 3 + seed / 8;
         let bytes = (0..parts).map(|part| minca_record::hash::sha256(&[seed, part]));
@@ -306,10 +314,10 @@ fn find_all(value: &Value, predicate: &dyn Fn(&Value) -> bool) -> Vec<Value> {
 
 /// The Negentropy messages that a step or transcript includes in full.
 fn negentropy_messages(case: &Value) -> Vec<Vec<u8>> {
-    let holders = find_all(case, &|value| value["message"].is_string());
-    let messages = holders
+    let objects = find_all(case, &|value| value["message"].is_string());
+    let messages = objects
         .iter()
-        .filter_map(|holder| holder["message"].as_str());
+        .filter_map(|object| object["message"].as_str());
     messages
         .filter_map(|message| base64url::decode(message).ok())
         .collect()

@@ -36,9 +36,9 @@ pub fn run(data: &[u8]) {
     // Evaluation without access to the body must not depend on the body.
     let mut without = arguments.clone();
     without.remove(BODY_ARGUMENT);
-    let unread = policy.holds_without_body(arguments);
+    let blind = policy.holds_without_body(arguments);
     assert_eq!(
-        unread,
+        blind,
         policy.holds_without_body(&without),
         "the unreadable argument must not affect the result"
     );

@@ -90,9 +90,9 @@ fn check_against_definition(definition: &Value, version: &Value) {
     if let Ok(version) = Version::from_json(version.clone()) {
         let _ = DefinitionStatus::from_version(&version, version.body()).check(&version);
         let _ = check_final(Some(&definition), &version);
-        for sight in [BodyAccess::Blind, BodyAccess::Public(tag_key.clone())] {
+        for access in [BodyAccess::Blind, BodyAccess::Public(tag_key.clone())] {
             let first = FirstVersion::from(&version);
-            let _ = check_rules(&sight, Some(&definition), &version, "did:key:z", first);
+            let _ = check_rules(&access, Some(&definition), &version, "did:key:z", first);
         }
     }
     // Also treat the value as a record body.

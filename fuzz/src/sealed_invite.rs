@@ -29,9 +29,9 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn check_body(check_body: &[u8]) {
-    let opened = open(&seal(&compress_to_vec_zlib(check_body, 1)));
-    let body = from_slice(check_body, MAX_MESSAGE_DEPTH).ok();
+fn check_body(plaintext: &[u8]) {
+    let opened = open(&seal(&compress_to_vec_zlib(plaintext, 1)));
+    let body = from_slice(plaintext, MAX_MESSAGE_DEPTH).ok();
     let body = body.as_ref().and_then(Value::as_object);
     let is_invite_body = body.is_some_and(|body| {
         let version = body.get("v").and_then(Value::as_u64);

@@ -44,7 +44,7 @@ fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
     let mut decoder = Decoder::new(LIMIT);
     match state {
         0 => {}
-        1 | 2 => decoder.admitted(LIMIT),
+        1 | 2 => decoder.set_admitted(LIMIT),
         _ => decoder.discard(),
     }
     let mut incoming = Vec::new();

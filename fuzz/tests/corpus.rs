@@ -4,7 +4,7 @@ use std::path::Path;
 
 type Run = fn(&[u8]);
 
-const TARGETS: [(&str, Run); 21] = [
+const TARGETS: [(&str, Run); 20] = [
     ("access_case", holdfast_fuzz::access_case::run),
     ("did", holdfast_fuzz::did::run),
     ("handshake", holdfast_fuzz::handshake::run),

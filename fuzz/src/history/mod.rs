@@ -27,7 +27,7 @@ pub fn run(data: &[u8]) {
         return;
     };
     let expected = model_outcome(&case);
-    let actual = replay_in_one_batch(&case);
+    let actual = case.outcome();
     let mismatches = differences(&expected, &actual);
     assert!(
         mismatches.is_empty(),
@@ -77,7 +77,7 @@ fn decode_case(bytes: &mut Unstructured<'_>) -> Result<(Case, u64)> {
     let to_object = |names: Vec<Text>| -> Object {
         names.into_iter().map(|name| (name, Value::Null)).collect()
     };
-    let Queries { named, invites } = all_subjects();
+    let Queries { named, invites } = all_queries();
     let case = Case {
         constitution,
         events: steps.events,
@@ -90,7 +90,7 @@ fn decode_case(bytes: &mut Unstructured<'_>) -> Result<(Case, u64)> {
     Ok((case, seed))
 }
 
-fn all_subjects() -> Queries {
+fn all_queries() -> Queries {
     Queries {
         named: pool::accounts().iter().map(pool::text).collect(),
         invites: pool::invites().iter().map(pool::text).collect(),
@@ -125,7 +125,7 @@ fn model_outcome(case: &Case) -> Object {
         let _ = history.is_former_member(&probe.root);
     }
     explain(&mut history);
-    model.dump(&case.probes, &all_subjects())
+    model.dump(&case.probes, &all_queries())
 }
 
 /// Checks that the diagnostic queries never panic.
@@ -136,10 +136,6 @@ fn explain(history: &mut History) {
         let _ = history.strikes(&id);
         let _ = history.disarmed_by(&id);
     }
-}
-
-fn replay_in_one_batch(case: &Case) -> Object {
-    case.outcome()
 }
 
 /// Replays to completion after each event. Checks the cost bound of every placement, and

@@ -9,7 +9,6 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Text, Value};
 
-
 use super::pool::{self, COLLECTIONS, INVALID_DID, ROLES};
 use super::{event_id, space};
 
@@ -83,12 +82,12 @@ impl Steps {
             deletes: flags & 2 != 0,
             by_creator: flags & 4 != 0,
             body: match (flags & 8, flags & 16) {
-(0, 0) => ProbeBody::Readable(pool::body(flags >> 5)),
-(0, _) => ProbeBody::Stub,
-_ => ProbeBody::Sealed,
-},
-within,
-});
+                (0, 0) => ProbeBody::Readable(pool::body(flags >> 5)),
+                (0, _) => ProbeBody::Stub,
+                _ => ProbeBody::Sealed,
+            },
+            within,
+        });
         Ok(())
     }
 
@@ -227,8 +226,8 @@ fn role_definition(bytes: &mut Unstructured<'_>) -> Result<RoleDefinition> {
     let grants = space::grants(bytes)?.into_iter().map(|json: Value| {
         let object = json.as_object().expect("a grant");
         Grant::from_json(object).expect("a valid grant")
-});
-let grants = grants.collect();
+    });
+    let grants = grants.collect();
     let nests = space::nests(name, bytes)?;
     Ok(RoleDefinition {
         name: name.into(),
