@@ -25,8 +25,8 @@
 //!   from the whole history's validity or the previous such result, and re-evaluates the
 //!   differences (`seen`). Views are kept in an LRU cache with a byte budget.
 //! - **`may`** checks the author of each role definition once per invocation, using an explicit
-//!   stack (`permission`). Invocations that fit the same grants share cached results. Results in own views
-//!   never change, and the others last until validity changes.
+//!   stack (`permission`). Invocations that fit the same grants share cached results. Results in
+//!   own views never change, and the others last until validity changes.
 //!
 //! All work is metered ([`History::steps_spent`]), so a replay can be paused and resumed
 //! ([`History::advance`]).

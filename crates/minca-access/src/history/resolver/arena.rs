@@ -103,7 +103,8 @@ impl Change {
         }
     }
 
-    /// Any member can create any number of these events. They are never heads and never struck.
+    /// Any member can create any number of these events. They are never heads, and no reduction
+    /// reaches them.
     pub(crate) fn is_revoke_or_fork(&self) -> bool {
         matches!(self, Change::Revoke { .. } | Change::Fork { .. })
     }
