@@ -188,6 +188,7 @@ fn limits_are_enforced_at_their_boundaries() {
             role("grants", grants(65)),
         ),
         ("roles", role("nests", names(16)), role("nests", names(17))),
+        ("roles", role("nests", names(0)), role("nests", Case::Null)),
         (
             "roles",
             role("nests", json!(["other"])),

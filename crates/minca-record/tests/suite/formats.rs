@@ -1,5 +1,5 @@
-//! Record keys, times, files, file names, store keys and segments (02 §4.1, §11, §12; 05 §10, §14.2,
-//! §16).
+//! Record keys, times, files, file names, store keys and segments (02 §4.1, §11, §12; 05 §10,
+//! §14.2, §16).
 
 use crate::support::{list, section, string, to_value};
 use minca_record::file_name::{decode_file_name, encode_file_name};

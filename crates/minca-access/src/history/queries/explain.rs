@@ -210,7 +210,7 @@ fn member_status(view: View<'_>, account: Name, work: &mut Work) -> MemberStatus
     }
 }
 
-/// The permission that [`refusal`](crate::history::resolver::refusal::refusal) checks for this event.
+/// The permission that the grant rule in `resolver::refusal` checks for this event.
 fn requirement(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Requirement {
     let requires = |command, arguments| Requirement::Command { command, arguments };
     match &event.change {
