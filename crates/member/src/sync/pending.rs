@@ -47,7 +47,11 @@ impl PendingBuffer {
         if let Some(pending) = self.versions.get_mut(&id) {
             pending.senders.extend(senders);
             if pending.checked.version.is_stub() && !checked.version.is_stub() {
+                let bytes = checked.version.canonical().len();
+                self.bytes = self.bytes - pending.bytes + bytes;
+                pending.bytes = bytes;
                 pending.checked = checked;
+                self.evict_to(MAX_PENDING_BYTES);
             }
             return;
         }
@@ -110,6 +114,7 @@ impl PendingBuffer {
 mod tests {
     use super::*;
     use crate::identity::Account;
+    use crate::local_store::to_stub;
     use crate::write::{Draft, Position};
     use clock::UnixTime;
     use minca_record::version::{Chain, LogPosition, Version};
@@ -164,6 +169,23 @@ mod tests {
         assert_eq!(sender_counts, [2, 1]);
         assert_eq!(buffer.len(), 1);
         assert!(buffer.take(missing).is_empty());
+    }
+
+    #[test]
+    fn body_that_replaces_a_stub_counts_toward_the_limit() {
+        let mut buffer = PendingBuffer::default();
+        let dependency = version_dependency(b"a");
+        let whole = version(1, "a", 10_000);
+        let whole_bytes = whole.version.canonical().len();
+        let mut stub = version(1, "a", 10_000);
+        stub.version = to_stub(&stub.version);
+        buffer.add(stub, senders(1), dependency);
+        assert!(buffer.bytes < 10_000);
+
+        buffer.add(whole, senders(1), dependency);
+        assert_eq!((buffer.len(), buffer.bytes), (1, whole_bytes));
+        buffer.evict_to(whole_bytes - 1);
+        assert_eq!((buffer.len(), buffer.bytes), (0, 0));
     }
 
     #[test]
