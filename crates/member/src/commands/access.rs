@@ -62,7 +62,7 @@ pub(super) fn show(
     warn_if_key_due(&replica, out)
 }
 
-/// Returns the state's JSON plus `members`, `heads`, `heldKeys`, `revoked`, `forks` and
+/// Returns the state's JSON plus `members`, `heads`, `localKeys`, `revoked`, `forks` and
 /// `malformedKeys`. `account`, `device` and `devices` are this member's account, its device key,
 /// and every key known to sign for the account.
 fn to_json(replica: &Replica, state: &State) -> Object {
@@ -102,7 +102,7 @@ fn to_json(replica: &Replica, state: &State) -> Object {
     json.insert("forks", forks.collect::<Vec<Value>>());
     drop(history);
     let key_ids = replica.space().space_keys().map(|key| key.key_id().into());
-    json.insert("heldKeys", key_ids.collect::<Vec<Value>>());
+    json.insert("localKeys", key_ids.collect::<Vec<Value>>());
     json.insert(
         "malformedKeys",
         ids_to_json(&replica.malformed_key_changes()),

@@ -146,7 +146,7 @@ async fn put(
             ("id", Value::from(version.id().to_string())),
             ("file", Value::from(file.reference.id.to_string())),
             ("size", Value::from(file.reference.size)),
-            ("keptBy", stored_on.clone().into()),
+            ("storedOn", stored_on.into()),
         ]);
         print_json(out, &summary)?;
     }

@@ -247,7 +247,7 @@ pub(super) fn print_invited(
         let summary = Object::from([
             ("space", Value::from(entry.space.id().to_string())),
             ("account", folder.account().did().to_string().into()),
-            ("joins", entry.invite_secret.is_some().into()),
+            ("pendingJoin", entry.invite_secret.is_some().into()),
         ]);
         return print_json(out, &summary);
     }

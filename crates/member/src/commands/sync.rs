@@ -155,10 +155,10 @@ fn print_report(
         let summary = Object::from([
             ("node", Value::from(report.node.to_string())),
             ("versions", Value::from(versions as u64)),
-            ("new", Value::from(report.received as u64)),
+            ("received", Value::from(report.received as u64)),
             ("unconfirmed", Value::from(unconfirmed as u64)),
-            ("wrote", Value::from(report.written as u64)),
-            ("told", messages.into()),
+            ("written", Value::from(report.written as u64)),
+            ("messages", messages.into()),
         ]);
         return print_json(out, &summary);
     }

@@ -248,7 +248,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     assert_eq!(
         (
             array_field(&access, "keys").len(),
-            array_field(&access, "heldKeys").len()
+            array_field(&access, "localKeys").len()
         ),
         (2, 2)
     );
@@ -287,8 +287,8 @@ async fn sync_writes_a_key_box_for_a_reader_without_one() {
     assert!(output.contains("has the current key"));
     // The founder's next sync discovers the member and shares the key.
     let synced = json_lines(&group.run(0, &["sync", "--json"]).await).remove(0);
-    assert_eq!(synced.get("wrote"), Some(&Value::from(1_u32)));
-    assert_eq!(array_field(&synced, "told"), []);
+    assert_eq!(synced.get("written"), Some(&Value::from(1_u32)));
+    assert_eq!(array_field(&synced, "messages"), []);
     let output = group.run(0, &["key", "share"]).await;
     assert!(output.contains("has the current key"));
     assert_eq!(array_field(&group.access(0).await, "keys").len(), 2);

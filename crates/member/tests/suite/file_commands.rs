@@ -54,7 +54,7 @@ impl Devices {
         )
         .await;
         let put = json_lines(&put).remove(0);
-        let stored_on = put.get("keptBy").and_then(Value::as_array);
+        let stored_on = put.get("storedOn").and_then(Value::as_array);
         assert_eq!(stored_on.unwrap().len(), 1);
         str_field(&put, "key").to_owned()
     }

@@ -205,7 +205,7 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
         json_lines(&run_ok(&first, &["host", "status", &host.url, "--json"]).await).remove(0);
     assert_eq!(str_field(&json, "state"), "active");
     assert_eq!(json.get("spaces"), Some(&Value::from(2u32)));
-    assert_eq!(json.get("answered"), Some(&Value::from(true)));
+    assert_eq!(json.get("fresh"), Some(&Value::from(true)));
 
     host.inject_fault(Call::Status, Fault::Reject(503, Some(20)));
     let (output, result) = run_with_output(&first, &["host", "status"]).await;

@@ -206,7 +206,7 @@ fn to_json(
             "subscription",
             host.subscription_key().did().to_string().into(),
         ),
-        ("answered", error.is_none().into()),
+        ("fresh", error.is_none().into()),
     ]);
     if let Some(error) = error {
         json.insert("error", error.to_string());
