@@ -1,27 +1,37 @@
 //! A Minca client library and the `holdfast member` commands built on it.
 //!
-//! The central type is [`replica::Replica`], one device's copy of a space. It combines the
-//! [`local_store`], the [`gatekeeper`] and the [`sync`] state machine. [`client::Connection`]
-//! connects a replica to a host, and [`folder::MemberFolder`] persists accounts and spaces. [`raw`]
-//! is a low-level client for testing hosts.
+//! The central type is [`replica::Replica`], one device's copy of a space. Each module depends only
+//! on those above it:
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`identity`] | Accounts, devices and random bytes |
+//! | [`space`] | A space's constitution and keys, body encryption and version signing |
+//! | [`storage`] | A space's versions and files on this device |
+//! | [`sync`] | The sync state machine and its gatekeeper |
+//! | [`replica`] | Reading and writing records, access changes and key management |
+//! | [`folder`] | The data directory with an account and its spaces |
+//! | [`client`] | The WebSocket connection between a replica and a host |
+//! | [`hosts`] | Subscriptions to hosts |
+//! | [`commands`], [`demo`] | `holdfast member` and `holdfast try` |
+//!
+//! [`raw`] is a separate low-level client for testing hosts.
 
-pub mod access;
 pub mod client;
 pub mod commands;
-pub mod cutoff;
 pub mod demo;
-pub mod demo_output;
-pub mod entry;
-pub mod files;
 pub mod folder;
-pub mod forks;
-pub mod gatekeeper;
 pub mod hosts;
 pub mod identity;
-pub mod local_store;
-pub mod randomness;
 pub mod raw;
 pub mod replica;
 pub mod space;
+pub mod storage;
 pub mod sync;
-pub mod write;
+
+pub use demo::output as demo_output;
+pub use folder::entry;
+pub use identity::randomness;
+pub use replica::{access, cutoff};
+pub use space::draft as write;
+pub use storage::{files, local_store};

@@ -6,12 +6,12 @@
 use std::io::{self, Read};
 
 use clock::UnixTime;
-use member::files::{DiskFileStore, content_length};
 use member::identity::Account;
-use member::local_store::LocalStore;
-use member::randomness::SeededRandomness;
+use member::identity::randomness::SeededRandomness;
 use member::replica::Replica;
 use member::space::{Space, Visibility};
+use member::storage::files::{DiskFileStore, content_length};
+use member::storage::local_store::LocalStore;
 use member::sync::Effect;
 use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
 

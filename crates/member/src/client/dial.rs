@@ -1,13 +1,10 @@
 //! Opens a connection to a node: TCP and TLS, the WebSocket upgrade, and the handshake (04 §5.2).
 
-use std::io;
 use std::time::Duration;
 
 use clock::UnixTime;
-use futures::SinkExt;
-use futures::StreamExt;
+use futures::{SinkExt, StreamExt};
 use minca_record::did::Did;
-use minca_record::json::Value;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 use minca_sync::close::Close;
@@ -17,14 +14,13 @@ use minca_sync::handshake::{
     ClientView, HELLO_TIMEOUT_MS, Nonce, WelcomeError, check_welcome, parse_challenge, write_hello,
 };
 use rustls::pki_types::CertificateDer;
-use thiserror::Error;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{self, Message};
 
-use super::reconnect::DisconnectReason;
+use super::error::{DialError, code_and_reason};
 use super::stream::{self, SEND_BUFFER_BYTES, Stream};
 
 /// Timeout for connecting and upgrading, and for closing.
@@ -35,101 +31,6 @@ const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
-
-/// An error connecting to a node or verifying its identity.
-#[derive(Debug, Error)]
-pub enum DialError {
-    /// The connection could not be established, or failed.
-    #[error("cannot connect: {}", outbound::describe(.0))]
-    Io(io::Error),
-    /// The host rejected the WebSocket upgrade.
-    #[error("the host rejected the WebSocket upgrade with HTTP {status}")]
-    UpgradeRejected {
-        /// The HTTP status.
-        status: u16,
-        /// The `Retry-After` header, in seconds.
-        retry_after: Option<u64>,
-    },
-    /// The host closed the connection before sending its welcome.
-    #[error("the host closed the connection during the handshake{}", format_close(*code, reason))]
-    Closed {
-        /// The close code, if any.
-        code: Option<u16>,
-        /// The close reason.
-        reason: String,
-    },
-    /// The node's DID does not match the URL's pin.
-    #[error("the host's identity does not match the pin: expected {pin}, found {found}")]
-    PinMismatch {
-        /// The DID the URL is pinned to.
-        pin: Box<Did>,
-        /// The DID that the node presented.
-        found: Box<Did>,
-    },
-    /// The node's challenge is malformed.
-    #[error("the host sent an invalid challenge")]
-    InvalidChallenge,
-    /// The welcome does not prove the identity claimed in the challenge.
-    #[error("the host's welcome is not signed by the node that sent the challenge")]
-    InvalidWelcome,
-    /// A step timed out.
-    #[error("timed out waiting for {step}")]
-    TimedOut {
-        /// The step that was being awaited.
-        step: &'static str,
-    },
-    /// A WebSocket protocol error.
-    #[error("WebSocket error: {0}")]
-    WebSocket(#[source] Box<tungstenite::Error>),
-}
-
-impl DialError {
-    /// Classifies the failure for [`ReconnectBackoff`](super::reconnect::ReconnectBackoff).
-    pub fn disconnect_reason(&self) -> DisconnectReason {
-        match self {
-            DialError::UpgradeRejected {
-                status,
-                retry_after,
-            } => DisconnectReason::UpgradeRejected {
-                status: *status,
-                retry_after: retry_after.map(Duration::from_secs),
-            },
-            DialError::Closed {
-                code: Some(code), ..
-            } => DisconnectReason::Closed(*code),
-            DialError::PinMismatch { .. }
-            | DialError::InvalidChallenge
-            | DialError::InvalidWelcome => DisconnectReason::UntrustedNode,
-            _ => DisconnectReason::Lost,
-        }
-    }
-}
-
-impl From<tungstenite::Error> for DialError {
-    fn from(error: tungstenite::Error) -> DialError {
-        match error {
-            tungstenite::Error::Io(error) => DialError::Io(error),
-            tungstenite::Error::Http(response) => {
-                let retry_after = response.headers().get("retry-after");
-                DialError::UpgradeRejected {
-                    status: response.status().as_u16(),
-                    retry_after: retry_after.and_then(|value| value.to_str().ok()?.parse().ok()),
-                }
-            }
-            error => DialError::WebSocket(Box::new(error)),
-        }
-    }
-}
-
-/// Formats an optional close code and reason for an error message. The reason is untrusted, so it
-/// is quoted.
-pub(super) fn format_close(code: Option<u16>, reason: &str) -> String {
-    match (code, reason) {
-        (None, _) => String::new(),
-        (Some(code), "") => format!(" (code {code})"),
-        (Some(code), reason) => format!(" (code {code}, {reason:?})"),
-    }
-}
 
 /// The client's credentials and TLS settings for one connection attempt.
 #[derive(Clone, Debug)]
@@ -220,25 +121,16 @@ async fn with_timeout<T>(
 
 /// Returns the next text or binary message.
 async fn next_message(socket: &mut Socket) -> Result<Message, DialError> {
-    loop {
-        match socket.next().await {
-            None => {
-                return Err(DialError::Closed {
-                    code: None,
-                    reason: String::new(),
-                });
-            }
-            Some(Ok(Message::Close(frame))) => {
-                let (code, reason) = frame.map_or((None, String::new()), |frame| {
-                    (Some(u16::from(frame.code)), frame.reason.to_string())
-                });
-                return Err(DialError::Closed { code, reason });
-            }
-            Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => return Ok(message),
-            Some(Ok(_)) => {}
-            Some(Err(error)) => return Err(error.into()),
+    let frame = loop {
+        match socket.next().await.transpose()? {
+            Some(message @ (Message::Text(_) | Message::Binary(_))) => return Ok(message),
+            Some(Message::Close(frame)) => break frame,
+            Some(_) => {}
+            None => break None,
         }
-    }
+    };
+    let (code, reason) = code_and_reason(frame);
+    Err(DialError::Closed { code, reason })
 }
 
 fn as_frame(message: &Message) -> Frame<'_> {
@@ -256,9 +148,4 @@ async fn close_with(socket: &mut Socket, close: Close) {
     };
     // The socket is dropped whether or not the close frame arrives.
     let _ = tokio::time::timeout(IO_TIMEOUT, socket.close(Some(frame))).await;
-}
-
-/// Encodes a `who` message whose payload is the device's note, if it has one.
-pub(super) fn encode_who(from: &Did, note: Option<&Value>) -> Vec<u8> {
-    minca_sync::envelope::write_who(from, note)
 }

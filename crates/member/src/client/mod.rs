@@ -1,6 +1,7 @@
 //! The WebSocket client: connects a [`Replica`] to a host and drives its sync (04 §5.2, §8).
 
 mod dial;
+mod error;
 mod files;
 pub mod push_only;
 pub mod reconnect;
@@ -20,33 +21,28 @@ use minca_record::files::FileId;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;
-use minca_sync::close::Close;
-use minca_sync::envelope::{Envelope, Kind, write_sync};
+use minca_sync::envelope::{Envelope, Kind, write_sync, write_who};
 use minca_sync::frame::Frame;
 use minca_sync::handshake::Nonce;
 use rustls::pki_types::CertificateDer;
-use thiserror::Error;
 use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-pub use dial::{DialError, DialParams};
+pub use dial::DialParams;
+pub use error::{ConnectError, ConnectionError, DialError};
 pub use files::FetchError;
 
-use crate::local_store::JournalError;
-use crate::randomness::{RandomnessError, random_bytes};
+use crate::identity::randomness::random_bytes;
 use crate::replica::Replica;
 use crate::sync::{Effect, Event, SyncStatus, TransferError};
 use dial::Socket;
-use reconnect::DisconnectReason;
+use error::{MAX_QUEUED_BYTES, message_or_error};
 use sync_clock::{SyncClock, TICK_INTERVAL};
 
 /// While syncing, the hello is resent after this long without a message from the host.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Limit on the send queue. A host that requests this much without reading it is treated as faulty.
-const MAX_QUEUED_BYTES: usize = 256 * 1024 * 1024;
 
 /// How long to wait for the host's close frame after sending ours (04 §4).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,14 +52,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Options {
     /// Certificates to trust in addition to the system's CAs.
     pub extra_roots: Vec<CertificateDer<'static>>,
-    /// A fixed handshake nonce instead of a random one. For tests.
-    pub nonce: Option<Nonce>,
     /// The read keys to prove instead of the space's own, newest first. For tests.
     pub read_keys: Option<Vec<SigningKey>>,
     /// A callback for every event on the connection.
     pub observer: Option<Observer>,
-    /// Omits the `who` message, so the host sees no account. For tests.
-    pub without_who: bool,
 }
 
 /// A callback that receives each [`ConnectionEvent`] and the time since the connection opened.
@@ -87,68 +79,6 @@ pub enum ConnectionEvent {
         /// The close reason.
         reason: String,
     },
-}
-
-/// An error opening a connection.
-#[derive(Debug, Error)]
-pub enum ConnectError {
-    /// Connecting or the handshake failed.
-    #[error(transparent)]
-    Dial(#[from] DialError),
-    /// Generating a nonce failed.
-    #[error(transparent)]
-    Randomness(#[from] RandomnessError),
-}
-
-impl ConnectError {
-    /// Returns whether the host denied admission: it does not host the space, or does not accept
-    /// this device as a reader.
-    pub fn is_admission_denied(&self) -> bool {
-        let not_a_reader = Some(Close::NotAReader.code());
-        matches!(self, ConnectError::Dial(DialError::Closed { code, .. }) if *code == not_a_reader)
-    }
-}
-
-/// An error on an open connection. All variants except `TimedOut` are fatal.
-#[derive(Debug, Error)]
-pub enum ConnectionError {
-    /// The host closed the connection.
-    #[error("the host closed the connection{}", dial::format_close(*code, reason))]
-    Closed {
-        /// The close code, or `None` if the stream ended without a close frame.
-        code: Option<u16>,
-        /// The close reason.
-        reason: String,
-    },
-    /// The socket failed.
-    #[error("WebSocket error: {0}")]
-    WebSocket(#[source] Box<tungstenite::Error>),
-    /// Received data could not be written to disk.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// The host keeps requesting data without reading it.
-    #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
-    SendQueueFull,
-    /// The awaited condition was not met in time. The connection remains usable.
-    #[error("timed out after {} s ({status})", .elapsed.as_secs_f32())]
-    TimedOut {
-        /// The time spent waiting.
-        elapsed: Duration,
-        /// The sync status with the host at that point.
-        status: SyncStatus,
-    },
-}
-
-impl ConnectionError {
-    /// Classifies the failure for [`reconnect::ReconnectBackoff`].
-    pub fn disconnect_reason(&self) -> DisconnectReason {
-        match self {
-            ConnectionError::Closed {
-                code: Some(code), ..
-            } => DisconnectReason::Closed(*code),
-            _ => DisconnectReason::Lost,
-        }
-    }
 }
 
 /// An open connection to a host.
@@ -179,10 +109,7 @@ impl Connection {
         replica: &mut Replica,
         options: Options,
     ) -> Result<Connection, ConnectError> {
-        let nonce = match options.nonce {
-            Some(nonce) => nonce,
-            None => Nonce(random_bytes(replica.randomness())?),
-        };
+        let nonce = Nonce(random_bytes(replica.randomness())?);
         let note = replica.note(UnixTime::now())?;
         let space = replica.space().id().to_string();
         let params = DialParams {
@@ -208,10 +135,7 @@ impl Connection {
             observer: options.observer,
             failed_fetch: None,
         };
-        if !options.without_who {
-            let who = dial::encode_who(&connection.session, note.as_ref());
-            connection.enqueue(who);
-        }
+        connection.enqueue(write_who(&connection.session, note.as_ref()));
         let effects = replica.on_connected(node);
         connection.apply_effects(effects);
         Ok(connection)
@@ -361,7 +285,7 @@ impl Connection {
         });
         match flushed.await {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.on_disconnect(replica, map_socket_error(error))),
+            Err(error) => Err(self.on_disconnect(replica, error.into())),
         }
     }
 
@@ -394,20 +318,7 @@ impl Connection {
                 }
             }
         });
-        match next.await {
-            None => Err(ConnectionError::Closed {
-                code: None,
-                reason: String::new(),
-            }),
-            Some(Ok(Message::Close(frame))) => {
-                let (code, reason) = frame.map_or((None, String::new()), |frame| {
-                    (Some(u16::from(frame.code)), frame.reason.to_string())
-                });
-                Err(ConnectionError::Closed { code, reason })
-            }
-            Some(Ok(message)) => Ok(message),
-            Some(Err(error)) => Err(map_socket_error(error)),
-        }
+        message_or_error(next.await)
     }
 
     /// Moves queued messages into the socket. Ready once the queue is empty and the socket can
@@ -503,19 +414,6 @@ impl Connection {
         if let Some(observer) = &mut self.observer {
             observer(self.opened_at.elapsed(), &event);
         }
-    }
-}
-
-/// Converts a socket error into a [`ConnectionError`].
-fn map_socket_error(error: tungstenite::Error) -> ConnectionError {
-    match error {
-        tungstenite::Error::ConnectionClosed | tungstenite::Error::AlreadyClosed => {
-            ConnectionError::Closed {
-                code: None,
-                reason: String::new(),
-            }
-        }
-        error => ConnectionError::WebSocket(Box::new(error)),
     }
 }
 

@@ -6,13 +6,13 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::url::NodeUrl;
-use minca_sync::envelope::{Envelope, Kind, write_sync};
+use minca_sync::envelope::{Envelope, Kind, write_sync, write_who};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Message as SyncMessage, write_push_update, write_versions, write_want};
 use tokio_tungstenite::tungstenite::Message;
 
-use super::dial::{self, DialError, DialParams, Socket};
-use super::{ConnectionError, map_socket_error};
+use super::dial::{self, DialParams, Socket};
+use super::error::{ConnectionError, DialError, message_or_error};
 
 /// Encodes a request for versions (05 §6.4). The request id is constant, so send one at a time.
 pub fn want(from: &Did, ids: &[ContentId]) -> Vec<u8> {
@@ -41,7 +41,7 @@ pub async fn open(
     note: Option<&Value>,
 ) -> Result<(Pusher, ResponseReader), DialError> {
     let (mut socket, _) = dial::dial(url, params).await?;
-    let who = dial::encode_who(&params.session.did(), note);
+    let who = write_who(&params.session.did(), note);
     socket.send(Message::binary(who)).await?;
     let (sink, stream) = socket.split();
     Ok((Pusher { sink }, ResponseReader { stream }))
@@ -58,8 +58,7 @@ impl Pusher {
     /// # Errors
     /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
     pub async fn send(&mut self, message: Vec<u8>) -> Result<(), ConnectionError> {
-        let result = self.sink.send(Message::binary(message)).await;
-        result.map_err(map_socket_error)
+        Ok(self.sink.send(Message::binary(message)).await?)
     }
 }
 
@@ -94,26 +93,10 @@ impl ResponseReader {
         parse: fn(&[u8]) -> Option<T>,
     ) -> Result<T, ConnectionError> {
         loop {
-            match self.stream.next().await {
-                None => {
-                    return Err(ConnectionError::Closed {
-                        code: None,
-                        reason: String::new(),
-                    });
-                }
-                Some(Ok(Message::Close(frame))) => {
-                    let (code, reason) = frame.map_or((None, String::new()), |frame| {
-                        (Some(u16::from(frame.code)), frame.reason.to_string())
-                    });
-                    return Err(ConnectionError::Closed { code, reason });
-                }
-                Some(Ok(Message::Binary(bytes))) => {
-                    if let Some(parsed) = parse(&bytes) {
-                        return Ok(parsed);
-                    }
-                }
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(map_socket_error(error)),
+            if let Message::Binary(bytes) = message_or_error(self.stream.next().await)?
+                && let Some(parsed) = parse(&bytes)
+            {
+                return Ok(parsed);
             }
         }
     }
@@ -150,7 +133,7 @@ mod tests {
         for other in [
             live_push(&did, version.as_bytes()),
             batch(&did, [version.as_bytes()]),
-            minca_sync::envelope::write_who(&did, None),
+            write_who(&did, None),
             b"no JSON".to_vec(),
         ] {
             assert_eq!(parse_stored(&other), None);

@@ -3,8 +3,14 @@
 
 use std::time::Duration;
 
-const INITIAL_DELAY: Duration = Duration::from_secs(1);
-const MAX_DELAY: Duration = Duration::from_secs(30);
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
+/// The shortest delay of each attempt. Jitter adds up to 100%, so the first delay is 0.5 to 1 s and
+/// the longest is 15 to 30 s.
+const BASE_DELAYS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(500))
+    .with_max_delay(Duration::from_secs(15))
+    .without_max_times();
 
 /// How a connection or connection attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,37 +31,31 @@ pub enum DisconnectReason {
 }
 
 /// Backoff state for reconnecting to one host.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub struct ReconnectBackoff {
-    attempts: u32,
+    delays: ExponentialBackoff,
+}
+
+impl Default for ReconnectBackoff {
+    fn default() -> ReconnectBackoff {
+        let delays = BASE_DELAYS.with_jitter().build();
+        ReconnectBackoff { delays }
+    }
 }
 
 impl ReconnectBackoff {
-    /// Creates a backoff with no failed attempts.
-    pub fn new() -> ReconnectBackoff {
-        ReconnectBackoff::default()
-    }
-
     /// Resets the delay. Call this after a successful handshake.
     pub fn reset(&mut self) {
-        self.attempts = 0;
+        *self = ReconnectBackoff::default();
     }
 
-    /// Returns the delay before the next attempt. `jitter` is a random number in `0.0..=1.0`.
+    /// Returns the delay before the next attempt.
     ///
     /// After close code `4003`, a client that has learned another key of the space may skip the
     /// delay.
-    pub fn next_delay(&mut self, reason: DisconnectReason, jitter: f64) -> Duration {
-        let doubled = INITIAL_DELAY.saturating_mul(1 << self.attempts.min(16));
-        self.attempts = self.attempts.saturating_add(1);
-        let capped = doubled.min(MAX_DELAY);
-        let jitter = if jitter.is_finite() {
-            jitter.clamp(0.0, 1.0)
-        } else {
-            1.0
-        };
-        let jittered = capped / 2 + (capped / 2).mul_f64(jitter);
-        jittered.max(min_delay(reason))
+    pub fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
+        let delay = self.delays.next().unwrap_or_default();
+        delay.max(min_delay(reason))
     }
 }
 
@@ -88,30 +88,30 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn without_jitter() -> ReconnectBackoff {
+        let delays = BASE_DELAYS.build();
+        ReconnectBackoff { delays }
+    }
+
     fn min_delay_secs(reason: DisconnectReason) -> f64 {
-        ReconnectBackoff::new()
-            .next_delay(reason, 0.0)
-            .as_secs_f64()
+        without_jitter().next_delay(reason).as_secs_f64()
     }
 
     #[test]
-    fn delay_doubles_from_1_to_30_seconds_and_resets() {
-        let mut backoff = ReconnectBackoff::new();
-        let mut next_delay = |jitter| {
-            backoff
-                .next_delay(DisconnectReason::Lost, jitter)
-                .as_secs_f64()
-        };
-        let delays: Vec<f64> = (0..7).map(|_| next_delay(1.0)).collect();
-        assert_eq!(delays, [1.0, 2.0, 4.0, 8.0, 16.0, 30.0, 30.0]);
-        assert_eq!(next_delay(0.0), 15.0);
+    fn delay_doubles_up_to_its_limit_and_resets() {
+        let mut backoff = without_jitter();
+        let delays = [(); 8].map(|()| backoff.next_delay(DisconnectReason::Lost).as_secs_f64());
+        assert_eq!(delays, [0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 15.0, 15.0]);
         backoff.reset();
-        assert_eq!(
-            backoff
-                .next_delay(DisconnectReason::Lost, 0.0)
-                .as_secs_f64(),
-            0.5
-        );
+        let delay = backoff.next_delay(DisconnectReason::Lost).as_secs_f64();
+        assert!((0.5..=1.0).contains(&delay), "{delay}");
+    }
+
+    #[test]
+    fn delays_are_jittered() {
+        let first_delay = || ReconnectBackoff::default().next_delay(DisconnectReason::Lost);
+        let delay = first_delay();
+        assert!((0..20).any(|_| first_delay() != delay));
     }
 
     #[test]
@@ -140,9 +140,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn jittered_delay_is_between_half_and_full(attempts in 0u32..40, jitter in 0.0f64..=1.0) {
-            let mut backoff = ReconnectBackoff { attempts };
-            let delay = backoff.next_delay(DisconnectReason::Lost, jitter).as_secs_f64();
+        fn jittered_delay_is_between_half_and_full(attempts in 0u32..40) {
+            let mut backoff = ReconnectBackoff::default();
+            for _ in 0..attempts {
+                backoff.next_delay(DisconnectReason::Lost);
+            }
+            let delay = backoff.next_delay(DisconnectReason::Lost).as_secs_f64();
             let capped = f64::from(1u32 << attempts.min(16)).min(30.0);
             prop_assert!((capped / 2.0..=capped).contains(&delay));
         }

@@ -13,8 +13,8 @@ use minca_record::json::{Object, Text, Value};
 use super::access_change::{SpaceEditor, warn_if_key_due};
 use super::{SpaceSelector, display_name, escape_control, print_json, visibility_label};
 use crate::folder::MemberFolder;
-use crate::gatekeeper::author_account;
 use crate::replica::Replica;
+use crate::sync::gatekeeper::author_account;
 
 /// `holdfast member access`
 #[derive(Clone, Debug, Args)]

@@ -11,8 +11,8 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::{SpaceSelector, escape_control, print_json};
-use crate::entry::SpaceEntry;
 use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
 use crate::replica::{self, Replica, WriteError};
 use crate::space::SpaceError;
 

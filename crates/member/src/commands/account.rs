@@ -9,10 +9,10 @@ use minca_record::json::{Object, Value};
 
 use super::hosts::uses_hosts;
 use super::{display_name, invites, print_json, visibility_label};
-use crate::entry::SpaceEntry;
+use crate::folder::entry::SpaceEntry;
 use crate::folder::{FolderError, MemberFolder, read_object};
 use crate::identity::Account;
-use crate::randomness::SystemRandomness;
+use crate::identity::randomness::SystemRandomness;
 use crate::space::SpaceError;
 
 /// `holdfast member init`
@@ -129,7 +129,7 @@ fn join_by_invite(
 fn add_or_merge_space(folder: &MemberFolder, entry: &mut SpaceEntry) -> anyhow::Result<bool> {
     let existing = match folder.space(entry.space.id()) {
         Err(FolderError::NoSpace(_)) => {
-            folder.add_entry(entry)?;
+            folder.add_space(entry)?;
             return Ok(false);
         }
         existing => existing?,

@@ -5,9 +5,9 @@ use minca_record::command::covers;
 use minca_record::did::Did;
 use minca_record::json::Text;
 
-use crate::access::Grant;
-use crate::gatekeeper::author_account;
 use crate::replica::Replica;
+use crate::replica::access::Grant;
+use crate::sync::gatekeeper::author_account;
 
 /// Warns about grants that peers do not enforce and nested roles that are undefined.
 pub(super) fn for_role_definition(

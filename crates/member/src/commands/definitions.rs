@@ -9,8 +9,8 @@ use minca_record::definition::{DEFINITION_KEY_PREFIX, parse_definition};
 use super::SpaceSelector;
 use super::access_change::{Action, SpaceEditor};
 use super::records::parse_body;
-use crate::access;
 use crate::folder::MemberFolder;
+use crate::replica::access;
 
 /// `holdfast member define`
 #[derive(Clone, Debug, Args)]

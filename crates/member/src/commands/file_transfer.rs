@@ -6,15 +6,13 @@ use std::time::Duration;
 use anyhow::anyhow;
 
 use super::file_progress::FileProgress;
-use super::sync::random_jitter;
 use super::sync_space::connect;
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
 use crate::client::{ConnectError, Connection, ConnectionError, FetchError};
-use crate::entry::SpaceEntry;
-use crate::files::SealedFile;
 use crate::folder::MemberFolder;
-use crate::randomness::SystemRandomness;
+use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
+use crate::storage::files::SealedFile;
 use crate::sync::SyncStatus;
 
 /// Effectively infinite. The sync state machine ends a stalled fetch itself.
@@ -45,7 +43,7 @@ impl Transfer {
         timeout: Duration,
         progress: &mut FileProgress<'_>,
     ) -> anyhow::Result<()> {
-        let mut backoff = ReconnectBackoff::new();
+        let mut backoff = ReconnectBackoff::default();
         loop {
             let (reason, error) = match connect(target.folder, target.entry, target.node, replica)
                 .await
@@ -70,12 +68,12 @@ impl Transfer {
                     }
                 }
             };
-            let delay = backoff.next_delay(reason, random_jitter(&mut SystemRandomness)?);
+            let delay = backoff.next_delay(reason);
             if reason == DisconnectReason::UntrustedNode || progress.idle_time() + delay > timeout {
                 return Err(error);
             }
             if requires_smaller_messages(reason) {
-                replica.reduce_message_size();
+                replica.sync_mut().reduce_message_size();
             }
             progress.println(&format!(
                 "{error}; reconnecting in {:.0} s",

@@ -18,10 +18,10 @@ use super::file_transfer::{Transfer, TransferTarget};
 use super::records::find_key;
 use super::sync::invited_nodes;
 use super::{SpaceSelector, escape_control, format_error, print_json};
-use crate::entry::SpaceEntry;
-use crate::files::{SealedFile, chunks_for_range, content_length};
 use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
+use crate::storage::files::{SealedFile, chunks_for_range, content_length};
 
 /// `holdfast member file …`
 #[derive(Clone, Debug, Subcommand)]

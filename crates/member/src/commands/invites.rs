@@ -13,11 +13,12 @@ use minca_record::url::NodeUrl;
 
 use super::access_change::{Action, SpaceEditor, print_written, with_hint};
 use super::{SpaceSelector, display_name, escape_control, print_json, visibility_label};
-use crate::access;
-use crate::entry::SpaceEntry;
-use crate::folder::{MemberFolder, pinned_url};
-use crate::randomness::{SystemRandomness, random_bytes};
+use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
+use crate::folder::entry::pinned_url;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::replica::WriteError;
+use crate::replica::access;
 use crate::space::{Space, SpaceError};
 
 /// `holdfast member invite`

@@ -13,8 +13,8 @@ use super::access_change::{
 use super::caveats;
 use super::membership::ChangeArgs;
 use crate::folder::MemberFolder;
-use crate::randomness::SystemRandomness;
-use crate::{access, cutoff};
+use crate::identity::randomness::SystemRandomness;
+use crate::replica::{access, cutoff};
 
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]

@@ -6,9 +6,9 @@ use minca_record::derive::invite_key;
 use minca_record::json::Text;
 use minca_record::version::Version;
 
-use crate::access;
-use crate::entry::SpaceEntry;
 use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
+use crate::replica::access;
 use crate::replica::{Replica, WriteError};
 
 /// The result of a maintenance pass.

@@ -11,9 +11,9 @@ use super::access_change::{
     Action, SpaceEditor, parse_account, parse_space_id, print_written, with_hint,
 };
 use super::caveats;
-use crate::access;
 use crate::folder::MemberFolder;
-use crate::{cutoff, forks};
+use crate::replica::access;
+use crate::replica::{cutoff, forks};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]

@@ -28,7 +28,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use minca_record::json::Object;
 
-use crate::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::replica::{Record, Replica};
 use access_change::parse_space_id;

@@ -9,8 +9,8 @@ use minca_record::json::Text;
 
 use super::SpaceSelector;
 use super::access_change::{Action, SpaceEditor, parse_did};
-use crate::access;
 use crate::folder::MemberFolder;
+use crate::replica::access;
 
 /// `holdfast member relays`
 #[derive(Clone, Debug, Args)]

@@ -12,10 +12,10 @@ use minca_record::policy::Policy;
 use super::SpaceSelector;
 use super::access_change::{Action, SpaceEditor, parse_account};
 use super::caveats;
-use crate::access::{self, Grant, RoleDraft};
-use crate::cutoff;
 use crate::folder::MemberFolder;
-use crate::randomness::SystemRandomness;
+use crate::identity::randomness::SystemRandomness;
+use crate::replica::access::{self, Grant, RoleDraft};
+use crate::replica::cutoff;
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]

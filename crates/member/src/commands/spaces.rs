@@ -11,9 +11,9 @@ use minca_record::json::{Object, Value};
 
 use super::hosts::uses_hosts;
 use super::{SpaceSelector, app_records, display_name, print_json, visibility_label};
-use crate::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{MemberFolder, write_secret};
-use crate::randomness::SystemRandomness;
+use crate::identity::randomness::SystemRandomness;
 use crate::space::{Space, Visibility};
 
 /// `holdfast member found`
@@ -90,11 +90,11 @@ pub(super) fn found(
             Space::found_with(constitution, visibility, now, &mut randomness)?
         }
     };
-    folder.add_space(&space, args.node.clone())?;
-    if args.json {
-        return print_json(out, &space.constitution().to_object_with_id());
-    }
     let entry = SpaceEntry::new(space, args.node.clone());
+    folder.add_space(&entry)?;
+    if args.json {
+        return print_json(out, &entry.space.constitution().to_object_with_id());
+    }
     writeln!(
         out,
         "Founded {:?}, a {} space",

@@ -18,9 +18,8 @@ use super::sync_space::{
 use super::{SpaceSelector, app_records, print_json};
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
 use crate::client::{ConnectError, Connection, ConnectionError, Options};
-use crate::entry::SpaceEntry;
 use crate::folder::MemberFolder;
-use crate::randomness::{Randomness, SystemRandomness, random_bytes};
+use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 
 /// Interval between hellos with `--watch`.
@@ -184,7 +183,7 @@ async fn watch(
     replica: &mut Replica,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
-    let mut backoff = ReconnectBackoff::new();
+    let mut backoff = ReconnectBackoff::default();
     loop {
         let url = parse_node_url(node)?;
         let reason = match Connection::open(&url, replica, Options::default()).await {
@@ -207,9 +206,9 @@ async fn watch(
             rotate_device_key(folder, replica, out)?;
         }
         if requires_smaller_messages(reason) {
-            replica.reduce_message_size();
+            replica.sync_mut().reduce_message_size();
         }
-        let delay = backoff.next_delay(reason, random_jitter(&mut SystemRandomness)?);
+        let delay = backoff.next_delay(reason);
         writeln!(out, "Reconnecting in {:.0} s", delay.as_secs_f64())?;
         tokio::time::sleep(delay).await;
     }
@@ -254,10 +253,4 @@ async fn watch_connection(
             }
         }
     }
-}
-
-/// Returns a random number in `0.0..=1.0`.
-pub(super) fn random_jitter(randomness: &mut dyn Randomness) -> anyhow::Result<f64> {
-    let bytes = random_bytes::<4>(randomness)?;
-    Ok(f64::from(u32::from_be_bytes(bytes)) / f64::from(u32::MAX))
 }

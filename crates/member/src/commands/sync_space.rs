@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use super::maintenance::MaintenanceOutcome;
 use super::sync::parse_node_url;
 use crate::client::{ConnectError, Connection, Options};
-use crate::entry::SpaceEntry;
-use crate::folder::{MemberFolder, pinned_url};
-use crate::randomness::SystemRandomness;
+use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
+use crate::folder::entry::pinned_url;
+use crate::identity::randomness::SystemRandomness;
 use crate::replica::Replica;
 
 /// First delay while waiting for a host to start hosting a space. It doubles after each attempt.

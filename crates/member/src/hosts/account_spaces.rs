@@ -7,7 +7,7 @@ use minca_record::did::Did;
 use minca_record::json::Value;
 
 use crate::identity::Account;
-use crate::randomness::{RandomnessError, SystemRandomness, random_bytes};
+use crate::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
 use crate::replica::Replica;
 use crate::space::{Space, SpaceError};
 

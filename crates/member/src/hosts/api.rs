@@ -107,8 +107,8 @@ impl HostClient {
     }
 
     /// Sets the timeout for each request.
-    pub fn with_timeout(mut self, with_timeout: Duration) -> HostClient {
-        self.timeout = with_timeout;
+    pub fn with_timeout(mut self, timeout: Duration) -> HostClient {
+        self.timeout = timeout;
         self
     }
 
@@ -211,11 +211,8 @@ impl HostClient {
         }
         let mut response = builder.send().await.map_err(map_error)?;
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
-        check_response(
-            &response,
-            body.map_err(map_error)?
-                .ok_or(CallError::ResponseTooLarge)?,
-        )
+        let body = body.map_err(map_error)?;
+        check_response(&response, body.ok_or(CallError::ResponseTooLarge)?)
     }
 }
 

@@ -91,8 +91,8 @@ pub fn update_passes(
     Ok(written)
 }
 
-/// Deletes every pass and marks the carry space as closed (08 §10.4). Returns the new versions,
-/// which is none if it was already closed.
+/// Deletes every pass and marks the carry space as closed (08 §10.4). Returns the new versions.
+/// Writes nothing if it is already closed.
 ///
 /// # Errors
 /// [`WriteError`].
@@ -118,7 +118,7 @@ pub fn close_carry_space(
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::randomness::SeededRandomness;
+    use crate::identity::randomness::SeededRandomness;
     use crate::space::Visibility;
     use minca_record::derive::SpaceKey;
 

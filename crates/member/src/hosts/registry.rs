@@ -16,9 +16,8 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use zeroize::Zeroizing;
 
-use crate::folder::pinned_url;
+use crate::folder::entry::pinned_url;
 use crate::replica::{Replica, WriteError};
-use crate::space::OpenedBody;
 
 const HOSTING: &str = "sys.hosting";
 const CARRIERS: &str = "sys.carrier";
@@ -78,8 +77,7 @@ impl RegisteredHost {
         }
     }
 
-    fn from_json(registry: &Replica, body: &Value) -> Option<RegisteredHost> {
-        let body = body.as_object()?;
+    fn from_json(registry: &Replica, body: &Object) -> Option<RegisteredHost> {
         let text = |name| body.get(name).and_then(Value::as_str);
         let owned = |name| text(name).map(str::to_owned);
         let host = Did::parse(text("host")?).ok()?;
@@ -128,9 +126,7 @@ impl fmt::Debug for RegisteredHost {
 pub fn list_hosts(registry: &Replica) -> Vec<RegisteredHost> {
     let records = registry.records(Some(HOSTING)).into_iter();
     let hosts = records.filter_map(|record| {
-        let host = parse_body(&record.body, |body| {
-            RegisteredHost::from_json(registry, body)
-        })?;
+        let host = RegisteredHost::from_json(registry, record.body.as_object()?)?;
         (record.key == hosting_key(&host.url)).then_some(host)
     });
     hosts.collect()
@@ -139,10 +135,7 @@ pub fn list_hosts(registry: &Replica) -> Vec<RegisteredHost> {
 /// Returns the host at `origin`, if the account uses it.
 pub fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
     let record = registry.record(&hosting_key(origin))?;
-    parse_body(&record.body, |body| {
-        RegisteredHost::from_json(registry, body)
-    })
-    .filter(|host| host.url == origin)
+    RegisteredHost::from_json(registry, record.body.as_object()?).filter(|host| host.url == origin)
 }
 
 /// Saves a host's record. Returns `None` if it is unchanged.
@@ -174,15 +167,14 @@ pub fn remove_host(
 /// removed.
 pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
     let host = host.to_string();
-    let generation = |body: &Value| {
-        let body = body.as_object()?;
+    let generation = |body: &Object| {
         let generation = body.get("gen").and_then(Value::as_u64).unwrap_or(0);
         (body.get("did")?.as_str()? == host)
             .then(|| generation + u64::from(body.contains("removed")))
     };
     let records = registry.records(Some(CARRIERS)).into_iter();
     records
-        .filter_map(|record| parse_body(&record.body, generation))
+        .filter_map(|record| generation(record.body.as_object()?))
         .max()
         .unwrap_or(0)
 }
@@ -220,17 +212,10 @@ pub fn remove_carrier(
     let key = carrier_key(carry_space);
     let body = registry
         .record(&key)
-        .and_then(|record| parse_body(&record.body, |body| body.as_object().cloned()));
+        .and_then(|record| record.body.as_object().cloned());
     let Some(mut body) = body.filter(|body| !body.contains("removed")) else {
         return Ok(None);
     };
     body.insert("removed", now.to_string());
     registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
-}
-
-fn parse_body<T>(body: &OpenedBody, parse_body: impl FnOnce(&Value) -> Option<T>) -> Option<T> {
-    match body {
-        OpenedBody::Body(body) => parse_body(body),
-        _ => None,
-    }
 }

@@ -14,9 +14,9 @@ use super::account_spaces;
 use super::api::HostClient;
 use super::passes::{KnownSpace, update_passes};
 use crate::client::{Connection, Options};
-use crate::demo::new_device;
 use crate::identity::Account;
-use crate::randomness::{SystemRandomness, random_bytes};
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::replica::Replica;
 use crate::space::Space;
 
 /// Interval between status requests while the host applies passes.
@@ -53,7 +53,7 @@ impl Trial {
         // A new carry space, so that passes from the account's earlier trials do not count.
         let generation = u64::from_be_bytes(random_bytes(&mut SystemRandomness)?);
         let carry_space = account_spaces::carry_space(account, &trial.host, generation)?;
-        let mut carry = new_device(&carry_space, account)?;
+        let mut carry = Replica::in_memory(&carry_space, account)?;
         let carry_key = carry_space.current_key();
         let carry_key = carry_key.context("the new carry space has no key")?;
         let invite = account_spaces::create_invite(&mut carry, carry_key, UnixTime::now())?;
@@ -80,7 +80,8 @@ impl Trial {
         Ok(trial)
     }
 
-    /// The subscription's key. It is derived from the account so that an operator can mark it as paid.
+    /// Derives the subscription's key from the account, so that an operator can mark the
+    /// subscription as paid in advance.
     pub fn subscription_key(account: &Account) -> SigningKey {
         identity_key(&hkdf::<32>(
             account.seed(),
@@ -91,7 +92,7 @@ impl Trial {
     /// Detaches the carry space.
     ///
     /// # Errors
-    /// [`CallError`](super::call::CallError).
+    /// [`CallError`](super::api::CallError).
     pub async fn end(self) -> anyhow::Result<()> {
         let subscriber = self.client.subscription(self.host, self.key);
         subscriber.detach().await?;

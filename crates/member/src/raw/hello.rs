@@ -79,21 +79,6 @@ impl RawHello {
     }
 }
 
-/// Appends a field to a serialized JSON object, even if that duplicates a name. The last occurrence
-/// wins when parsed.
-pub fn append_json_field(object: &str, name: &str, value: &Value) -> String {
-    let trimmed = object.trim_end();
-    let unclosed = trimmed.strip_suffix('}').unwrap_or(trimmed);
-    let separator = if unclosed.trim_end().ends_with('{') {
-        ""
-    } else {
-        ","
-    };
-    let name = String::from_utf8_lossy(&Value::from(name).canonical()).into_owned();
-    let value = String::from_utf8_lossy(&value.canonical()).into_owned();
-    format!("{unclosed}{separator}{name}:{value}}}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,14 +120,5 @@ mod tests {
                 .clone()
                 .set("sig", with_earlier.signature_by(old.root_key()))
         ));
-    }
-
-    #[test]
-    fn duplicate_field_is_appended_last() {
-        let repeated = append_json_field(r#"{"a":1}"#, "a", &Value::from(2u32));
-        assert_eq!(repeated, r#"{"a":1,"a":2}"#);
-        assert_eq!(append_json_field("{}", "a", &Value::Null), r#"{"a":null}"#);
-        let nested = append_json_field(r#"{"a":{"b":{}}}"#, "c", &Value::Null);
-        assert_eq!(nested, r#"{"a":{"b":{}},"c":null}"#);
     }
 }

@@ -12,8 +12,8 @@ use minca_record::version::Version;
 use thiserror::Error;
 
 use super::{Replica, Write, WriteError};
-use crate::files::{FileError, OpenError, SealedFile, open_range, seal_into};
 use crate::space::OpenedBody;
+use crate::storage::files::{FileError, OpenError, SealedFile, open_range, seal_into};
 use crate::sync::Effect;
 
 /// An error writing a record with a file.

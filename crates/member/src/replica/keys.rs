@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use clock::UnixTime;
-use minca_access::history::State;
+use minca_access::history::{State, Status, Verdict};
 use minca_access::{
     BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, current_member_key,
     readers_without_box, seal_box,
@@ -16,11 +16,10 @@ use minca_record::did::{Did, DidCache};
 use minca_record::json::Text;
 use minca_record::version::{VerifiedVersion, Version};
 
-use super::{Replica, WriteError};
-use crate::access;
-use crate::gatekeeper::replay_history;
-use crate::randomness::random_bytes;
-use minca_access::history::{Status, Verdict};
+use super::{Replica, WriteError, access};
+use crate::identity::randomness::random_bytes;
+use crate::space::SpaceError;
+use crate::sync::gatekeeper::{author_account, replay_history};
 
 impl Replica {
     /// Learns keys from this account's key boxes and from key changes until no more are found, then
@@ -33,12 +32,9 @@ impl Replica {
         loop {
             let mut learned = self.keys_in_boxes(&state);
             for key in &state.keys {
-                learned.extend(
-                    self.earlier_keys(&state, key)
-                        .and_then(Result::ok)
-                        .into_iter()
-                        .flatten(),
-                );
+                if let Some(Ok(earlier)) = self.earlier_keys(&state, key) {
+                    learned.extend(earlier);
+                }
             }
             let space = self.sync.gatekeeper_mut().space_mut();
             let mut learned_any = false;
@@ -154,7 +150,7 @@ impl Replica {
     /// [`WriteError`]. Nothing is written if the change itself is refused.
     pub fn change_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         if self.space().is_private() && self.space().current_key().is_none() {
-            return Err(crate::space::SpaceError::CurrentKeyMissing.into());
+            return Err(SpaceError::CurrentKeyMissing.into());
         }
         let new = SpaceKey::new(random_bytes(&mut *self.randomness)?);
         let change =
@@ -183,7 +179,7 @@ impl Replica {
         let existing = self.standing_versions(BOXES);
         let sealers: BTreeSet<Did> = existing
             .iter()
-            .map(|checked| checked.root)
+            .map(|verified| verified.root)
             .chain([account])
             .collect();
         let authorized = self.accounts_allowed_to_change_key(&sealers);
@@ -191,15 +187,15 @@ impl Replica {
             return Ok(Vec::new());
         }
         let member_keys = self.standing_versions(MEMBER_KEYS);
-        let readers = readers(&self.gatekeeper().history().current());
+        let readers = self.readers();
         let with_keys = readers
             .into_iter()
             .filter_map(|reader| Some((reader, current_member_key(&reader, &member_keys)?)));
         let space = self.space().id();
-        let boxes = existing.iter().filter_map(|checked| {
+        let boxes = existing.iter().filter_map(|verified| {
             Some((
-                checked.root,
-                KeyBox::from_json(space, checked.version.body()?)?,
+                verified.root,
+                KeyBox::from_json(space, verified.version.body()?)?,
             ))
         });
         let lacking = readers_without_box(with_keys, &key.key_id(), boxes, |by| {
@@ -214,7 +210,20 @@ impl Replica {
 
     /// Returns the space's readers, which are its members (03 §4.1).
     pub fn readers(&self) -> BTreeSet<Did> {
-        readers(&self.gatekeeper().history().current())
+        let state = self.gatekeeper().history().current();
+        let members = state.founders.iter().chain(state.assigned.keys());
+        members
+            .filter_map(|did| Did::parse(did.as_str()?).ok())
+            .collect()
+    }
+
+    /// Returns the DIDs of the keys that signed a stored version for `account`.
+    pub fn signing_keys(&self, account: &Did) -> BTreeSet<String> {
+        self.store
+            .versions()
+            .filter(|version| author_account(version) == Some(*account))
+            .filter_map(|version| version.author().as_str().map(str::to_owned))
+            .collect()
     }
 
     /// Returns the readers that have no box for the current key.
@@ -224,8 +233,8 @@ impl Replica {
             return readers;
         };
         let (space, key_id) = (self.space().id(), key.key_id());
-        for checked in self.standing_versions(BOXES) {
-            let key_box = checked.version.body();
+        for verified in self.standing_versions(BOXES) {
+            let key_box = verified.version.body();
             let key_box = key_box.and_then(|body| KeyBox::from_json(space, body));
             if let Some(key_box) = key_box.filter(|key_box| key_box.key_id == key_id) {
                 readers.retain(|reader| reader.to_string() != key_box.to);
@@ -243,7 +252,7 @@ impl Replica {
     ) -> Result<Version, WriteError> {
         let ephemeral = AgreementKey::from_uniform(&random_bytes(&mut *self.randomness)?);
         let sealed = seal_box(self.space().id(), key, to, member_key, &ephemeral);
-        let sealed = sealed.map_err(crate::space::SpaceError::from)?;
+        let sealed = sealed.map_err(SpaceError::from)?;
         let by = self.device.account().did();
         self.write(access::key_box(to, &key.key_id(), &by, sealed), now)
     }
@@ -293,14 +302,6 @@ impl Replica {
             .filter(|(_, id)| scratch.status(id) == Some(Status::Applied));
         allowed.map(|(account, _)| account).collect()
     }
-}
-
-/// Returns the space's readers, which are its members (03 §4.1).
-fn readers(state: &State) -> BTreeSet<Did> {
-    let members = state.founders.iter().chain(state.assigned.keys());
-    members
-        .filter_map(|did| Did::parse(did.as_str()?).ok())
-        .collect()
 }
 
 fn history_lists_key(state: &State, key_id: &str, read_key: &Did) -> bool {

@@ -1,5 +1,5 @@
-//! Prepares local writes: selects the `seen` heads and checks permissions before anything is
-//! stored.
+//! Turns a [`Write`] into a signed version: fills in its key, position, `seen` heads and `retain`
+//! flag, and checks permissions before anything is stored.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,10 +8,20 @@ use clock::UnixTime;
 use minca_access::history::{Refusal, Requirement, Status, Verdict};
 use minca_access::record_keys;
 use minca_record::content_id::ContentId;
+use minca_record::hex;
 use minca_record::json::{Text, Value};
-use minca_record::version::{MAX_SEEN, Version};
+use minca_record::requirement::is_access_collection;
+use minca_record::rules::has_rules;
+use minca_record::version::{MAX_SEEN, VerifiedVersion, Version, check_owner};
 
-use super::{Replica, Write, WriteError};
+use super::{Replica, Write, WriteError, rules};
+use crate::identity::randomness::random_bytes;
+use crate::space::OpenedBody;
+use crate::space::draft::{Draft, Position, new_record_key};
+
+/// Collections whose versions a writer retains by convention, although hosts do not require it (02
+/// §4.5).
+const RETAINED_BY_CONVENTION: [&str; 3] = ["sys.profile", "sys.memberkey", "sys.box"];
 
 impl Replica {
     /// Returns the access history heads for the `seen` field of a new version in `collection`.
@@ -61,16 +71,119 @@ impl Replica {
         Ok(version)
     }
 
+    /// Builds the unsigned draft that [`write`](Replica::write) would sign, so that tests can
+    /// modify it. Does not check permissions or use up a line position.
+    ///
+    /// # Errors
+    /// [`WriteError`].
+    pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
+        if self.device_key_reused {
+            return Err(WriteError::DeviceKeyReused);
+        }
+        let root = self.device.account().did();
+        let heads = self.heads(&write.collection);
+        let gatekeeper = self.sync.gatekeeper();
+        let seen = write.seen.as_ref().unwrap_or(&heads);
+        let status = gatekeeper.definition(&write.collection, seen, &self.store);
+        let (mut derived_key, mut tags) = (None, Vec::new());
+        if let Some(definition) = status.definition() {
+            derived_key = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
+            tags = rules::required_tags(gatekeeper.space(), definition, &write)?;
+        }
+        let key = match write.key.or(derived_key) {
+            Some(key) => key,
+            // `sys.*` collections do not use owned keys (02 §4.1).
+            None if !has_rules(&write.collection) => {
+                hex::encode(&random_bytes::<16>(&mut *self.randomness)?)
+            }
+            None => new_record_key(&root, &mut *self.randomness)?,
+        };
+        let current = self.store.current(&key);
+        let position = current.map_or(Position::FIRST, |current| Position::after(current));
+        let log = self
+            .store
+            .next_log_position(&self.device.did(), &write.collection);
+        let retain = write.retain
+            || self.should_retain(&write.collection, position.seq, write.body.is_none());
+        let seen = match write.seen {
+            Some(seen) => Some(seen),
+            // Without heads, the draft's default applies, which lists the constitution.
+            None => Some(heads).filter(|heads| !heads.is_empty()),
+        };
+        let space = self.sync.gatekeeper().space();
+        let mut draft = Draft::new(space.id(), &write.collection, &key, position, log, now);
+        match write.body {
+            None => draft = draft.delete(),
+            Some(body) => {
+                let links = if space.seals(&write.collection) {
+                    write.links
+                } else {
+                    if !write.links.is_empty() {
+                        draft = draft.set("links", write.links);
+                    }
+                    Vec::new()
+                };
+                let randomness = &mut *self.randomness;
+                let body = space.seal(&write.collection, &key, body, links, randomness)?;
+                draft = draft.body(body);
+                if !write.files.is_empty() {
+                    draft = draft.set("files", write.files);
+                }
+            }
+        }
+        if !tags.is_empty() {
+            draft = draft.set("tags", tags);
+        }
+        if retain {
+            draft = draft.set("retain", true);
+        }
+        if let Some(seen) = seen {
+            let seen: Vec<Value> = seen.iter().map(|id| id.to_string().into()).collect();
+            // An empty list is left out (02 §3.1).
+            draft = match seen.is_empty() {
+                true => draft.without("seen"),
+                false => draft.set("seen", seen),
+            };
+        }
+        if let Some(note) = self.device.note(now, &mut *self.randomness)? {
+            draft = draft.set("proof", note);
+        }
+        Ok(draft)
+    }
+
+    /// Returns whether a new version must set `retain` (02 §4.5), based on the latest stored
+    /// definition.
+    fn should_retain(&self, collection: &str, seq: u64, is_delete: bool) -> bool {
+        if is_access_collection(&Text::from(collection))
+            || RETAINED_BY_CONVENTION.contains(&collection)
+        {
+            return true;
+        }
+        let definition = self.store.current(&format!("collection:{collection}"));
+        let Some(OpenedBody::Body(Value::Object(definition))) =
+            definition.map(|definition| self.space().open(definition))
+        else {
+            return false;
+        };
+        let keeps_history = definition.get("history").and_then(Value::as_str) == Some("all");
+        let rules = definition.get("rules").and_then(Value::as_object);
+        let has_rule =
+            rules.is_some_and(|rules| rules.contains("onePer") || rules.contains("fixed"));
+        keeps_history
+            || (!is_delete && seq == 0 && has_rule)
+            || (!is_delete && definition.contains("contract"))
+    }
+
     fn check_allowed(&self, version: &Version) -> Result<(), WriteError> {
         let gatekeeper = self.gatekeeper();
         let account = self.device.account().did();
-        minca_record::version::check_owner(version, &account).map_err(WriteError::Key)?;
-        let checked = minca_record::version::VerifiedVersion {
+        check_owner(version, &account).map_err(WriteError::Key)?;
+        let verified = VerifiedVersion {
             version: version.clone(),
             author: self.device.did(),
             root: account,
         };
-        if let Some(event) = gatekeeper.parse_event(&checked) {
+        if let Some(event) = gatekeeper.parse_event(&verified) {
             return match gatekeeper.dry_run(event?, &self.store) {
                 (Status::Applied, _) => Ok(()),
                 (

@@ -2,7 +2,6 @@
 //! topic tags (02 §7.3, §8).
 
 use minca_record::definition::Definition;
-use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::links::Link;
@@ -52,7 +51,7 @@ pub(super) fn required_tags(
     let key = match (space.is_private(), space.current_key()) {
         (false, _) => TagKey::for_public_space(space.id()),
         (true, Some(key)) => TagKey::from_space_key(key),
-        (true, None::<&SpaceKey>) => return Err(SpaceError::CurrentKeyMissing.into()),
+        (true, None) => return Err(SpaceError::CurrentKeyMissing.into()),
     };
     let computed = tags(
         &key,

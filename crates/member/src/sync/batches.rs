@@ -76,7 +76,7 @@ pub(super) fn want_response(requested: impl IntoIterator<Item = Arc<Version>>) -
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::write::{Draft, Position};
+    use crate::space::draft::{Draft, Position};
     use clock::UnixTime;
     use minca_record::version::LogPosition;
     use proptest::prelude::*;

@@ -6,7 +6,7 @@ use minca_record::files::FileId;
 use minca_sync::message::MessageError;
 
 use super::files::TransferError;
-use crate::gatekeeper::Refusal;
+use crate::sync::gatekeeper::Refusal;
 
 /// An output of the sync state machine. Effects must be handled in order.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,8 +9,8 @@ use minca_record::version::VerifiedVersion;
 use minca_sync::message::{MAX_STORED_IDS, Versions, prepare_batch, write_stored};
 
 use super::{Event, SyncMachine};
-use crate::gatekeeper::{Decision, Dependency, Refusal};
-use crate::local_store::{JournalError, LocalStore};
+use crate::storage::local_store::{JournalError, LocalStore};
+use crate::sync::gatekeeper::{Decision, Dependency, Refusal};
 
 /// The results of one inbound batch, collected until it is committed.
 #[derive(Default)]
@@ -113,26 +113,26 @@ impl SyncMachine {
         outcome: &mut BatchOutcome,
     ) {
         let claimed = claimed_id(&object);
-        let checked = match self.gatekeeper.check(object) {
-            Ok(checked) => checked,
+        let verified = match self.gatekeeper.check(object) {
+            Ok(verified) => verified,
             Err(reason) => return self.refuse(from, claimed, reason),
         };
-        self.judge_and_stage(checked, BTreeSet::from([from]), store, outcome);
+        self.judge_and_stage(verified, BTreeSet::from([from]), store, outcome);
     }
 
     /// Judges a verified version and stores, defers or refuses it. Repeats for each pending version
     /// that this unblocks.
     fn judge_and_stage(
         &mut self,
-        checked: VerifiedVersion,
+        verified: VerifiedVersion,
         from: BTreeSet<Did>,
         store: &mut LocalStore,
         outcome: &mut BatchOutcome,
     ) {
-        let mut queue = VecDeque::from([(checked, from)]);
-        while let Some((checked, from)) = queue.pop_front() {
-            let id = checked.version.id();
-            match self.gatekeeper.judge(&checked, store) {
+        let mut queue = VecDeque::from([(verified, from)]);
+        while let Some((verified, from)) = queue.pop_front() {
+            let id = verified.version.id();
+            match self.gatekeeper.judge(&verified, store) {
                 Decision::Refuse(reason) => {
                     for from in from {
                         self.refuse(from, Some(id), reason);
@@ -142,19 +142,19 @@ impl SyncMachine {
                     dependency,
                     missing,
                 } => {
-                    let collection = checked.version.collection();
+                    let collection = verified.version.collection();
                     let missing = missing.into_iter().map(|id| (collection.into(), id));
                     outcome.missing.extend(missing);
-                    self.pending.add(checked, from, dependency);
+                    self.pending.add(verified, from, dependency);
                 }
                 Decision::Accept => {
-                    let satisfied = self.accept(checked, from, store, outcome);
+                    let satisfied = self.accept(verified, from, store, outcome);
                     for dependency in satisfied {
                         let unblocked = self.pending.take(dependency);
                         queue.extend(
                             unblocked
                                 .into_iter()
-                                .map(|pending| (pending.checked, pending.senders)),
+                                .map(|pending| (pending.verified, pending.senders)),
                         );
                     }
                 }
@@ -165,19 +165,19 @@ impl SyncMachine {
     /// Stages an accepted version and returns the dependencies that it satisfies.
     fn accept(
         &mut self,
-        checked: VerifiedVersion,
+        verified: VerifiedVersion,
         from: BTreeSet<Did>,
         store: &mut LocalStore,
         outcome: &mut BatchOutcome,
     ) -> Vec<Dependency> {
-        let id = checked.version.id();
+        let id = verified.version.id();
         let was_stored = store.contains(&id);
-        let is_own = checked.version.author().as_str() == Some(&self.author);
+        let is_own = verified.version.author().as_str() == Some(&self.author);
         if is_own && !was_stored {
             self.emit(Event::DeviceKeyReused { id });
         }
-        let is_access_change = self.gatekeeper.add_to_history(&checked);
-        let is_new = store.stage(checked.version);
+        let is_access_change = self.gatekeeper.add_to_history(&verified);
+        let is_new = store.stage(verified.version);
         for from in from {
             outcome.to_acknowledge.entry(from).or_default().push(id);
             if is_new {

@@ -9,6 +9,7 @@
 mod batches;
 mod event;
 mod files;
+pub mod gatekeeper;
 mod ingest;
 mod peer;
 mod pending;
@@ -31,9 +32,9 @@ use minca_sync::message::{
 pub use event::{Effect, Event, SyncStatus};
 pub use files::{ServeMode, TransferError};
 
-use crate::files::{FileStore, MemoryFileStore};
-use crate::gatekeeper::Gatekeeper;
-use crate::local_store::{JournalError, LocalStore};
+use crate::storage::files::{FileStore, MemoryFileStore};
+use crate::storage::local_store::{JournalError, LocalStore};
+use crate::sync::gatekeeper::Gatekeeper;
 use peer::Peer;
 use pending::PendingBuffer;
 

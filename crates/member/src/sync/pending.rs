@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::version::VerifiedVersion;
 
-use crate::gatekeeper::Dependency;
+use crate::sync::gatekeeper::Dependency;
 
 /// Limit on the canonical size of all pending versions. It is large because peers send newest
 /// first, so a whole history may be pending. A member keeps all its versions in memory anyway.
@@ -17,7 +17,7 @@ const MAX_PENDING_BYTES: usize = 512 << 20;
 /// A verified version that is waiting for a dependency.
 #[derive(Debug)]
 pub(super) struct PendingVersion {
-    pub(super) checked: VerifiedVersion,
+    pub(super) verified: VerifiedVersion,
     /// The peers to acknowledge once the version is stored.
     pub(super) senders: BTreeSet<Did>,
     dependency: Dependency,
@@ -39,28 +39,28 @@ impl PendingBuffer {
     /// Buffers a version until `dependency` arrives.
     pub(super) fn add(
         &mut self,
-        checked: VerifiedVersion,
+        verified: VerifiedVersion,
         senders: BTreeSet<Did>,
         dependency: Dependency,
     ) {
-        let id = checked.version.id();
+        let id = verified.version.id();
         if let Some(pending) = self.versions.get_mut(&id) {
             pending.senders.extend(senders);
-            if pending.checked.version.is_stub() && !checked.version.is_stub() {
-                let bytes = checked.version.canonical().len();
+            if pending.verified.version.is_stub() && !verified.version.is_stub() {
+                let bytes = verified.version.canonical().len();
                 self.bytes = self.bytes - pending.bytes + bytes;
                 pending.bytes = bytes;
-                pending.checked = checked;
+                pending.verified = verified;
                 self.evict_to(MAX_PENDING_BYTES);
             }
             return;
         }
-        let bytes = checked.version.canonical().len();
+        let bytes = verified.version.canonical().len();
         self.bytes += bytes;
         self.versions.insert(
             id,
             PendingVersion {
-                checked,
+                verified,
                 senders,
                 dependency,
                 bytes,
@@ -114,8 +114,8 @@ impl PendingBuffer {
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::local_store::to_stub;
-    use crate::write::{Draft, Position};
+    use crate::space::draft::{Draft, Position};
+    use crate::storage::local_store::to_stub;
     use clock::UnixTime;
     use minca_record::version::{Chain, LogPosition, Version};
 

@@ -12,7 +12,7 @@ use minca_sync::shallow::Depth;
 
 use super::peer::{PendingWant, Session};
 use super::{Event, SyncMachine, batches};
-use crate::local_store::LocalStore;
+use crate::storage::local_store::LocalStore;
 
 /// Maximum concurrent sessions per peer.
 const MAX_SESSIONS: usize = 64;

@@ -4,14 +4,14 @@ use crate::replicas_in_memory::{
     NOTES, account, account_did, account_id, apply_change, at, device, expect_refused, found_space,
     founder_and_editor, notes, sync_pair, unreadable_count, write_note,
 };
-use member::access::{self, RoleDraft};
-use member::cutoff;
-use member::forks;
-use member::local_store::LocalStore;
-use member::randomness::SeededRandomness;
+use member::identity::randomness::SeededRandomness;
+use member::replica::access::{self, RoleDraft};
+use member::replica::cutoff;
+use member::replica::forks;
 use member::replica::{Replica, Write, WriteError};
+use member::space::draft::{Draft, Position};
 use member::space::{Space, Visibility};
-use member::write::{Draft, Position};
+use member::storage::local_store::LocalStore;
 use minca_access::history::{Refusal, Verdict};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};

@@ -1,8 +1,8 @@
 //! Tests of `holdfast try` against a fake host.
 
 use indicatif::ProgressDrawTarget;
+use member::demo::output::DemoPrinter;
 use member::demo::{BucketObject, DemoOptions, Progress, run_demo};
-use member::demo_output::DemoPrinter;
 use member::identity::Account;
 use member::space::Space;
 use minca_record::url::NodeUrl;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
-use member::gatekeeper::Gatekeeper;
 use member::identity::Account;
-use member::local_store::LocalStore;
 use member::space::Space;
+use member::storage::local_store::LocalStore;
+use member::sync::gatekeeper::Gatekeeper;
 use member::sync::{Effect, Event, SyncMachine};
 use minca_record::constitution::Constitution;
 use minca_record::did::Did;

@@ -3,11 +3,11 @@
 use crate::replicas_in_memory::{
     NOTES, account_id, apply_change, at, device, founder_and_editor, notes, sync_pair, write_note,
 };
-use member::access;
-use member::gatekeeper;
+use member::replica::access;
 use member::replica::{Replica, Write, WriteError};
 use member::space::{OpenedBody, Visibility};
 use member::sync::Event;
+use member::sync::gatekeeper;
 use minca_access::history::Verdict;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::rules::RuleError;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use hosting::call::Call;
 use hosting::constants::{CARRY_CLOSED, PASSES};
-use member::entry::Purpose;
 use member::folder::MemberFolder;
+use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::registry::list_hosts;
 use member::space::OpenedBody;

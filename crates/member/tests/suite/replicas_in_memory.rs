@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clock::UnixTime;
-use member::access;
 use member::identity::Account;
-use member::local_store::LocalStore;
-use member::randomness::SeededRandomness;
+use member::identity::randomness::SeededRandomness;
+use member::replica::access;
 use member::replica::{Replica, Write, WriteError};
 use member::space::{OpenedBody, Space, Visibility};
+use member::storage::local_store::LocalStore;
 use member::sync::{Effect, Event};
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};

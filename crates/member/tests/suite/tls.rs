@@ -7,10 +7,10 @@ use clock::UnixTime;
 use member::client::{ConnectError, Connection, DialError, Options};
 use member::hosts::api::{CallError, HostClient};
 use member::identity::Account;
-use member::local_store::LocalStore;
-use member::randomness::SeededRandomness;
+use member::identity::randomness::SeededRandomness;
 use member::replica::Replica;
 use member::space::{Space, Visibility};
+use member::storage::local_store::LocalStore;
 use minca_record::url::NodeUrl;
 use testkit::tls_proxy::tls_proxy;
 

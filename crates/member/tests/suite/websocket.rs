@@ -9,15 +9,15 @@ use member::client::reconnect::DisconnectReason;
 use member::client::{
     ConnectError, Connection, ConnectionError, ConnectionEvent, DialError, Options,
 };
+use member::identity::randomness::SeededRandomness;
 use member::identity::{Account, Device};
-use member::local_store::LocalStore;
-use member::randomness::SeededRandomness;
 use member::raw::{
     BINARY, RawChallenge, RawFrame, RawHello, RawOpenError, RawSocket, SocketEvent, TEXT,
     UpgradeRequest, http,
 };
 use member::replica::Replica;
 use member::space::{Space, Visibility};
+use member::storage::local_store::LocalStore;
 use member::sync::SyncStatus;
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};

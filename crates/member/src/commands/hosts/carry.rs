@@ -15,7 +15,7 @@ use crate::commands::sync_space::{
     SyncReport, SyncTimeouts, is_admission_denied, rotate_device_key, sync_space,
 };
 use crate::commands::{escape_control, format_error};
-use crate::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::hosts::account_spaces;
 use crate::hosts::passes::{KnownSpace, close_carry_space, update_passes};
@@ -170,7 +170,7 @@ pub(super) fn carry_entry(
                 purpose: Purpose::Carry,
                 ..SpaceEntry::new(space, vec![node.to_owned()])
             };
-            folder.add_entry(&entry)?;
+            folder.add_space(&entry)?;
             Ok(entry)
         }
         entry => Ok(entry?),

@@ -10,7 +10,8 @@ use hosting::subscription::SubscriptionId;
 use super::status::format_status;
 use super::{KeepSpaceArgs, describe, parse_origin};
 use crate::commands::{display_name, escape_control, format_error};
-use crate::folder::{MemberFolder, pinned_url};
+use crate::folder::MemberFolder;
+use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
 
 pub(super) async fn keep_space(

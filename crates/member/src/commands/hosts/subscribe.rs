@@ -26,14 +26,15 @@ use crate::commands::sync_space::{
     SyncTimeouts, is_admission_denied, rotate_device_key, sync_space,
 };
 use crate::commands::{display_name, escape_control, format_error};
-use crate::entry::{Purpose, SpaceEntry};
-use crate::folder::{MemberFolder, pinned_url};
+use crate::folder::MemberFolder;
+use crate::folder::entry::pinned_url;
+use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::hosts::account_spaces;
 use crate::hosts::api::HostClient;
 use crate::hosts::registry::{
     RegisteredHost, carry_generation, find_host, remove_carrier, save_carrier, save_host,
 };
-use crate::randomness::{SystemRandomness, random_bytes};
+use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::replica::Replica;
 
 /// Maximum printed length of each field of a host's description.
@@ -139,7 +140,7 @@ async fn fetch_registry(
                 purpose: Purpose::Registry,
                 ..SpaceEntry::new(account_spaces::registry(folder.account())?, Vec::new())
             };
-            folder.add_entry(&entry)?;
+            folder.add_space(&entry)?;
             entry
         }
     };

@@ -15,7 +15,7 @@ use minca_sync::message::{
 use thiserror::Error;
 
 use super::super::{Effect, Event, SyncMachine};
-use crate::files::FileStore;
+use crate::storage::files::FileStore;
 
 /// Maximum concurrent `want-file` requests per peer.
 const MAX_IN_FLIGHT: usize = 4;

@@ -16,8 +16,8 @@ pub use upload::ServeMode;
 pub(super) use upload::Uploads;
 
 use super::SyncMachine;
-use crate::files::FileStore;
-use crate::local_store::LocalStore;
+use crate::storage::files::FileStore;
+use crate::storage::local_store::LocalStore;
 
 impl SyncMachine {
     /// Returns the file store.

@@ -8,8 +8,8 @@ use minca_record::files::FileId;
 use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
 
 use super::super::SyncMachine;
-use crate::files::FileStore;
-use crate::local_store::LocalStore;
+use crate::storage::files::FileStore;
+use crate::storage::local_store::LocalStore;
 
 /// Maximum queued `want-file` requests per peer. Further requests are answered as missing.
 const MAX_QUEUED_REQUESTS: usize = 256;

@@ -1,7 +1,7 @@
 //! Tests of sync with many differing collections.
 
 use super::*;
-use crate::access;
+use crate::replica::access;
 
 #[test]
 fn system_collections_are_reconciled_first() {

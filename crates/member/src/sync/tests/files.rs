@@ -4,7 +4,7 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, FileRef};
 use minca_sync::message::{Part, PartSelection, write_file_done, write_want_file};
 
 use super::*;
-use crate::files::{SealedFile, content_length, files_entry};
+use crate::storage::files::{SealedFile, content_length, files_entry};
 
 fn content(length: usize) -> Vec<u8> {
     (0..length)

@@ -6,8 +6,8 @@ mod files;
 use std::collections::VecDeque;
 
 use super::*;
+use crate::identity::randomness::SeededRandomness;
 use crate::identity::{Account, Device};
-use crate::randomness::SeededRandomness;
 use crate::replica::{Replica, Write};
 use crate::space::{OpenedBody, Space, Visibility};
 use clock::UnixTime;

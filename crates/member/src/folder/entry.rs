@@ -1,6 +1,7 @@
 //! Per-space settings in a member's folder (keys, hosts and invite data), saved as a space card.
 
 use minca_record::base64url;
+use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 
@@ -147,6 +148,11 @@ impl std::fmt::Debug for SpaceEntry {
     }
 }
 
+/// Formats `url` with `node` as its pin.
+pub fn pinned_url(url: &NodeUrl, node: Did) -> String {
+    format!("{}#{node}", url.address())
+}
+
 /// Returns whether two URLs refer to the same node, by address or by pin.
 pub fn is_same_node(a: &str, b: &str) -> bool {
     let (Ok(a), Ok(b)) = (NodeUrl::parse_user_input(a), NodeUrl::parse_user_input(b)) else {
@@ -168,7 +174,7 @@ fn string_list(card: &Object, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::SeededRandomness;
+    use crate::identity::randomness::SeededRandomness;
     use crate::space::Visibility;
     use clock::UnixTime;
 
@@ -201,6 +207,7 @@ mod tests {
             Err(SpaceError::InvalidCard)
         ));
     }
+
     #[test]
     fn nodes_match_by_address_or_pin() {
         let did = crate::identity::Account::from_seed([6; 16]).did();

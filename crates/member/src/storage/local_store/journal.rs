@@ -4,7 +4,7 @@
 //! therefore be truncated safely on the next open.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -14,6 +14,8 @@ use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 use thiserror::Error;
+
+use crate::storage::fs::{sync_parent_dir, write_atomic};
 
 /// An error reading or appending to the journal.
 #[derive(Debug, Error)]
@@ -109,35 +111,9 @@ pub(super) struct Journal {
 impl Journal {
     /// Opens or creates the file and reads all entries.
     pub(super) fn open(path: &Path) -> Result<(Journal, Vec<Entry>), JournalError> {
-        let io_error = |error| JournalError::Io {
-            path: path.to_owned(),
-            error,
-        };
-        let mut file = OpenOptions::new()
-            .read(true)
-            .append(true)
-            .create(true)
-            .open(path)
-            .map_err(io_error)?;
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes).map_err(io_error)?;
-        let complete_len = bytes
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |end| end + 1);
-        if complete_len < bytes.len() {
-            file.set_len(complete_len as u64).map_err(io_error)?;
-            file.seek(io::SeekFrom::End(0)).map_err(io_error)?;
-        }
-        // The lines just read may exist only in the page cache. Losing them later would make the
-        // device reuse a line position.
-        file.sync_all().map_err(io_error)?;
-        sync_parent_dir(path).map_err(io_error)?;
+        let (file, bytes) = recover(path).map_err(|error| io_error(path, error))?;
         let mut entries = Vec::new();
-        for (index, line) in bytes[..complete_len]
-            .split(|byte| *byte == b'\n')
-            .enumerate()
-        {
+        for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
             if line.is_empty() {
                 continue;
             }
@@ -158,21 +134,10 @@ impl Journal {
     /// Appends entries and syncs them to disk.
     pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
         self.check_not_poisoned()?;
-        let mut bytes = Vec::new();
-        for entry in entries {
-            entry.encode(&mut bytes);
-        }
-        let result = self
-            .file
-            .write_all(&bytes)
-            .and_then(|()| self.file.sync_data());
-        result.map_err(|error| {
-            self.poisoned = true;
-            JournalError::Io {
-                path: self.path.clone(),
-                error,
-            }
-        })
+        let written = self.file.write_all(&encode_entries(entries));
+        let synced = written.and_then(|()| self.file.sync_data());
+        self.poisoned = synced.is_err();
+        synced.map_err(|error| io_error(&self.path, error))
     }
 
     /// Fails if an earlier append failed.
@@ -191,34 +156,45 @@ impl Journal {
 
     /// Atomically replaces the file's contents with `entries`.
     pub(super) fn rewrite(&mut self, entries: &[Entry]) -> Result<(), JournalError> {
-        let io_error = |error| JournalError::Io {
-            path: self.path.clone(),
-            error,
-        };
-        let temp_path = self.path.with_extension("new");
-        let mut bytes = Vec::new();
-        for entry in entries {
-            entry.encode(&mut bytes);
-        }
-        let mut file = File::create(&temp_path).map_err(io_error)?;
-        file.write_all(&bytes)
-            .and_then(|()| file.sync_all())
-            .map_err(io_error)?;
-        std::fs::rename(&temp_path, &self.path).map_err(io_error)?;
-        sync_parent_dir(&self.path).map_err(io_error)?;
-        self.file = OpenOptions::new()
-            .read(true)
-            .append(true)
-            .open(&self.path)
-            .map_err(io_error)?;
+        let reopened = write_atomic(&self.path, &encode_entries(entries), 0o666)
+            .and_then(|()| open_for_append(&self.path));
+        self.file = reopened.map_err(|error| io_error(&self.path, error))?;
         Ok(())
     }
 }
 
-/// Syncs the parent directory of `path`, making its directory entry durable.
-fn sync_parent_dir(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
+/// Opens the file, truncates a torn last line, and returns the complete lines.
+fn recover(path: &Path) -> io::Result<(File, Vec<u8>)> {
+    let mut file = open_for_append(path)?;
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    let last_newline = bytes.iter().rposition(|byte| *byte == b'\n');
+    let complete_len = last_newline.map_or(0, |end| end + 1);
+    if complete_len < bytes.len() {
+        bytes.truncate(complete_len);
+        file.set_len(complete_len as u64)?;
     }
+    // The lines just read may exist only in the page cache. Losing them later would make the device
+    // reuse a line position.
+    file.sync_all()?;
+    sync_parent_dir(path)?;
+    Ok((file, bytes))
+}
+
+fn open_for_append(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(true).open(path)
+}
+
+fn encode_entries(entries: &[Entry]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for entry in entries {
+        entry.encode(&mut bytes);
+    }
+    bytes
+}
+
+fn io_error(path: &Path, error: io::Error) -> JournalError {
+    let path = path.to_owned();
+    JournalError::Io { path, error }
 }

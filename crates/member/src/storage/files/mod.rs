@@ -22,7 +22,7 @@ pub use encrypt::seal_into;
 pub use memory::MemoryFileStore;
 pub use sealed_file::{SealedFile, files_entry};
 
-use crate::randomness::RandomnessError;
+use crate::identity::randomness::RandomnessError;
 
 /// An error adding a file.
 #[derive(Debug, Error)]

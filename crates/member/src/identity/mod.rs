@@ -1,5 +1,7 @@
 //! Accounts, their devices, and the notes that let a device sign for its account (01 §2, §7.7).
 
+pub mod randomness;
+
 use std::fmt;
 
 use clock::UnixTime;
@@ -10,7 +12,7 @@ use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
 
-use crate::randomness::{Randomness, RandomnessError, random_bytes};
+use randomness::{Randomness, RandomnessError, random_bytes};
 
 /// A note's `nbf` is backdated by this much, because verifiers allow no clock skew (01 §7.6).
 const NOTE_BACKDATE_SECS: u64 = 300;
@@ -170,17 +172,12 @@ impl Device {
         self.note = Some((note.clone(), now));
         Ok(Some(note))
     }
-
-    /// Replaces the note without validating it. For tests.
-    pub fn set_note(&mut self, note: Value, issued_at: UnixTime) {
-        self.note = Some((note, issued_at));
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::SeededRandomness;
+    use crate::identity::randomness::SeededRandomness;
     use minca_record::note::Note;
 
     const NOW: u64 = 1_767_225_600;

@@ -11,7 +11,7 @@ use minca_record::record_key::owned_key;
 use minca_record::signing::SigningKey;
 use minca_record::version::{Chain, LogPosition, Version};
 
-use crate::randomness::{Randomness, RandomnessError, random_bytes};
+use crate::identity::randomness::{Randomness, RandomnessError, random_bytes};
 
 /// The fields that a version's signature does not cover (02 §3.2).
 const UNSIGNED_FIELDS: [&str; 3] = ["id", "signature", "body"];
@@ -143,7 +143,7 @@ pub fn new_record_key(
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use crate::randomness::SeededRandomness;
+    use crate::identity::randomness::SeededRandomness;
     use minca_record::record_key::{is_record_key, owner_part};
 
     const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";

@@ -5,21 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minca_access::MAX_CUTOFF_POSITIONS;
 use minca_record::did::Did;
-use minca_record::json::{Object, Value};
+use minca_record::json::Object;
 use minca_record::line::Line;
 
-use crate::gatekeeper::author_account;
-use crate::replica::Replica;
+use super::Replica;
 
 /// Returns the cutoff for a change that reduces an account's permissions. It lists the end of the
 /// unbroken stored line for each of the account's keys and each collection.
 pub fn for_account(replica: &Replica, account: &Did) -> Object {
-    let versions = replica.store().versions();
-    let authored = versions.filter(|version| author_account(version) == Some(*account));
-    let keys: BTreeSet<String> = authored
-        .filter_map(|version| version.author().as_str().map(str::to_owned))
-        .collect();
-    for_keys(replica, &keys)
+    for_keys(replica, &replica.signing_keys(account))
 }
 
 /// Returns the cutoff for a change that revokes a key.
@@ -47,8 +41,8 @@ fn for_keys(replica: &Replica, keys: &BTreeSet<String>) -> Object {
     build_cutoff(ends, is_defined)
 }
 
-/// Builds a cutoff of at most `MAX_CUTOFF_POSITIONS` entries. Defined collections take priority; ties are
-/// ordered by collection name, then key.
+/// Builds a cutoff of at most `MAX_CUTOFF_POSITIONS` entries. Defined collections take priority;
+/// ties are ordered by collection name, then key.
 fn build_cutoff<'a>(
     ends: impl Iterator<Item = (&'a str, &'a str, u64)>,
     is_defined: impl Fn(&str) -> bool,
@@ -61,16 +55,13 @@ fn build_cutoff<'a>(
     for (_, collection, key, end) in ends.into_iter().take(MAX_CUTOFF_POSITIONS) {
         by_key.entry(key).or_default().insert(collection, end);
     }
-    let mut cutoff = Object::new();
-    for (key, lines) in by_key {
-        cutoff.insert(key, Value::from(lines));
-    }
-    cutoff
+    by_key.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use minca_record::json::Value;
 
     #[test]
     fn truncation_prefers_defined_collections_then_name_order() {

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::demo::{Progress, Report};
+use super::{Progress, Report};
 
 /// Maximum number of bucket objects to print. The rest are only counted.
 const MAX_LISTED_OBJECTS: usize = 6;

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use minca_record::files::{ChunkList, FileId};
 
 use super::{ChunkListBuilder, FileError, FileStore, chunk_span, unknown_file_error};
+use crate::storage::fs::{ignore_not_found, rename_durably};
 
 const NEW: &str = "new";
 const PART: &str = "part";
@@ -96,9 +97,8 @@ impl DiskFileStore {
         }
         let part = self.path_with_extension(file, PART);
         OpenOptions::new().write(true).open(&part)?.sync_all()?;
-        fs::rename(part, self.complete_path(file))?;
         self.cache.remove(file);
-        sync_folder(&self.folder)
+        rename_durably(&part, &self.complete_path(file))
     }
 }
 
@@ -120,8 +120,7 @@ impl FileStore for DiskFileStore {
             let list = builder.finish()?;
             file.sync_all()?;
             self.write_list(&list)?;
-            fs::rename(&new, self.complete_path(&list.id()))?;
-            sync_folder(&self.folder)?;
+            rename_durably(&new, &self.complete_path(&list.id()))?;
             Ok(list)
         };
         let result = write();
@@ -246,16 +245,4 @@ fn read_at(path: &Path, (offset, length): (u64, usize)) -> io::Result<Option<Vec
 
 fn remove_if_exists(path: &Path) -> io::Result<()> {
     ignore_not_found(fs::remove_file(path)).map(|_| ())
-}
-
-fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
-}
-
-/// Maps a `NotFound` error to `None`.
-fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }

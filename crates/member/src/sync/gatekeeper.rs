@@ -5,8 +5,6 @@
 //! the same definition rules as a host (02 §7, §8). Unlike a host it can read the definitions of a
 //! private space, but it still does not verify tags, `onePer` keys or `fixed` fields there.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use minca_access::history::{
     Admission, Body, History, Judgement, Record, RecordInvocation, Requirement, Status, Verdict,
 };
@@ -22,10 +20,11 @@ use minca_record::topics::TagKey;
 use minca_record::version::{
     self, ChainEntry, ChainError, ChainStatus, VerifiedVersion, Version, check_chain_links,
 };
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
-use crate::local_store::LocalStore;
 use crate::space::{OpenedBody, Space};
+use crate::storage::local_store::LocalStore;
 
 /// The reason that a version was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -100,7 +99,7 @@ impl Gatekeeper {
 
     /// Locks and returns the access history.
     pub fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// Runs the checks that need no local state (02 §9, steps 1 to 6).
@@ -112,8 +111,8 @@ impl Gatekeeper {
     }
 
     /// Judges a version that passed [`check`](Gatekeeper::check): steps 7 and 8 of 02 §9.
-    pub fn judge(&self, checked: &VerifiedVersion, store: &LocalStore) -> Decision {
-        let version = &checked.version;
+    pub fn judge(&self, verified: &VerifiedVersion, store: &LocalStore) -> Decision {
+        let version = &verified.version;
         match check_chain(version, store) {
             Err(reason) => return Decision::Refuse(reason.into()),
             Ok(ChainStatus::MissingPrev(missing) | ChainStatus::MissingGenesis(missing)) => {
@@ -125,37 +124,33 @@ impl Gatekeeper {
             }
             Ok(ChainStatus::Complete) => {}
         }
-        let wait_for = |dependency| Decision::Wait {
-            dependency,
-            missing: Vec::new(),
+        match self.parse_event(verified) {
+            None => self.decide_record(version, &verified.root, store),
+            Some(Err(reason)) => Decision::Refuse(reason.into()),
+            Some(Ok(event)) => self.decide_access_change(&event),
+        }
+    }
+
+    fn decide_record(&self, version: &Version, root: &Did, store: &LocalStore) -> Decision {
+        let judgement = self.judge_record(version, root, store);
+        let rules = match (judgement.verdict, judgement.missing.first()) {
+            (Verdict::Refused, _) => return Decision::Refuse(Refusal::NotAllowed),
+            (Verdict::NotYet, Some(missing)) => return wait_for(Dependency::Version(*missing)),
+            // A stub that cannot be judged without its body is stored if its key and collection are
+            // acceptable.
+            (Verdict::NotYet, None) => self
+                .definition(version.collection(), version.seen(), store)
+                .check(version),
+            (Verdict::Stands | Verdict::Withdrawn, _) => self.check_rules(version, root, store),
         };
-        let event = match self.parse_event(checked) {
-            None => {
-                let judgement = self.judge_record(version, &checked.root, store);
-                return match (judgement.verdict, judgement.missing.first()) {
-                    (Verdict::Refused, _) => Decision::Refuse(Refusal::NotAllowed),
-                    (Verdict::NotYet, Some(missing)) => wait_for(Dependency::Version(*missing)),
-                    // A stub that can't be judged without its body is stored, if its key and
-                    // collection are acceptable.
-                    (Verdict::NotYet, None) => {
-                        let status = self.definition(version.collection(), version.seen(), store);
-                        status.check(version).map_or_else(
-                            |reason| Decision::Refuse(reason.into()),
-                            |()| Decision::Accept,
-                        )
-                    }
-                    (Verdict::Stands | Verdict::Withdrawn, _) => {
-                        match self.check_rules(version, &checked.root, store) {
-                            Ok(()) => Decision::Accept,
-                            Err(reason) => Decision::Refuse(reason.into()),
-                        }
-                    }
-                };
-            }
-            Some(Err(reason)) => return Decision::Refuse(reason.into()),
-            Some(Ok(event)) => event,
-        };
-        match self.history().admit(&event) {
+        match rules {
+            Ok(()) => Decision::Accept,
+            Err(reason) => Decision::Refuse(reason.into()),
+        }
+    }
+
+    fn decide_access_change(&self, event: &Event) -> Decision {
+        match self.history().admit(event) {
             Admission::Admitted => Decision::Accept,
             Admission::SeenMissing(missing) => match missing.first() {
                 Some(missing) => wait_for(Dependency::Version(*missing)),
@@ -167,8 +162,8 @@ impl Gatekeeper {
 
     /// Adds an accepted or locally written version to the history. Returns `true` if it is a new
     /// access change.
-    pub fn add_to_history(&self, checked: &VerifiedVersion) -> bool {
-        match self.parse_event(checked) {
+    pub fn add_to_history(&self, verified: &VerifiedVersion) -> bool {
+        match self.parse_event(verified) {
             Some(Ok(event)) => self.history().add(event),
             _ => false,
         }
@@ -176,8 +171,8 @@ impl Gatekeeper {
 
     /// Parses the access change in a version. Returns `None` if the version is not in an access
     /// collection.
-    pub fn parse_event(&self, checked: &VerifiedVersion) -> Option<Result<Event, EventError>> {
-        is_access_change(&checked.version).then(|| parse_event(checked, self.space.id()))
+    pub fn parse_event(&self, verified: &VerifiedVersion) -> Option<Result<Event, EventError>> {
+        is_access_change(&verified.version).then(|| parse_event(verified, self.space.id()))
     }
 
     /// Evaluates a change against a copy of the history. Returns its status and the permission it
@@ -188,12 +183,8 @@ impl Gatekeeper {
         scratch_history.add(event);
         // It was just added, so it has a status.
         let status = scratch_history.status(&id).unwrap_or(Status::Waiting);
-        (
-            status,
-            scratch_history
-                .explain_event(&id)
-                .map(|judged| judged.requirement),
-        )
+        let explanation = scratch_history.explain_event(&id);
+        (status, explanation.map(|explained| explained.requirement))
     }
 
     /// Returns the verdict on a stored version, or on one that this device is about to write.
@@ -274,7 +265,7 @@ impl Gatekeeper {
         let Some(definition) = status.definition() else {
             return Ok(());
         };
-        let sight = match self.space.is_private() {
+        let body_access = match self.space.is_private() {
             true => BodyAccess::Blind,
             false => BodyAccess::Public(TagKey::for_public_space(self.space.id())),
         };
@@ -283,12 +274,26 @@ impl Gatekeeper {
             FirstVersion::from(&**first)
         });
         check_final(Some(definition), version)?;
-        check_rules(&sight, Some(definition), version, &root.to_string(), first)
+        check_rules(
+            &body_access,
+            Some(definition),
+            version,
+            &root.to_string(),
+            first,
+        )
     }
 
     /// Returns whether the space is public or this device has its current key.
     fn can_read(&self) -> bool {
         !self.space.is_private() || self.space.current_key().is_some()
+    }
+}
+
+fn wait_for(dependency: Dependency) -> Decision {
+    let missing = Vec::new();
+    Decision::Wait {
+        dependency,
+        missing,
     }
 }
 
@@ -308,8 +313,9 @@ pub(crate) fn replay_history(space: &Space, store: &LocalStore) -> History {
     let mut dids = DidCache::default();
     for collection in ACCESS_COLLECTIONS {
         for version in store.versions_in(collection) {
-            let checked = VerifiedVersion::from_stored((**version).clone(), &mut dids);
-            let event = checked.and_then(|checked| parse_stored_event(&checked, space.id()).ok());
+            let verified = VerifiedVersion::from_stored((**version).clone(), &mut dids);
+            let event =
+                verified.and_then(|verified| parse_stored_event(&verified, space.id()).ok());
             if let Some(event) = event {
                 history.add(event);
             }
@@ -318,7 +324,8 @@ pub(crate) fn replay_history(space: &Space, store: &LocalStore) -> History {
     history
 }
 
-fn is_access_change(version: &Version) -> bool {
+/// Returns whether a version is in an access collection.
+pub(crate) fn is_access_change(version: &Version) -> bool {
     is_access_collection(&version.collection().into())
 }
 

@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::identity::Account;
-use crate::write::{Draft, Position};
+use crate::space::draft::{Draft, Position};
 use clock::UnixTime;
 use minca_record::files::FileRef;
-use minca_record::json::Object;
 use proptest::prelude::*;
 
 const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
@@ -41,12 +40,13 @@ fn versions(choices: &[(u8, u8)]) -> Vec<Version> {
         let mut draft = Draft::new(space, "app.note", &key, position, log, created_at);
         draft = match kind % 4 {
             0 => draft.delete(),
-            _ => draft.body(Object::from([("place", index as u64)]).into()),
+            _ => draft.body(Object::from([("index", index as u64)]).into()),
         };
         if kind % 3 == 0 {
             draft = draft.set("retain", true);
         }
-        let files = [kind % 5, kind % 7].map(|number| crate::files::files_entry(&file(number)));
+        let files =
+            [kind % 5, kind % 7].map(|number| crate::storage::files::files_entry(&file(number)));
         draft = draft.set("files", Vec::from(files));
         versions.push(Version::from_json(draft.sign(account.root_key()).into()).unwrap());
     }
@@ -155,8 +155,8 @@ fn reopening_removes_dropped_bodies_from_the_journal() {
     store.commit().unwrap();
     drop(LocalStore::open(&path).unwrap());
     let text = std::fs::read_to_string(&path).unwrap();
-    assert!(!text.contains("\"place\":0"), "{text}");
-    assert!(text.contains("\"place\":1"), "{text}");
+    assert!(!text.contains("\"index\":0"), "{text}");
+    assert!(text.contains("\"index\":1"), "{text}");
 }
 
 #[test]

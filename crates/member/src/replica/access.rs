@@ -12,8 +12,8 @@ use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
-use crate::randomness::{Randomness, random_bytes};
-use crate::replica::{Write, WriteError};
+use super::{Write, WriteError};
+use crate::identity::randomness::{Randomness, random_bytes};
 use crate::space::{Space, SpaceError};
 
 /// Assigns a role to an account.
@@ -229,12 +229,7 @@ fn with_cutoff(mut body: Object, cutoff: Object) -> Object {
 }
 
 fn access_write(collection: &str, key: String, body: Object) -> Write {
-    Write {
-        collection: collection.to_owned(),
-        key: Some(key),
-        body: Some(body.into()),
-        ..Write::default()
-    }
+    Write::new(collection, Some(key), Some(body.into()))
 }
 
 #[cfg(test)]
@@ -246,7 +241,10 @@ mod tests {
     struct CountingBytes(u8);
 
     impl Randomness for CountingBytes {
-        fn fill(&mut self, bytes: &mut [u8]) -> Result<(), crate::randomness::RandomnessError> {
+        fn fill(
+            &mut self,
+            bytes: &mut [u8],
+        ) -> Result<(), crate::identity::randomness::RandomnessError> {
             for (index, byte) in bytes.iter_mut().enumerate() {
                 *byte = self.0 + index as u8;
             }
@@ -266,8 +264,8 @@ mod tests {
     }
 
     fn value_at<'a>(value: &'a Object, path: &[&str]) -> &'a Value {
-        let (first_key_id, rest) = path.split_first().unwrap();
-        let value = value.get(first_key_id).unwrap();
+        let (name, rest) = path.split_first().unwrap();
+        let value = value.get(name).unwrap();
         if rest.is_empty() {
             value
         } else {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileId, file_refs};
-use minca_record::json::Value;
+use minca_record::json::{Object, Value};
 use minca_record::placement::{PlacedVersion, Placement, RecordRow, VersionForm, place};
 use minca_record::version::{LogPosition, Version};
 use minca_sync::item::Item;
@@ -26,7 +26,7 @@ use journal::{Entry, Journal};
 /// The versions of one space, kept in memory and journaled to disk if created with
 /// [`open`](LocalStore::open).
 ///
-/// The store does not check permissions; see [`gatekeeper`](crate::gatekeeper).
+/// The store does not check permissions; see [`gatekeeper`](crate::sync::gatekeeper).
 #[derive(Debug, Default)]
 pub struct LocalStore {
     versions: HashMap<ContentId, Arc<Version>>,
@@ -249,11 +249,6 @@ impl LocalStore {
         items.filter_map(|item| self.versions.get(&ContentId::from_digest(item.id)))
     }
 
-    /// Returns a record's current and first version.
-    pub fn record(&self, key: &str) -> Option<&RecordRow> {
-        self.records.get(key)
-    }
-
     /// Returns each non-empty collection and the sum of its items, ordered by name.
     pub fn sums(&self) -> impl Iterator<Item = (&str, &Sum)> {
         self.collections
@@ -422,8 +417,13 @@ pub fn to_stub(version: &Version) -> Version {
     if version.deleted() {
         return version.clone();
     }
+    // Removing the body cannot make a well-formed version malformed (02 §4.6).
+    Version::from_json(Value::from(without_body(version))).unwrap_or_else(|_| version.clone())
+}
+
+/// Returns the version's JSON without the `body` field.
+pub(crate) fn without_body(version: &Version) -> Object {
     let mut object = version.object().clone();
     object.remove("body");
-    // Removing the body cannot make a well-formed version malformed (02 §4.6).
-    Version::from_json(Value::from(object)).unwrap_or_else(|_| version.clone())
+    object
 }

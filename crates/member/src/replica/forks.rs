@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use clock::UnixTime;
 use minca_record::did::Did;
 use minca_record::fork::judge_pair;
-use minca_record::json::{Object, Text, Value};
+use minca_record::json::{Text, Value};
 use minca_record::version::Version;
 
-use crate::access;
-use crate::replica::{Replica, Write, WriteError};
+use super::{Replica, Write, WriteError, access};
+use crate::storage::local_store::without_body;
 
 /// A fork or break in a writer's line.
 #[derive(Clone, Debug)]
@@ -101,10 +101,4 @@ fn check_pair(replica: &Replica, one: &Version, other: &Version) -> Option<Detec
         from: proof.from,
         proof: access::fork(&proof.writer, a, b),
     })
-}
-
-fn without_body(version: &Version) -> Object {
-    let mut object = version.object().clone();
-    object.remove("body");
-    object
 }

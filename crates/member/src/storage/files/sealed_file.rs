@@ -54,7 +54,7 @@ impl SealedFile {
 impl std::fmt::Debug for SealedFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SealedFile")
-            .field("named", &self.reference)
+            .field("reference", &self.reference)
             .finish_non_exhaustive()
     }
 }

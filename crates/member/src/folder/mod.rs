@@ -12,24 +12,26 @@
 //! read its spaces.** The folder and the files with secrets are created with owner-only
 //! permissions.
 
+pub mod entry;
+
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
-use minca_record::url::NodeUrl;
 use thiserror::Error;
 
-use crate::entry::SpaceEntry;
-use crate::files::DiskFileStore;
+use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
-use crate::local_store::{JournalError, LocalStore};
-use crate::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::replica::Replica;
-use crate::space::{Space, SpaceError};
+use crate::space::SpaceError;
+use crate::storage::files::DiskFileStore;
+use crate::storage::fs::{ignore_not_found, write_atomic};
+use crate::storage::local_store::{JournalError, LocalStore};
+use entry::SpaceEntry;
 
 const ACCOUNT: &str = "account.json";
 const LOCK: &str = "lock";
@@ -169,19 +171,11 @@ impl MemberFolder {
         self.save_account()
     }
 
-    /// Adds a space and the nodes to sync it with.
+    /// Adds a space.
     ///
     /// # Errors
-    /// [`FolderError`].
-    pub fn add_space(&self, space: &Space, nodes: Vec<String>) -> Result<(), FolderError> {
-        self.add_entry(&SpaceEntry::new(space.clone(), nodes))
-    }
-
-    /// Like [`add_space`](Self::add_space), but takes a complete entry.
-    ///
-    /// # Errors
-    /// [`FolderError`].
-    pub fn add_entry(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
+    /// [`FolderError::SpaceExists`] or [`FolderError::Io`].
+    pub fn add_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
         let id = entry.space.id();
         let folder = self.space_folder(id);
         if fs::exists(folder.join(CARD)).map_err(|error| io_error(&folder, error))? {
@@ -207,15 +201,11 @@ impl MemberFolder {
     pub fn spaces(&self) -> Result<Vec<SpaceEntry>, FolderError> {
         let folder = self.path.join(SPACES);
         let mut ids = Vec::new();
-        match fs::read_dir(&folder) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(io_error(&folder, error)),
-            Ok(entries) => {
-                for entry in entries {
-                    let name = entry.map_err(|error| io_error(&folder, error))?.file_name();
-                    ids.extend(name.to_str().and_then(|name| ContentId::parse(name).ok()));
-                }
-            }
+        let entries = ignore_not_found(fs::read_dir(&folder));
+        let entries = entries.map_err(|error| io_error(&folder, error))?;
+        for entry in entries.into_iter().flatten() {
+            let name = entry.map_err(|error| io_error(&folder, error))?.file_name();
+            ids.extend(name.to_str().and_then(|name| ContentId::parse(name).ok()));
         }
         ids.sort_unstable();
         let mut spaces = Vec::with_capacity(ids.len());
@@ -250,10 +240,8 @@ impl MemberFolder {
         let folder = self.space_folder(id);
         // Remove the card first: a directory without one is ignored.
         let removed = fs::remove_file(folder.join(CARD)).and_then(|()| fs::remove_dir_all(&folder));
-        match removed {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(&folder, error)),
-            _ => Ok(()),
-        }
+        ignore_not_found(removed).map_err(|error| io_error(&folder, error))?;
+        Ok(())
     }
 
     /// Opens the local replica of a space.
@@ -287,11 +275,6 @@ impl MemberFolder {
     }
 }
 
-/// Formats `url` with `node` as its pin.
-pub fn pinned_url(url: &NodeUrl, node: minca_record::did::Did) -> String {
-    format!("{}#{node}", url.address())
-}
-
 /// Reads a file that contains a JSON object.
 ///
 /// # Errors
@@ -312,23 +295,9 @@ pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, Folder
 /// # Errors
 /// [`FolderError::Io`].
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
-    let temp_path = path.with_extension("new");
-    let write = || {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&temp_path)?;
-        file.write_all(&object.canonical())?;
-        file.write_all(b"\n")?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)?;
-        match path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => File::open(folder)?.sync_all(),
-            _ => File::open(".")?.sync_all(),
-        }
-    };
-    write().map_err(|error| io_error(path, error))
+    let mut bytes = object.canonical();
+    bytes.push(b'\n');
+    write_atomic(path, &bytes, 0o600).map_err(|error| io_error(path, error))
 }
 
 /// Creates a directory and its parents with owner-only permissions. An existing directory is left
@@ -366,8 +335,8 @@ fn io_error(path: &Path, error: io::Error) -> FolderError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::SeededRandomness;
-    use crate::space::Visibility;
+    use crate::identity::randomness::SeededRandomness;
+    use crate::space::{Space, Visibility};
     use clock::UnixTime;
 
     fn now() -> UnixTime {
@@ -385,7 +354,9 @@ mod tests {
         let space =
             Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
         let nodes = vec!["ws://localhost:1/peer".to_owned()];
-        created.add_space(&space, nodes.clone()).unwrap();
+        created
+            .add_space(&SpaceEntry::new(space.clone(), nodes.clone()))
+            .unwrap();
         let entry = created.space(space.id()).unwrap();
         let mut replica = created.replica(&entry).unwrap();
         let first = replica
@@ -446,7 +417,9 @@ mod tests {
         let created = MemberFolder::init(&path, account, &mut randomness).unwrap();
         let space =
             Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
-        created.add_space(&space, Vec::new()).unwrap();
+        created
+            .add_space(&SpaceEntry::new(space.clone(), Vec::new()))
+            .unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
         for file in [

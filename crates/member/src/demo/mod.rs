@@ -1,6 +1,8 @@
 //! The scenario behind `holdfast try`: two devices sync a private space through a host, reporting
 //! each step. The caller starts the host and adds the space to it.
 
+pub mod output;
+
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
@@ -13,8 +15,7 @@ use minca_record::url::NodeUrl;
 
 use crate::client::{Connection, Options};
 use crate::identity::Account;
-use crate::local_store::LocalStore;
-use crate::randomness::SystemRandomness;
+use crate::identity::randomness::SystemRandomness;
 use crate::replica::Replica;
 use crate::space::{OpenedBody, Space, Visibility};
 
@@ -146,13 +147,13 @@ pub async fn run_demo(
         .context("adding the space to the host")?;
     progress(&Progress::Hosted);
 
-    let first = new_device(&space, &account)?;
+    let first = Replica::in_memory(&space, &account)?;
     let written = run_first_device(url, &options, first, progress)
         .await
         .context("writing from the first device")?;
     progress(&Progress::FirstDeviceDiscarded);
 
-    let mut second = new_device(&space, &account)?;
+    let mut second = Replica::in_memory(&space, &account)?;
     let node = run_second_device(url, &options, &mut second, &written, progress)
         .await
         .context("syncing the second device")?;
@@ -169,17 +170,6 @@ pub async fn run_demo(
         bucket,
         elapsed: started_at.elapsed(),
     })
-}
-
-pub(crate) fn new_device(space: &Space, account: &Account) -> anyhow::Result<Replica> {
-    let device = account.new_device(&mut SystemRandomness)?;
-    let randomness = Box::new(SystemRandomness);
-    Ok(Replica::new(
-        space.clone(),
-        device,
-        LocalStore::in_memory(),
-        randomness,
-    ))
 }
 
 /// Writes and pushes the records, waits until the host has stored them all, and returns their keys.

@@ -1,5 +1,7 @@
 //! A space's constitution and keys: founding, import and export as a card, and body encryption (03
-//! §1.3, §8.1).
+//! §1.3, §8.1). [`draft`] builds and signs the space's versions.
+
+pub mod draft;
 
 use clock::UnixTime;
 use minca_record::base64url;
@@ -12,7 +14,7 @@ use minca_record::signing::SigningKey;
 use minca_record::version::Version;
 use thiserror::Error;
 
-use crate::randomness::{Randomness, RandomnessError, random_bytes};
+use crate::identity::randomness::{Randomness, RandomnessError, random_bytes};
 
 /// Collections whose bodies are not encrypted, even in a private space (03 §8.2).
 const PLAINTEXT_COLLECTIONS: [&str; 13] = [
@@ -444,11 +446,21 @@ pub enum OpenedBody {
     Unreadable,
 }
 
+impl OpenedBody {
+    /// Returns the plaintext content if it is a JSON object.
+    pub fn as_object(&self) -> Option<&Object> {
+        match self {
+            OpenedBody::Body(body) => body.as_object(),
+            _ => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::randomness::SeededRandomness;
-    use crate::write::{Draft, Position};
+    use crate::identity::randomness::SeededRandomness;
+    use crate::space::draft::{Draft, Position};
     use minca_record::version::LogPosition;
 
     const FOUNDER: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";

@@ -1,0 +1,216 @@
+//! Local writes on a [`Replica`]: creating, editing and deleting records.
+
+use clock::UnixTime;
+use minca_access::history;
+use minca_access::{ChangeKeyError, EventError};
+use minca_record::content_id::ContentId;
+use minca_record::json::{Object, Value};
+use minca_record::rules::RuleError;
+use minca_record::version::{ShapeError, Version};
+use thiserror::Error;
+
+use super::Replica;
+use crate::identity::randomness::RandomnessError;
+use crate::space::{OpenedBody, SpaceError};
+use crate::storage::local_store::JournalError;
+use crate::sync::gatekeeper::is_access_change;
+
+/// An error writing a version.
+#[derive(Debug, Error)]
+pub enum WriteError {
+    /// There is no record at this key.
+    #[error("there is no record with this key")]
+    NoRecord,
+    /// The version would have an invalid collection, key, links or size.
+    #[error(transparent)]
+    Shape(#[from] ShapeError),
+    /// The account may not create a record at this key (02 §4.1).
+    #[error(transparent)]
+    Key(minca_record::version::VersionError),
+    /// A copy of this device wrote with the same key, so another write could reuse a line position.
+    /// Recover with [`Replica::rotate_device_key`].
+    #[error("a copy of this device wrote with the same key, so a new key is required")]
+    DeviceKeyReused,
+    /// The account may not make this access change (03 §4.5).
+    #[error("access change refused: {0}")]
+    ChangeRefused(history::Refusal),
+    /// None of the account's roles grants the required command with these arguments (03 §4.5).
+    #[error(
+        "access change refused: no role of this account grants {command} with {}",
+        String::from_utf8_lossy(&arguments.canonical())
+    )]
+    ChangeNotGranted {
+        /// The command.
+        command: &'static str,
+        /// The arguments that the grant's policy is evaluated on.
+        arguments: Object,
+    },
+    /// The version would not be a valid access change (03 §3.3).
+    #[error("invalid access change: {0}")]
+    InvalidChange(#[from] EventError),
+    /// The account is not a member of the space.
+    #[error("this account is not a member of the space")]
+    NotMember,
+    /// None of the account's roles permits this write.
+    #[error("no role of this account allows this write in {collection}")]
+    NotGranted {
+        /// The collection.
+        collection: String,
+    },
+    /// The version would be withdrawn immediately.
+    #[error("this device's key can no longer write: it was revoked or its line has forked")]
+    Withdrawn,
+    /// The version breaks a rule of the definition in force (02 §7).
+    #[error(transparent)]
+    Rule(#[from] RuleError),
+    /// The body lacks a field that `onePer` needs to derive the record key.
+    #[error("the content lacks a field that the collection's `onePer` rule requires")]
+    NoOnePerKey,
+    /// The record key cannot be derived without the space's first key.
+    #[error(
+        "this device does not have the space's first key, which is required to derive `onePer` keys"
+    )]
+    FirstKeyMissing,
+    /// The version's `seen` lists access changes that are not stored locally.
+    #[error("the version refers to access changes that this device does not have")]
+    SeenMissing,
+    /// The key change could not be built.
+    #[error(transparent)]
+    ChangeKey(#[from] ChangeKeyError),
+    /// The body could not be encrypted.
+    #[error(transparent)]
+    Space(#[from] SpaceError),
+    /// The random number generator failed.
+    #[error(transparent)]
+    Randomness(#[from] RandomnessError),
+    /// The version could not be written to disk.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+}
+
+/// The input to [`Replica::write`].
+#[derive(Clone, Debug, Default)]
+pub struct Write {
+    /// The collection.
+    pub collection: String,
+    /// The record key, or `None` to generate one owned by the account.
+    pub key: Option<String>,
+    /// The plaintext body, or `None` to delete the record.
+    pub body: Option<Value>,
+    /// The record's links, as JSON.
+    pub links: Vec<Value>,
+    /// The entries of the `files` field, which is omitted if empty.
+    pub files: Vec<Value>,
+    /// Keeps the version whole after it is superseded, even if no rule requires that.
+    pub retain: bool,
+    /// The access history heads to list as `seen`. Defaults to [`Replica::heads`].
+    pub seen: Option<Vec<ContentId>>,
+}
+
+impl Write {
+    /// Creates a write without links, files or overrides.
+    pub fn new(collection: &str, key: Option<String>, body: Option<Value>) -> Write {
+        Write {
+            collection: collection.to_owned(),
+            key,
+            body,
+            ..Write::default()
+        }
+    }
+}
+
+impl Replica {
+    /// Creates a record with a generated key.
+    ///
+    /// # Errors
+    /// [`WriteError`].
+    pub fn create(
+        &mut self,
+        collection: &str,
+        body: Value,
+        now: UnixTime,
+    ) -> Result<Version, WriteError> {
+        self.write(Write::new(collection, None, Some(body)), now)
+    }
+
+    /// Replaces the body of a record, which may be deleted.
+    ///
+    /// # Errors
+    /// [`WriteError::NoRecord`] if `key` is unknown, or the errors of [`write`](Replica::write).
+    pub fn edit(&mut self, key: &str, body: Value, now: UnixTime) -> Result<Version, WriteError> {
+        self.replace(key, Some(body), now)
+    }
+
+    /// Deletes a record.
+    ///
+    /// # Errors
+    /// The errors of [`edit`](Replica::edit).
+    pub fn delete(&mut self, key: &str, now: UnixTime) -> Result<Version, WriteError> {
+        self.replace(key, None, now)
+    }
+
+    /// Sets the record at `key` to `body`, or deletes it for `None`. Writes nothing if the record
+    /// already matches.
+    ///
+    /// # Errors
+    /// The errors of [`write`](Replica::write).
+    pub fn write_if_changed(
+        &mut self,
+        collection: &str,
+        key: &str,
+        body: Option<Value>,
+        now: UnixTime,
+    ) -> Result<Option<Version>, WriteError> {
+        let current = self.record(key).map(|record| record.body);
+        let is_unchanged = match (&current, &body) {
+            (None, None) => true,
+            (Some(OpenedBody::Body(current)), Some(body)) => current == body,
+            _ => false,
+        };
+        if is_unchanged {
+            return Ok(None);
+        }
+        let write = Write::new(collection, Some(key.to_owned()), body);
+        self.write(write, now).map(Some)
+    }
+
+    fn replace(
+        &mut self,
+        key: &str,
+        body: Option<Value>,
+        now: UnixTime,
+    ) -> Result<Version, WriteError> {
+        let current = self.store.current(key).ok_or(WriteError::NoRecord)?;
+        let write = Write::new(current.collection(), Some(key.to_owned()), body);
+        self.write(write, now)
+    }
+
+    /// Writes a version. On return, the version and its line position are on disk. Peers receive it
+    /// through [`push`](Replica::push) or the next sync.
+    ///
+    /// # Errors
+    /// [`WriteError`], including when the account lacks permission. Nothing is written.
+    pub fn write(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
+        let version = self.prepare(write, now)?;
+        self.insert_own(version.clone())?;
+        Ok(version)
+    }
+
+    /// Stores a version as this device's own, without validating it.
+    ///
+    /// # Errors
+    /// [`JournalError`].
+    pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
+        // Tests may insert unsigned versions, which must not enter the history.
+        let change =
+            is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));
+        self.store.stage_own(version);
+        self.store.commit()?;
+        self.sync.remove_freed_files(&mut self.store);
+        if let Some(Ok(change)) = change {
+            self.gatekeeper().add_to_history(&change);
+            self.learn_keys();
+        }
+        Ok(())
+    }
+}
