@@ -90,12 +90,18 @@ impl Replica {
         open_range(self.sync.files_mut(), file, content, out)
     }
 
-    /// Removes the files that no whole version references.
+    /// Removes the files that no whole version references, such as those left by a crash.
     ///
     /// # Errors
     /// Fails if a file cannot be removed.
     pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
-        self.sync.remove_unreferenced_files(&self.store)
+        let files = self.sync.files_mut();
+        for file in files.file_ids()? {
+            if !self.store.references_file(&file) {
+                files.remove(&file)?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole

@@ -1,12 +1,14 @@
 //! The outputs of the sync state machine: effects, events and per-peer status.
 
+use std::io;
+
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_sync::message::MessageError;
+use thiserror::Error;
 
-use super::files::TransferError;
-use crate::sync::gatekeeper::Refusal;
+use super::gatekeeper::Refusal;
 
 /// An output of the sync state machine. Effects must be handled in order.
 #[derive(Clone, Debug, PartialEq)]
@@ -91,6 +93,32 @@ pub enum Event {
         /// The version.
         id: ContentId,
     },
+}
+
+/// An error fetching a file from a peer. Chunks that were already received are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum TransferError {
+    /// The peer does not have the complete file.
+    #[error("the peer does not have the complete file")]
+    Missing,
+    /// The received data does not match the file's hashes.
+    #[error("the peer sent data that does not match the file")]
+    Corrupt,
+    /// The peer sent too little data within the timeout.
+    #[error("the transfer stalled")]
+    Stalled,
+    /// No whole version references the file any more.
+    #[error("no record references the file any more")]
+    Unreferenced,
+    /// The received data could not be stored.
+    #[error("cannot store the file locally: {0}")]
+    Storage(io::ErrorKind),
+}
+
+impl From<io::Error> for TransferError {
+    fn from(error: io::Error) -> TransferError {
+        TransferError::Storage(error.kind())
+    }
 }
 
 /// The state of sync with one peer.

@@ -1,141 +1,100 @@
 //! Validates, stores and acknowledges versions received from peers (05 §8).
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::version::VerifiedVersion;
-use minca_sync::message::{MAX_STORED_IDS, Versions, prepare_batch, write_stored};
+use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 
-use super::{Event, SyncMachine};
+use super::context::Outbox;
+use super::event::Event;
+use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal};
+use super::pending::PendingBuffer;
 use crate::storage::local_store::{JournalError, LocalStore};
-use crate::sync::gatekeeper::{Decision, Dependency, Refusal};
 
-/// The results of one inbound batch, collected until it is committed.
+/// The follow-up work after a batch.
 #[derive(Default)]
-struct BatchOutcome {
-    /// Versions to acknowledge, new or not, by sender.
-    to_acknowledge: BTreeMap<Did, Vec<ContentId>>,
-    /// Newly stored versions, by sender.
-    new: BTreeMap<Did, Vec<ContentId>>,
-    /// Missing ancestors of this batch's pending versions, with their collections.
-    missing: Vec<(Box<str>, ContentId)>,
+pub(super) struct IngestOutcome {
+    /// Missing ancestors of the batch's pending versions, with their collections.
+    pub(super) missing: Vec<(Box<str>, ContentId)>,
+    /// Refused versions and their senders.
+    pub(super) refused: Vec<(Did, ContentId)>,
 }
 
-impl SyncMachine {
-    /// Handles a `versions` message: a response to a `want`, or an unsolicited batch.
-    pub(super) fn on_versions(
-        &mut self,
-        from: Did,
-        versions: Versions,
-        store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
-        let Some(id) = versions.id else {
-            self.ingest_batch(from, versions.versions, store)?;
-            self.send_wants(from);
-            return Ok(());
-        };
-        let Some(request) = self
-            .peers
-            .get_mut(&from)
-            .and_then(|peer| peer.wants.remove(&id))
-        else {
-            return Ok(());
-        };
-        let requested: HashSet<ContentId> = request.ids.iter().copied().collect();
-        let mut received = HashSet::new();
-        let mut batch = versions.versions;
-        batch.retain(|entry| {
-            let id = entry
-                .as_object()
-                .and_then(claimed_id)
-                .filter(|id| requested.contains(id));
-            received.extend(id);
-            id.is_some()
-        });
-        if let Some(peer) = self.peers.get_mut(&from) {
-            for id in &request.ids {
-                peer.wanted_ids.remove(id);
-            }
+/// The ingestion of one inbound batch.
+pub(super) struct Ingest<'a> {
+    /// This device's session DID, as it appears in a version's `author`.
+    author: &'a str,
+    gatekeeper: &'a Gatekeeper,
+    pending: &'a mut PendingBuffer,
+    store: &'a mut LocalStore,
+    outbox: &'a mut Outbox,
+    /// Versions to acknowledge, new or not, by sender.
+    accepted: BTreeMap<Did, Vec<ContentId>>,
+    /// Newly stored versions, by sender.
+    new: BTreeMap<Did, Vec<ContentId>>,
+    outcome: IngestOutcome,
+}
+
+impl<'a> Ingest<'a> {
+    pub(super) fn new(
+        author: &'a str,
+        gatekeeper: &'a Gatekeeper,
+        pending: &'a mut PendingBuffer,
+        store: &'a mut LocalStore,
+        outbox: &'a mut Outbox,
+    ) -> Ingest<'a> {
+        Ingest {
+            author,
+            gatekeeper,
+            pending,
+            store,
+            outbox,
+            accepted: BTreeMap::new(),
+            new: BTreeMap::new(),
+            outcome: IngestOutcome::default(),
         }
-        self.ingest_batch(from, batch, store)?;
-        // A response may be partial. Request the rest again as long as responses make progress.
-        if !received.is_empty()
-            && let Some(peer) = self.peers.get_mut(&from)
-        {
-            let rest = request.ids.into_iter().filter(|id| !received.contains(id));
-            peer.queue_wants(&request.collection, rest);
-        }
-        self.send_wants(from);
-        self.finish_collections(from, store);
-        Ok(())
     }
 
-    /// Ingests one batch in the order of 05 §8. Accepted versions, including pending ones that they
-    /// unblock, are committed and then acknowledged. Missing ancestors are queued to be requested.
-    pub(super) fn ingest_batch(
-        &mut self,
+    /// Ingests the batch in the order of 05 §8. Accepted versions, including pending ones that they
+    /// unblock, are committed and then acknowledged.
+    pub(super) fn run(
+        mut self,
         from: Did,
         batch: Vec<Value>,
-        store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
-        let mut outcome = BatchOutcome::default();
-        for object in prepare_batch(batch, &self.holds) {
-            self.ingest_one(from, object, store, &mut outcome);
+        holds: &Holds,
+    ) -> Result<IngestOutcome, JournalError> {
+        for object in prepare_batch(batch, holds) {
+            let id = claimed_id(&object);
+            match self.gatekeeper.check(object) {
+                Ok(verified) => self.judge(verified, from),
+                Err(reason) => self.refuse(from, id, reason),
+            }
         }
-        store.commit()?;
-        for (to, ids) in outcome.to_acknowledge {
+        self.store.commit()?;
+        for (to, ids) in self.accepted {
             for ids in ids.chunks(MAX_STORED_IDS) {
-                let mut payload = Vec::new();
-                write_stored(&mut payload, ids);
-                self.send(to, payload);
+                self.outbox.send(to, |out| write_stored(out, ids));
             }
         }
-        for (from, ids) in outcome.new {
-            self.emit(Event::Ingested { from, ids });
+        for (from, ids) in self.new {
+            self.outbox.emit(Event::Ingested { from, ids });
         }
-        if let Some(peer) = self.peers.get_mut(&from) {
-            for (collection, id) in outcome.missing {
-                if !store.contains(&id) && !self.pending.contains(&id) {
-                    peer.queue_wants(&collection, [id]);
-                }
-            }
-        }
-        Ok(())
+        let is_missing = |id: &ContentId| !self.store.contains(id) && !self.pending.contains(id);
+        self.outcome.missing.retain(|(_, id)| is_missing(id));
+        Ok(self.outcome)
     }
 
-    fn ingest_one(
-        &mut self,
-        from: Did,
-        object: Object,
-        store: &mut LocalStore,
-        outcome: &mut BatchOutcome,
-    ) {
-        let claimed = claimed_id(&object);
-        let verified = match self.gatekeeper.check(object) {
-            Ok(verified) => verified,
-            Err(reason) => return self.refuse(from, claimed, reason),
-        };
-        self.judge_and_stage(verified, BTreeSet::from([from]), store, outcome);
-    }
-
-    /// Judges a verified version and stores, defers or refuses it. Repeats for each pending version
-    /// that this unblocks.
-    fn judge_and_stage(
-        &mut self,
-        verified: VerifiedVersion,
-        from: BTreeSet<Did>,
-        store: &mut LocalStore,
-        outcome: &mut BatchOutcome,
-    ) {
-        let mut queue = VecDeque::from([(verified, from)]);
-        while let Some((verified, from)) = queue.pop_front() {
-            let id = verified.version.id();
-            match self.gatekeeper.judge(&verified, store) {
+    /// Stages, defers or refuses a version. Repeats for each pending version that this unblocks.
+    fn judge(&mut self, verified: VerifiedVersion, from: Did) {
+        let mut queue = VecDeque::from([(verified, BTreeSet::from([from]))]);
+        while let Some((verified, senders)) = queue.pop_front() {
+            match self.gatekeeper.judge(&verified, self.store) {
                 Decision::Refuse(reason) => {
-                    for from in from {
-                        self.refuse(from, Some(id), reason);
+                    for sender in senders {
+                        self.refuse(sender, Some(verified.version.id()), reason);
                     }
                 }
                 Decision::Wait {
@@ -144,18 +103,14 @@ impl SyncMachine {
                 } => {
                     let collection = verified.version.collection();
                     let missing = missing.into_iter().map(|id| (collection.into(), id));
-                    outcome.missing.extend(missing);
-                    self.pending.add(verified, from, dependency);
+                    self.outcome.missing.extend(missing);
+                    self.pending.add(verified, senders, dependency);
                 }
                 Decision::Accept => {
-                    let satisfied = self.accept(verified, from, store, outcome);
-                    for dependency in satisfied {
-                        let unblocked = self.pending.take(dependency);
-                        queue.extend(
-                            unblocked
-                                .into_iter()
-                                .map(|pending| (pending.verified, pending.senders)),
-                        );
+                    for dependency in self.accept(verified, senders) {
+                        for unblocked in self.pending.take(dependency) {
+                            queue.push_back((unblocked.verified, unblocked.senders));
+                        }
                     }
                 }
             }
@@ -163,45 +118,35 @@ impl SyncMachine {
     }
 
     /// Stages an accepted version and returns the dependencies that it satisfies.
-    fn accept(
-        &mut self,
-        verified: VerifiedVersion,
-        from: BTreeSet<Did>,
-        store: &mut LocalStore,
-        outcome: &mut BatchOutcome,
-    ) -> Vec<Dependency> {
+    fn accept(&mut self, verified: VerifiedVersion, senders: BTreeSet<Did>) -> Vec<Dependency> {
         let id = verified.version.id();
-        let was_stored = store.contains(&id);
-        let is_own = verified.version.author().as_str() == Some(&self.author);
-        if is_own && !was_stored {
-            self.emit(Event::DeviceKeyReused { id });
-        }
-        let is_access_change = self.gatekeeper.add_to_history(&verified);
-        let is_new = store.stage(verified.version);
-        for from in from {
-            outcome.to_acknowledge.entry(from).or_default().push(id);
-            if is_new {
-                outcome.new.entry(from).or_default().push(id);
+        let mut satisfied = Vec::new();
+        if !self.store.contains(&id) {
+            satisfied.push(Dependency::Version(id));
+            if verified.version.author().as_str() == Some(self.author) {
+                self.outbox.emit(Event::DeviceKeyReused { id });
             }
         }
-        let mut satisfied = Vec::new();
-        if !was_stored {
-            satisfied.push(Dependency::Version(id));
-        }
-        if is_access_change {
+        if self.gatekeeper.add_to_history(&verified) {
             satisfied.push(Dependency::AnyAccessChange);
+        }
+        let is_new = self.store.stage(verified.version);
+        for sender in senders {
+            self.accepted.entry(sender).or_default().push(id);
+            if is_new {
+                self.new.entry(sender).or_default().push(id);
+            }
         }
         satisfied
     }
 
     fn refuse(&mut self, from: Did, id: Option<ContentId>, reason: Refusal) {
-        if let (Some(peer), Some(id)) = (self.peers.get_mut(&from), id) {
-            peer.mark_refused(id);
-        }
-        self.emit(Event::Refused { from, id, reason });
+        self.outcome.refused.extend(id.map(|id| (from, id)));
+        self.outbox.emit(Event::Refused { from, id, reason });
     }
 }
 
-fn claimed_id(object: &Object) -> Option<ContentId> {
+/// Returns the `id` field of an unverified version.
+pub(super) fn claimed_id(object: &Object) -> Option<ContentId> {
     ContentId::parse(object.get("id")?.as_str()?).ok()
 }

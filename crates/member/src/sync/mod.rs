@@ -5,41 +5,54 @@
 //!
 //! It is written from the specification independently of the host's engine, so that the two
 //! implementations check each other.
+//!
+//! [`SyncMachine`] dispatches each message to a component: `records` and `files` keep the per-peer
+//! state, and `ingest` passes received versions through the [`gatekeeper`].
 
-mod batches;
+mod context;
 mod event;
 mod files;
 pub mod gatekeeper;
 mod ingest;
-mod peer;
 mod pending;
-mod sessions;
+mod records;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::{FileId, FileRef};
 use minca_record::json::Value;
 use minca_record::version::Version;
-use minca_sync::message::{
-    Hello, Holds, MAX_HELLO_COLLECTIONS, Message, Want, write_hello, write_push_update,
-    write_versions,
-};
+use minca_sync::message::{Holds, Message, RequestId, write_push_update};
 
-pub use event::{Effect, Event, SyncStatus};
-pub use files::{ServeMode, TransferError};
+pub use event::{Effect, Event, SyncStatus, TransferError};
+pub use files::ServeMode;
 
 use crate::storage::files::{FileStore, MemoryFileStore};
 use crate::storage::local_store::{JournalError, LocalStore};
-use crate::sync::gatekeeper::Gatekeeper;
-use peer::Peer;
+use context::{Context, Outbox};
+use files::{Downloads, Probes, Uploads};
+use gatekeeper::Gatekeeper;
+use ingest::Ingest;
 use pending::PendingBuffer;
+use records::RecordSync;
 
 /// Lower bound for [`SyncMachine::reduce_message_size`].
 const MIN_BATCH_BYTES: usize = 16 * 1024;
+
+/// The state of one connected peer.
+#[derive(Debug, Default)]
+struct Peer {
+    records: RecordSync,
+    downloads: Downloads,
+    probes: Probes,
+    uploads: Uploads,
+}
 
 /// Syncs one space on one device with any number of peers.
 #[derive(Debug)]
@@ -51,12 +64,11 @@ pub struct SyncMachine {
     holds: Holds,
     peers: BTreeMap<Did, Peer>,
     pending: PendingBuffer,
-    last_request_id: u32,
     now: u64,
     max_batch_bytes: usize,
     files: Box<dyn FileStore>,
     serve_mode: ServeMode,
-    effects: Vec<Effect>,
+    outbox: Outbox,
 }
 
 impl SyncMachine {
@@ -70,12 +82,11 @@ impl SyncMachine {
             holds,
             peers: BTreeMap::new(),
             pending: PendingBuffer::default(),
-            last_request_id: 0,
             now: 0,
-            max_batch_bytes: batches::MAX_BATCH_BYTES,
+            max_batch_bytes: records::MAX_BATCH_BYTES,
             files: Box::new(MemoryFileStore::default()),
             serve_mode: ServeMode::default(),
-            effects: Vec::new(),
+            outbox: Outbox::default(),
         }
     }
 
@@ -85,7 +96,7 @@ impl SyncMachine {
         self.author = did.to_string();
         self.peers.clear();
         self.pending = PendingBuffer::default();
-        self.effects.clear();
+        self.outbox.take();
     }
 
     /// Returns the gatekeeper.
@@ -101,8 +112,7 @@ impl SyncMachine {
     /// Registers a peer by its session DID and sends it a hello.
     pub fn on_connected(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         self.peers.insert(peer, Peer::default());
-        self.queue_hello(peer, store, false);
-        self.take_effects()
+        self.send_hello(peer, store)
     }
 
     /// Removes a peer and discards its in-flight requests.
@@ -112,10 +122,8 @@ impl SyncMachine {
 
     /// Sends a periodic hello to a connected peer (05 §6.2).
     pub fn send_hello(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
-        if self.peers.contains_key(&peer) {
-            self.queue_hello(peer, store, false);
-        }
-        self.take_effects()
+        self.with_peer(peer, |_, cx| records::send_hello(false, store, cx));
+        self.outbox.take()
     }
 
     /// Handles the `payload` of a peer's sync envelope. Messages from unknown peers are ignored.
@@ -136,37 +144,34 @@ impl SyncMachine {
         // a peer.
         store.commit()?;
         match Message::from_json(payload) {
-            Err(error) => self.emit(Event::MessageDropped { from, error }),
+            Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
             Ok(message) => self.dispatch(from, message, store)?,
         }
         self.remove_freed_files(store);
-        Ok(self.take_effects())
+        Ok(self.outbox.take())
     }
 
     /// Pushes a committed local version to the peers that hold its collection (05 §7).
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
-        let mut payload = Vec::new();
-        write_push_update(&mut payload, &version.canonical());
+        let encoded = version.canonical();
         for (to, peer) in &mut self.peers {
-            if peer.holds(version.collection()) {
-                peer.unacknowledged
-                    .insert(version.id(), version.collection().into());
-                self.effects.push(Effect::Send {
-                    to: *to,
-                    payload: payload.clone(),
-                });
+            if peer.records.track_push(version) {
+                self.outbox
+                    .send(*to, |out| write_push_update(out, &encoded));
             }
         }
-        self.take_effects()
+        self.outbox.take()
     }
 
     /// Advances the clock to `now`, in monotonic milliseconds, and expires timed-out requests.
     pub fn tick(&mut self, now: u64, store: &mut LocalStore) -> Vec<Effect> {
         self.now = now;
-        for peer in self.peers.keys().copied().collect::<Vec<_>>() {
-            self.expire_requests(peer, store);
-        }
-        self.take_effects()
+        self.for_each_peer(|peer, cx| {
+            peer.records.tick(store, cx);
+            peer.probes.expire(cx);
+            peer.downloads.expire(cx);
+        });
+        self.outbox.take()
     }
 
     /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
@@ -176,23 +181,14 @@ impl SyncMachine {
 
     /// Returns the sync status with a peer.
     pub fn status(&self, peer: &Did) -> SyncStatus {
-        let Some(peer) = self.peers.get(peer).filter(|peer| peer.holds.is_some()) else {
-            return SyncStatus::NoHello;
-        };
-        if !peer.is_idle() || !peer.differing.is_empty() {
-            return SyncStatus::InProgress;
-        }
-        match peer.unacknowledged.len() {
-            0 => SyncStatus::Level,
-            count => SyncStatus::Unacknowledged(count),
-        }
+        let peer = self.peers.get(peer);
+        peer.map_or(SyncStatus::NoHello, |peer| peer.records.status())
     }
 
     /// Returns the versions sent to a peer on this connection that it has not acknowledged.
     pub fn unacknowledged(&self, peer: &Did) -> Vec<ContentId> {
-        self.peers.get(peer).map_or_else(Vec::new, |peer| {
-            peer.unacknowledged.keys().copied().collect()
-        })
+        let peer = self.peers.get(peer);
+        peer.map_or_else(Vec::new, |peer| peer.records.unacknowledged())
     }
 
     /// Returns the number of versions waiting for a dependency.
@@ -200,14 +196,88 @@ impl SyncMachine {
         self.pending.len()
     }
 
-    /// Returns the collections that this device syncs.
-    pub fn holds(&self) -> &Holds {
-        &self.holds
+    /// Returns the file store.
+    pub fn files(&self) -> &dyn FileStore {
+        &*self.files
     }
 
-    /// Returns this device's session DID.
-    pub fn did(&self) -> Did {
-        self.did
+    /// Returns the file store mutably.
+    pub fn files_mut(&mut self) -> &mut dyn FileStore {
+        &mut *self.files
+    }
+
+    /// Replaces the file store.
+    pub fn set_file_store(&mut self, files: Box<dyn FileStore>) {
+        self.files = files;
+    }
+
+    /// Sets the fault injection mode. For tests.
+    pub fn set_serve_mode(&mut self, mode: ServeMode) {
+        self.serve_mode = mode;
+    }
+
+    /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole
+    /// version must reference the file.
+    pub fn fetch_file(
+        &mut self,
+        from: Did,
+        reference: FileRef,
+        chunks: Option<Range<u32>>,
+    ) -> Vec<Effect> {
+        self.with_peer(from, |peer, cx| peer.downloads.start(reference, chunks, cx));
+        self.outbox.take()
+    }
+
+    /// Returns whether a file is being fetched from a peer.
+    pub fn is_fetching(&self, from: &Did, file: &FileId) -> bool {
+        let peer = self.peers.get(from);
+        peer.is_some_and(|peer| peer.downloads.chunks_received(file).is_some())
+    }
+
+    /// Returns the number of chunks received in the current download of a file from a peer.
+    pub fn chunks_fetched(&self, from: &Did, file: &FileId) -> usize {
+        let peer = self.peers.get(from);
+        let chunks = peer.and_then(|peer| peer.downloads.chunks_received(file));
+        chunks.unwrap_or(0)
+    }
+
+    /// Asks a peer whether it has a complete file, unless a probe is already in flight. Hosts and
+    /// this client serve the chunk list only for complete files.
+    pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
+        self.with_peer(peer, |peer, cx| peer.probes.start(reference, cx));
+        self.outbox.take()
+    }
+
+    /// Returns whether a [probe](SyncMachine::probe_file) on this connection found the file at the
+    /// peer.
+    pub fn peer_has_file(&self, peer: &Did, file: &FileId) -> bool {
+        let peer = self.peers.get(peer);
+        peer.is_some_and(|peer| peer.probes.is_available(file))
+    }
+
+    /// Returns the next message of file data for a peer. Call this only when no other message is
+    /// queued for it.
+    pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
+        let mode = self.serve_mode;
+        self.with_peer(to, |peer, cx| peer.uploads.next_message(mode, cx))?
+    }
+
+    /// Returns the number of a file's chunks sent to a peer on this connection.
+    pub fn chunks_served(&self, to: &Did, file: &FileId) -> usize {
+        let peer = self.peers.get(to);
+        peer.map_or(0, |peer| peer.uploads.chunks_served(file))
+    }
+
+    /// Removes the files whose last referencing body was dropped, and cancels their downloads.
+    pub(crate) fn remove_freed_files(&mut self, store: &mut LocalStore) {
+        for file in store.take_freed_files() {
+            if !store.references_file(&file) {
+                // If this fails, the file is removed at the next start.
+                let _ = self.files.remove(&file);
+                let result = Err(TransferError::Unreferenced);
+                self.for_each_peer(|peer, cx| peer.downloads.finish(&file, result, cx));
+            }
+        }
     }
 
     fn dispatch(
@@ -216,170 +286,93 @@ impl SyncMachine {
         message: Message,
         store: &mut LocalStore,
     ) -> Result<(), JournalError> {
+        let mode = self.serve_mode;
+        let Some((peer, ref mut cx)) = self.peer(from) else {
+            return Ok(());
+        };
         match message {
-            Message::Hello(hello) => self.on_hello(from, hello, store)?,
-            Message::Reconcile(round) => self.on_reconcile(from, round, store),
-            Message::Reconciled(response) => self.on_reconciled(from, response, store),
-            Message::Want(want) => self.on_want(from, &want, store),
-            Message::Versions(versions) => self.on_versions(from, versions, store)?,
+            Message::Hello(hello) => peer.records.on_hello(hello, store, cx)?,
+            Message::Reconcile(round) => records::respond_to_round(round, store, cx),
+            Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx),
+            Message::Want(want) => records::respond_to_want(&want, store, cx),
+            Message::Versions(batch) => self.on_versions(from, batch.id, batch.versions, store)?,
             Message::PushUpdate(push) => {
-                self.ingest_batch(from, vec![Value::from(push.version)], store)?;
-                self.send_wants(from);
+                self.on_versions(from, None, vec![push.version.into()], store)?
             }
-            Message::Stored(stored) => self.on_stored(from, stored.ids, store)?,
-            Message::WantFile(want) => self.on_want_file(from, want, store),
-            Message::File(bytes) => self.on_file(from, bytes),
-            Message::FileDone(done) => self.on_file_done(from, &done),
+            Message::Stored(stored) => peer.records.on_stored(stored.ids, store, cx)?,
+            Message::WantFile(want) => peer.uploads.on_want_file(want, mode, store, cx),
+            Message::File(data) if peer.downloads.expects(data.id, &data.file) => {
+                peer.downloads.on_file(data, cx)
+            }
+            Message::File(data) => peer.probes.on_file(data),
+            Message::FileDone(done) if peer.downloads.expects(done.id, &done.file) => {
+                peer.downloads.on_file_done(&done, cx)
+            }
+            Message::FileDone(done) => peer.probes.on_file_done(&done),
         }
         Ok(())
     }
 
-    /// Compares the peer's sums with ours and starts reconciling the collections that differ (05
-    /// §6.2).
-    fn on_hello(
+    /// Ingests versions and requests their missing ancestors. `request` is the `want` that they
+    /// answer, if any.
+    fn on_versions(
         &mut self,
         from: Did,
-        hello: Hello,
+        request: Option<RequestId>,
+        mut batch: Vec<Value>,
         store: &mut LocalStore,
     ) -> Result<(), JournalError> {
-        let mut differing = Vec::new();
-        let mut level = Vec::new();
-        let own_collections: Vec<Box<str>> = match &self.holds {
-            Holds::All => Vec::new(),
-            Holds::Only(collections) => collections.iter().cloned().collect(),
-        };
-        let mut names: Vec<Box<str>> = hello.sums.keys().cloned().collect();
-        names.extend(store.sums().map(|(name, _)| Box::from(name)));
-        names.extend(own_collections);
-        names.sort_unstable();
-        names.dedup();
-        for name in names {
-            if !self.holds.includes(&name) || !hello.holds.includes(&name) {
-                continue;
-            }
-            let own = store.sum(&name);
-            let own = (own.count() > 0).then(|| own.fingerprint());
-            match (hello.sums.get(&name), own) {
-                // Listed in `holds` but empty on both sides.
-                (None, None) => {}
-                (Some(Some(remote)), Some(own)) if *remote == own => level.push(name),
-                _ => differing.push(name),
+        let mut unanswered = Vec::new();
+        if let Some(id) = request {
+            let peer = self.peers.get_mut(&from);
+            match peer.and_then(|peer| peer.records.on_want_response(id, &mut batch)) {
+                Some(rest) => unanswered = rest,
+                None => return Ok(()),
             }
         }
-        self.confirm_level(from, &level, store)?;
-        let Some(peer) = self.peers.get_mut(&from) else {
-            return Ok(());
-        };
-        peer.holds = Some(hello.holds);
-        // Sessions in progress continue regardless of the new sums.
-        peer.differing = differing.iter().cloned().collect();
-        if differing.is_empty() {
-            peer.session_queue.clear();
-            return Ok(());
+        let (pending, outbox) = (&mut self.pending, &mut self.outbox);
+        let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
+        let outcome = ingest.run(from, batch, &self.holds)?;
+        for (sender, id) in outcome.refused {
+            self.with_peer(sender, |peer, _| peer.records.mark_refused(id));
         }
-        if self.did < from {
-            peer.session_queue = differing
-                .into_iter()
-                .filter(|name| !peer.in_progress.contains(name))
-                .collect();
-            self.start_sessions(from, store);
-        } else if !hello.reply {
-            self.queue_hello(from, store, true);
-        }
+        self.with_peer(from, |peer, cx| {
+            let wanted = outcome.missing.into_iter().chain(unanswered);
+            peer.records.request(wanted, cx);
+            if request.is_some() {
+                peer.records.finish_collections(store, cx);
+            }
+        });
         Ok(())
     }
 
-    /// Treats equal sums as an acknowledgement of everything in those collections (05 §9).
-    fn confirm_level(
+    /// Returns a connected peer and the context for its components.
+    fn peer(&mut self, did: Did) -> Option<(&mut Peer, Context<'_>)> {
+        let cx = Context {
+            peer: did,
+            local: self.did,
+            now: self.now,
+            holds: &self.holds,
+            max_batch_bytes: self.max_batch_bytes,
+            pending: &self.pending,
+            files: &mut *self.files,
+            outbox: &mut self.outbox,
+        };
+        Some((self.peers.get_mut(&did)?, cx))
+    }
+
+    /// Calls `f` if the peer is connected.
+    fn with_peer<T>(
         &mut self,
-        by: Did,
-        collections: &[Box<str>],
-        store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
-        if collections.is_empty() {
-            return Ok(());
+        did: Did,
+        f: impl FnOnce(&mut Peer, &mut Context) -> T,
+    ) -> Option<T> {
+        self.peer(did).map(|(peer, mut cx)| f(peer, &mut cx))
+    }
+
+    fn for_each_peer(&mut self, mut f: impl FnMut(&mut Peer, &mut Context)) {
+        for did in self.peers.keys().copied().collect::<Vec<Did>>() {
+            self.with_peer(did, &mut f);
         }
-        let is_level = |id: &ContentId| {
-            store.get(id).is_some_and(|version| {
-                collections
-                    .iter()
-                    .any(|collection| **collection == *version.collection())
-            })
-        };
-        let ids: Vec<ContentId> = store
-            .unconfirmed(&self.did)
-            .into_iter()
-            .filter(is_level)
-            .collect();
-        store.confirm(&ids, by)?;
-        if !ids.is_empty() {
-            self.emit(Event::Stored { by, ids });
-        }
-        if let Some(peer) = self.peers.get_mut(&by) {
-            peer.unacknowledged
-                .retain(|_, collection| !collections.contains(collection));
-        }
-        for collection in collections {
-            self.emit(Event::Level {
-                peer: by,
-                collection: collection.clone(),
-            });
-        }
-        Ok(())
-    }
-
-    fn on_want(&mut self, from: Did, want: &Want, store: &LocalStore) {
-        let available = want.ids.iter().filter_map(|id| store.get(id).cloned());
-        let batch = batches::want_response(available);
-        let mut payload = Vec::new();
-        write_versions(&mut payload, Some(want.id), batch.iter().map(Vec::as_slice));
-        self.send(from, payload);
-    }
-
-    fn on_stored(
-        &mut self,
-        by: Did,
-        ids: Vec<ContentId>,
-        store: &mut LocalStore,
-    ) -> Result<(), JournalError> {
-        if let Some(peer) = self.peers.get_mut(&by) {
-            peer.last_transfer_at = self.now;
-            for id in &ids {
-                peer.unacknowledged.remove(id);
-            }
-        }
-        self.start_sessions(by, store);
-        let is_own = |id: &ContentId| {
-            store
-                .get(id)
-                .is_some_and(|version| version.author().as_str() == Some(&self.author))
-        };
-        let own: Vec<ContentId> = ids.iter().copied().filter(is_own).collect();
-        store.confirm(&own, by)?;
-        self.emit(Event::Stored { by, ids });
-        Ok(())
-    }
-
-    fn queue_hello(&mut self, to: Did, store: &LocalStore, reply: bool) {
-        let sums = store
-            .sums()
-            .filter(|(name, _)| self.holds.includes(name))
-            .take(MAX_HELLO_COLLECTIONS)
-            .map(|(name, sum)| (name, sum.fingerprint()));
-        let mut payload = Vec::new();
-        write_hello(&mut payload, &self.holds, sums, reply);
-        self.send(to, payload);
-    }
-
-    fn send(&mut self, to: Did, payload: Vec<u8>) {
-        self.effects.push(Effect::Send { to, payload });
-    }
-
-    fn emit(&mut self, event: Event) {
-        self.effects.push(Effect::Event(event));
-    }
-
-    fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
     }
 }

@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::version::VerifiedVersion;
 
-use crate::sync::gatekeeper::Dependency;
+use super::gatekeeper::Dependency;
 
 /// Limit on the canonical size of all pending versions. It is large because peers send newest
 /// first, so a whole history may be pending. A member keeps all its versions in memory anyway.

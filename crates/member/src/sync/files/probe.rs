@@ -2,25 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::files::{FetchProgress, FileFetch};
-use minca_sync::message::{
-    FileBytes, FileDone, PartSelection, RequestId, WantFile, write_want_file,
-};
+use minca_sync::message::{FileBytes, FileDone, PartSelection};
 
-use super::super::{Effect, SyncMachine};
+use super::request_parts;
+use crate::sync::context::Context;
 
 /// The file probes sent to one peer and their results.
 #[derive(Debug, Default)]
-pub(in super::super) struct Probes {
+pub(in crate::sync) struct Probes {
     /// Each request and the time it was sent.
     in_flight: BTreeMap<FileId, (FileFetch, u64)>,
     available: BTreeSet<FileId>,
 }
 
 impl Probes {
-    pub(super) fn on_file(&mut self, message: FileBytes) {
+    /// Sends a probe, unless one is already in flight for the file.
+    pub(in crate::sync) fn start(&mut self, reference: FileRef, cx: &mut Context) {
+        let send = || (request_parts(reference, PartSelection::List, cx), cx.now);
+        self.in_flight.entry(reference.id).or_insert_with(send);
+    }
+
+    /// Returns whether a probe found the file at the peer.
+    pub(in crate::sync) fn is_available(&self, file: &FileId) -> bool {
+        self.available.contains(file)
+    }
+
+    pub(in crate::sync) fn on_file(&mut self, message: FileBytes) {
         let file = message.file;
         if let Some((fetch, _)) = self.in_flight.get_mut(&file)
             && let FetchProgress::Complete { .. } = fetch.receive(message, None)
@@ -29,45 +38,13 @@ impl Probes {
         }
     }
 
-    pub(super) fn on_file_done(&mut self, message: &FileDone) {
+    pub(in crate::sync) fn on_file_done(&mut self, message: &FileDone) {
         self.in_flight
             .retain(|_, (fetch, _)| fetch.finish(message).is_none());
     }
 
-    pub(super) fn expire(&mut self, is_expired: impl Fn(u64) -> bool) {
+    pub(in crate::sync) fn expire(&mut self, cx: &Context) {
         self.in_flight
-            .retain(|_, (_, sent_at)| !is_expired(*sent_at));
-    }
-}
-
-impl SyncMachine {
-    /// Asks a peer whether it has a complete file, unless a probe is already in flight. Hosts and
-    /// this client serve the chunk list only for complete files.
-    pub fn probe_file(&mut self, peer_did: Did, reference: FileRef) -> Vec<Effect> {
-        if let Some(peer) = self.peers.get_mut(&peer_did)
-            && !peer.probes.in_flight.contains_key(&reference.id)
-        {
-            self.last_request_id += 1;
-            let want = WantFile {
-                id: RequestId::from(self.last_request_id),
-                file: reference.id,
-                selection: PartSelection::List,
-            };
-            let mut payload = Vec::new();
-            write_want_file(&mut payload, want.id, &reference.id, &want.selection);
-            let fetch = FileFetch::new(want, reference.size);
-            peer.probes
-                .in_flight
-                .insert(reference.id, (fetch, self.now));
-            self.send(peer_did, payload);
-        }
-        self.take_effects()
-    }
-
-    /// Returns whether a [probe](SyncMachine::probe_file) on this connection found the file at the
-    /// peer.
-    pub fn peer_has_file(&self, peer_did: &Did, file: &FileId) -> bool {
-        let peer = self.peers.get(peer_did);
-        peer.is_some_and(|peer| peer.probes.available.contains(file))
+            .retain(|_, (_, sent_at)| !cx.is_expired(*sent_at));
     }
 }

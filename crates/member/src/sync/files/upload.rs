@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
 
-use super::super::SyncMachine;
 use crate::storage::files::FileStore;
 use crate::storage::local_store::LocalStore;
+use crate::sync::context::Context;
 
 /// Maximum queued `want-file` requests per peer. Further requests are answered as missing.
 const MAX_QUEUED_REQUESTS: usize = 256;
@@ -22,7 +21,7 @@ pub enum ServeMode {
     Normal,
     /// Sends corrupted data.
     Corrupt,
-    /// Sends one byte per [`tick`](SyncMachine::tick).
+    /// Sends one byte per [`tick`](crate::sync::SyncMachine::tick).
     Trickle,
     /// Never responds.
     Silent,
@@ -30,7 +29,7 @@ pub enum ServeMode {
 
 /// The uploads to one peer.
 #[derive(Debug, Default)]
-pub(in super::super) struct Uploads {
+pub(in crate::sync) struct Uploads {
     responses: VecDeque<FileResponse>,
     /// The chunks sent so far, by file.
     served: BTreeMap<FileId, BTreeSet<u32>>,
@@ -48,34 +47,30 @@ struct FileResponse {
     sending: Option<(Part, Vec<u8>, usize)>,
 }
 
-impl SyncMachine {
-    /// Sets the fault injection mode. For tests.
-    pub fn set_serve_mode(&mut self, mode: ServeMode) {
-        self.serve_mode = mode;
-    }
-
-    /// Returns the next message of file data for a peer. Call this only when no other message is
-    /// queued for it.
-    pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
-        let mode = self.serve_mode;
-        let uploads = &mut self.peers.get_mut(&to)?.uploads;
-        if mode == ServeMode::Silent || uploads.responses.is_empty() {
+impl Uploads {
+    /// Returns the next message of file data, if any.
+    pub(in crate::sync) fn next_message(
+        &mut self,
+        mode: ServeMode,
+        cx: &mut Context,
+    ) -> Option<Vec<u8>> {
+        if mode == ServeMode::Silent || self.responses.is_empty() {
             return None;
         }
         let mut max_bytes = MAX_FILE_BYTES;
         if mode == ServeMode::Trickle {
-            if uploads.last_byte_at == Some(self.now) {
+            if self.last_byte_at == Some(cx.now) {
                 return None;
             }
-            uploads.last_byte_at = Some(self.now);
+            self.last_byte_at = Some(cx.now);
             max_bytes = 1;
         }
-        let response = uploads.responses.front_mut()?;
+        let response = self.responses.front_mut()?;
         let mut payload = Vec::new();
         let (id, file) = (response.want.id, response.want.file);
-        let Some((part, bytes, sent)) = response.next_part(&mut *self.files, mode) else {
+        let Some((part, bytes, sent)) = response.next_part(cx.files, mode) else {
             write_file_done(&mut payload, id, &file, &response.missing);
-            uploads.responses.pop_front();
+            self.responses.pop_front();
             return Some(payload);
         };
         let end = (*sent + max_bytes).min(bytes.len());
@@ -84,47 +79,43 @@ impl SyncMachine {
         *sent = end;
         if end == bytes.len() {
             if let Part::Chunk(index) = part {
-                uploads.served.entry(file).or_default().insert(*index);
+                self.served.entry(file).or_default().insert(*index);
             }
             response.sending = None;
             // Round-robin by chunk, so that only one chunk is in memory.
             if !response.remaining.is_empty() {
-                uploads.responses.rotate_left(1);
+                self.responses.rotate_left(1);
             }
         }
         Some(payload)
     }
 
-    /// Returns the number of a file's chunks sent to a peer on this connection.
-    pub fn chunks_served(&self, to: &Did, file: &FileId) -> usize {
-        let served = self
-            .peers
-            .get(to)
-            .and_then(|peer| peer.uploads.served.get(file));
-        served.map_or(0, BTreeSet::len)
+    /// Returns the number of a file's chunks sent so far.
+    pub(in crate::sync) fn chunks_served(&self, file: &FileId) -> usize {
+        self.served.get(file).map_or(0, BTreeSet::len)
     }
 
     /// Handles a `want-file`. Only complete files that a whole version references are served; all
     /// other parts are reported as missing.
-    pub(in super::super) fn on_want_file(&mut self, from: Did, want: WantFile, store: &LocalStore) {
-        let can_serve = self.files.is_complete(&want.file) && store.references_file(&want.file);
-        let Some(peer) = self.peers.get_mut(&from) else {
-            return;
-        };
-        let responses = &mut peer.uploads.responses;
-        let can_serve = can_serve && responses.len() < MAX_QUEUED_REQUESTS;
+    pub(in crate::sync) fn on_want_file(
+        &mut self,
+        want: WantFile,
+        mode: ServeMode,
+        store: &LocalStore,
+        cx: &mut Context,
+    ) {
+        let can_serve = cx.files.is_complete(&want.file)
+            && store.references_file(&want.file)
+            && self.responses.len() < MAX_QUEUED_REQUESTS;
         let capped = want.selection.capped();
         let (remaining, missing): (Vec<_>, _) = want
             .selection
             .parts()
             .partition(|part| can_serve && capped.includes(*part));
-        if remaining.is_empty() && self.serve_mode != ServeMode::Silent {
-            let mut payload = Vec::new();
-            write_file_done(&mut payload, want.id, &want.file, &missing);
-            self.send(from, payload);
-            return;
+        if remaining.is_empty() && mode != ServeMode::Silent {
+            return cx.send(|out| write_file_done(out, want.id, &want.file, &missing));
         }
-        responses.push_back(FileResponse {
+        self.responses.push_back(FileResponse {
             want,
             remaining: remaining.into(),
             missing,

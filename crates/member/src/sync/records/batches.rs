@@ -9,7 +9,7 @@ use minca_record::version::Version;
 use minca_sync::message::MAX_IDS;
 
 /// Limit on the versions in one message. A single larger version is sent alone (04 §7.1).
-pub(super) const MAX_BATCH_BYTES: usize = 960 * 1024;
+pub(in crate::sync) const MAX_BATCH_BYTES: usize = 960 * 1024;
 
 /// Limit on the versions in a response to a `want`. A single larger version is sent alone.
 const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;

@@ -1,0 +1,276 @@
+//! Record sync with one peer (05 §6, §7, §9).
+//!
+//! The two sides exchange hellos with a sum per collection. The side with the lower DID then
+//! reconciles each differing collection ([`sessions`]), sends the versions that the peer lacks
+//! ([`batches`]) and requests those that it lacks itself ([`wants`]).
+
+mod batches;
+mod sessions;
+mod wants;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use minca_record::version::Version;
+use minca_sync::message::{
+    Hello, Holds, MAX_HELLO_COLLECTIONS, Reconciled, RequestId, Want, is_system, write_hello,
+    write_versions,
+};
+
+pub(super) use batches::MAX_BATCH_BYTES;
+pub(super) use sessions::respond_to_round;
+
+use super::context::Context;
+use super::event::{Event, SyncStatus};
+use crate::storage::local_store::{JournalError, LocalStore};
+use sessions::{SessionResult, Sessions};
+use wants::{Wanted, Wants};
+
+/// After this long without a `stored`, the peer is assumed to have finished ingesting what it was
+/// sent.
+const ACK_TIMEOUT_MS: u64 = 5_000;
+
+/// The state of record sync with one peer.
+#[derive(Debug, Default)]
+pub(super) struct RecordSync {
+    /// The collections that the peer holds. `None` before its first hello.
+    holds: Option<Holds>,
+    /// Collections that are known to differ.
+    differing: BTreeSet<Box<str>>,
+    /// Collections whose session, or the requests that follow it, have not finished.
+    in_progress: BTreeSet<Box<str>>,
+    sessions: Sessions,
+    wants: Wants,
+    /// Versions sent but not yet acknowledged, with their collections.
+    unacknowledged: BTreeMap<ContentId, Box<str>>,
+    /// When versions were last sent after a session, or last acknowledged.
+    last_transfer_at: u64,
+}
+
+impl RecordSync {
+    pub(super) fn status(&self) -> SyncStatus {
+        let is_idle = self.sessions.is_empty() && self.wants.is_empty();
+        match self.unacknowledged.len() {
+            _ if self.holds.is_none() => SyncStatus::NoHello,
+            _ if !is_idle || !self.differing.is_empty() => SyncStatus::InProgress,
+            0 => SyncStatus::Level,
+            count => SyncStatus::Unacknowledged(count),
+        }
+    }
+
+    pub(super) fn unacknowledged(&self) -> Vec<ContentId> {
+        self.unacknowledged.keys().copied().collect()
+    }
+
+    /// Returns whether to push a version to the peer, and if so expects an acknowledgement. Before
+    /// its first hello, the peer is assumed to hold every collection.
+    pub(super) fn track_push(&mut self, version: &Version) -> bool {
+        let collection = version.collection();
+        let is_held = self
+            .holds
+            .as_ref()
+            .is_none_or(|holds| holds.includes(collection));
+        if is_held {
+            self.unacknowledged.insert(version.id(), collection.into());
+        }
+        is_held
+    }
+
+    /// Compares the peer's sums with ours and starts reconciling the collections that differ (05
+    /// §6.2).
+    pub(super) fn on_hello(
+        &mut self,
+        hello: Hello,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) -> Result<(), JournalError> {
+        let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
+        names.extend(store.sums().map(|(name, _)| Box::from(name)));
+        names.retain(|name| cx.holds.includes(name) && hello.holds.includes(name));
+        let (level, differing): (BTreeSet<_>, _) = names.into_iter().partition(|name| {
+            let own = store.sum(name);
+            own.count() > 0 && hello.sums.get(name) == Some(&Some(own.fingerprint()))
+        });
+        self.confirm_level(level, store, cx)?;
+        self.holds = Some(hello.holds);
+        // Sessions in progress continue regardless of the new sums.
+        self.differing = differing;
+        if self.differing.is_empty() || cx.local < cx.peer {
+            let unstarted = self.differing.difference(&self.in_progress);
+            self.sessions.set_queue(unstarted.cloned());
+            self.start_sessions(store, cx);
+        } else if !hello.reply {
+            send_hello(true, store, cx);
+        }
+        Ok(())
+    }
+
+    /// Treats equal sums as an acknowledgement of everything in those collections (05 §9).
+    fn confirm_level(
+        &mut self,
+        level: BTreeSet<Box<str>>,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) -> Result<(), JournalError> {
+        if level.is_empty() {
+            return Ok(());
+        }
+        let peer = cx.peer;
+        let mut ids = store.unconfirmed(&cx.local);
+        ids.retain(|id| {
+            store
+                .get(id)
+                .is_some_and(|version| level.contains(version.collection()))
+        });
+        store.confirm(&ids, peer)?;
+        if !ids.is_empty() {
+            cx.outbox.emit(Event::Stored { by: peer, ids });
+        }
+        self.unacknowledged
+            .retain(|_, collection| !level.contains(collection));
+        for collection in level {
+            cx.outbox.emit(Event::Level { peer, collection });
+        }
+        Ok(())
+    }
+
+    /// Handles the peer's acknowledgement of versions.
+    pub(super) fn on_stored(
+        &mut self,
+        ids: Vec<ContentId>,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) -> Result<(), JournalError> {
+        self.last_transfer_at = cx.now;
+        for id in &ids {
+            self.unacknowledged.remove(id);
+        }
+        self.start_sessions(store, cx);
+        let author = cx.local.to_string();
+        let mut own = ids.clone();
+        own.retain(|id| {
+            store
+                .get(id)
+                .is_some_and(|version| *version.author() == *author)
+        });
+        store.confirm(&own, cx.peer)?;
+        cx.outbox.emit(Event::Stored { by: cx.peer, ids });
+        Ok(())
+    }
+
+    /// Handles the peer's response to a reconciliation round.
+    pub(super) fn on_reconciled(
+        &mut self,
+        response: Reconciled,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) {
+        if let Some(result) = self.sessions.on_response(response, cx) {
+            self.transfer_differences(result, store, cx);
+        }
+    }
+
+    /// See [`Wants::on_response`].
+    pub(super) fn on_want_response(
+        &mut self,
+        id: RequestId,
+        batch: &mut Vec<Value>,
+    ) -> Option<Vec<Wanted>> {
+        self.wants.on_response(id, batch)
+    }
+
+    /// See [`Wants::request`].
+    pub(super) fn request(&mut self, wanted: impl IntoIterator<Item = Wanted>, cx: &mut Context) {
+        self.wants.request(wanted, cx);
+    }
+
+    /// See [`Wants::mark_refused`].
+    pub(super) fn mark_refused(&mut self, id: ContentId) {
+        self.wants.mark_refused(id);
+    }
+
+    /// Aborts the sessions and `want`s that have timed out, and starts queued ones.
+    pub(super) fn tick(&mut self, store: &mut LocalStore, cx: &mut Context) {
+        self.wants.expire(cx);
+        for result in self.sessions.expire(cx) {
+            self.transfer_differences(result, store, cx);
+        }
+        self.wants.send_queued(cx);
+        self.finish_collections(store, cx);
+        self.start_sessions(store, cx);
+    }
+
+    /// Marks collections as level once their session and requests have finished. After the last
+    /// one, sends a single hello that needs no reply.
+    pub(super) fn finish_collections(&mut self, store: &LocalStore, cx: &mut Context) {
+        let count_before = self.in_progress.len();
+        self.in_progress.retain(|name| {
+            let is_busy = self.sessions.is_running(name) || self.wants.has_collection(name);
+            if !is_busy {
+                self.differing.remove(name);
+                let (peer, collection) = (cx.peer, name.clone());
+                cx.outbox.emit(Event::Level { peer, collection });
+            }
+            is_busy
+        });
+        if count_before > 0 && self.in_progress.is_empty() && !self.sessions.has_queued() {
+            send_hello(true, store, cx);
+        }
+    }
+
+    fn start_sessions(&mut self, store: &mut LocalStore, cx: &mut Context) {
+        let is_ingesting = cx.now.saturating_sub(self.last_transfer_at) < ACK_TIMEOUT_MS;
+        let is_ingesting_system =
+            || is_ingesting && self.unacknowledged.values().any(|name| is_system(name));
+        let started = self.sessions.start(is_ingesting_system, store, cx);
+        self.in_progress.extend(started);
+    }
+
+    /// Sends and requests the differences that a session found, newest first, even if it failed.
+    fn transfer_differences(
+        &mut self,
+        result: SessionResult,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) {
+        let collection = result.collection;
+        if result.is_aborted {
+            let (peer, collection) = (cx.peer, collection.clone());
+            cx.outbox.emit(Event::Aborted { peer, collection });
+        }
+        let have = result.have.iter().filter_map(|id| store.get(id).cloned());
+        let have: Vec<_> = have.collect();
+        for (ids, batch) in batches::split_newest_first(&have, cx.max_batch_bytes) {
+            self.last_transfer_at = cx.now;
+            self.unacknowledged
+                .extend(ids.into_iter().map(|id| (id, collection.clone())));
+            cx.send(|out| write_versions(out, None, batch.iter().map(Vec::as_slice)));
+        }
+        let pending = cx.pending;
+        let need = result.need.into_iter().rev();
+        let need = need.filter(|id| !store.contains(id) && !pending.contains(id));
+        self.wants
+            .request(need.map(|id| (collection.clone(), id)), cx);
+        self.finish_collections(store, cx);
+        self.start_sessions(store, cx);
+    }
+}
+
+/// Sends the sums of the collections that this device syncs. The peer does not answer a `reply`.
+pub(super) fn send_hello(reply: bool, store: &LocalStore, cx: &mut Context) {
+    let holds = cx.holds;
+    let sums = store
+        .sums()
+        .filter(|(name, _)| holds.includes(name))
+        .take(MAX_HELLO_COLLECTIONS)
+        .map(|(name, sum)| (name, sum.fingerprint()));
+    cx.send(|out| write_hello(out, holds, sums, reply));
+}
+
+/// Responds to a `want` with the requested versions that are stored.
+pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context) {
+    let available = want.ids.iter().filter_map(|id| store.get(id).cloned());
+    let batch = batches::want_response(available);
+    cx.send(|out| write_versions(out, Some(want.id), batch.iter().map(Vec::as_slice)));
+}

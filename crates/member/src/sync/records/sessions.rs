@@ -1,0 +1,245 @@
+//! Negentropy reconciliation sessions with one peer, as initiator and as responder (05 §6.3).
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use minca_sync::message::{
+    Reconcile, ReconcileReply, Reconciled, RequestId, is_system, write_not_held, write_reconcile,
+    write_reconciled, write_unreadable,
+};
+use minca_sync::negentropy::{
+    FrameLimit, IdDiff, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
+};
+use minca_sync::shallow::Depth;
+
+use crate::storage::local_store::LocalStore;
+use crate::sync::context::Context;
+
+/// Maximum concurrent sessions per peer.
+const MAX_SESSIONS: usize = 64;
+
+/// A session is aborted after this many rounds. Each round splits its ranges 16 ways or lists 900
+/// ids.
+const MAX_ROUNDS: u32 = 10_000;
+
+/// The differences that an ended session found, oldest first and without duplicates.
+pub(super) struct SessionResult {
+    pub(super) collection: Box<str>,
+    /// Versions that the peer lacks.
+    pub(super) have: Vec<ContentId>,
+    /// Versions that this device lacks.
+    pub(super) need: Vec<ContentId>,
+    /// Whether the session failed or timed out, so that the differences may be incomplete.
+    pub(super) is_aborted: bool,
+}
+
+/// A session that this device initiated.
+#[derive(Debug)]
+struct Session {
+    collection: Box<str>,
+    /// A snapshot of the collection from the start of the session.
+    items: Arc<SortedItems>,
+    rounds: u32,
+    have: OrderedIds,
+    need: OrderedIds,
+    last_response_at: u64,
+}
+
+impl Session {
+    fn finish(self) -> SessionResult {
+        SessionResult {
+            collection: self.collection,
+            have: self.have.order,
+            need: self.need.order,
+            is_aborted: false,
+        }
+    }
+
+    fn abort(self) -> SessionResult {
+        SessionResult {
+            is_aborted: true,
+            ..self.finish()
+        }
+    }
+}
+
+/// A set of ids that preserves insertion order.
+#[derive(Debug, Default)]
+struct OrderedIds {
+    order: Vec<ContentId>,
+    known: HashSet<ContentId>,
+}
+
+impl OrderedIds {
+    fn add_all(&mut self, ids: impl IntoIterator<Item = [u8; 32]>) {
+        let ids = ids.into_iter().map(ContentId::from_digest);
+        self.order.extend(ids.filter(|id| self.known.insert(*id)));
+    }
+}
+
+/// The sessions that this device initiates with one peer, queued or running.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    running: HashMap<RequestId, Session>,
+    queue: VecDeque<Box<str>>,
+}
+
+impl Sessions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty() && self.queue.is_empty()
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    pub(super) fn is_running(&self, collection: &str) -> bool {
+        self.running
+            .values()
+            .any(|session| *session.collection == *collection)
+    }
+
+    /// Replaces the collections that are waiting for a session.
+    pub(super) fn set_queue(&mut self, collections: impl IntoIterator<Item = Box<str>>) {
+        self.queue = collections.into_iter().collect();
+    }
+
+    /// Starts queued sessions up to the concurrency limit and returns their collections.
+    /// `is_ingesting_system` returns whether the peer is still ingesting `sys.*` versions.
+    pub(super) fn start(
+        &mut self,
+        is_ingesting_system: impl Fn() -> bool,
+        store: &mut LocalStore,
+        cx: &mut Context,
+    ) -> Vec<Box<str>> {
+        let mut started = Vec::new();
+        while self.running.len() < MAX_SESSIONS
+            && let Some(collection) = self.dequeue(&is_ingesting_system)
+        {
+            let items = store.items(&collection);
+            // All items are in memory, so this never needs to load any.
+            let Ok(message) = initiate(&*items) else {
+                continue;
+            };
+            let id =
+                cx.request(|out, id| write_reconcile(out, id, &collection, Depth::Full, &message));
+            started.push(collection.clone());
+            let session = Session {
+                collection,
+                items,
+                rounds: 1,
+                have: OrderedIds::default(),
+                need: OrderedIds::default(),
+                last_response_at: cx.now,
+            };
+            self.running.insert(id, session);
+        }
+        started
+    }
+
+    /// Dequeues the next collection to reconcile, `sys.*` first.
+    ///
+    /// Other collections wait until the `sys.*` sessions have finished and the peer has ingested
+    /// their versions. Otherwise their versions could overflow the peer's pending buffer.
+    fn dequeue(&mut self, is_ingesting_system: impl Fn() -> bool) -> Option<Box<str>> {
+        if let Some(index) = self.queue.iter().position(|name| is_system(name)) {
+            return self.queue.remove(index);
+        }
+        if self.queue.is_empty()
+            || self
+                .running
+                .values()
+                .any(|session| is_system(&session.collection))
+            || is_ingesting_system()
+        {
+            return None;
+        }
+        self.queue.pop_front()
+    }
+
+    /// Handles the peer's response to a round. Sends the next round, or returns the result if the
+    /// session has ended.
+    pub(super) fn on_response(
+        &mut self,
+        response: Reconciled,
+        cx: &mut Context,
+    ) -> Option<SessionResult> {
+        let id = response.id;
+        let mut session = self.running.remove(&id)?;
+        let round = match response.reply {
+            ReconcileReply::NotHeld => return Some(session.finish()),
+            ReconcileReply::Unreadable => None,
+            ReconcileReply::Message(message) => run_initiator(message, &session.items),
+        };
+        let Some((found, next)) = round else {
+            return Some(session.abort());
+        };
+        session.have.add_all(found.have);
+        session.need.add_all(found.need);
+        let Some(next) = next else {
+            return Some(session.finish());
+        };
+        session.rounds += 1;
+        if session.rounds > MAX_ROUNDS {
+            return Some(session.abort());
+        }
+        session.last_response_at = cx.now;
+        cx.send(|out| write_reconcile(out, id, &session.collection, Depth::Full, &next));
+        self.running.insert(id, session);
+        None
+    }
+
+    /// Aborts the sessions that have timed out and returns their partial results.
+    pub(super) fn expire(&mut self, cx: &Context) -> Vec<SessionResult> {
+        self.running
+            .extract_if(|_, session| cx.is_expired(session.last_response_at))
+            .map(|(_, session)| session.abort())
+            .collect()
+    }
+}
+
+/// Responds to a round of a session that the peer initiated. Every round gets a response.
+pub(in crate::sync) fn respond_to_round(
+    round: Reconcile,
+    store: &mut LocalStore,
+    cx: &mut Context,
+) {
+    let id = round.id;
+    let Some(collection) = round.collection.filter(|name| cx.holds.includes(name)) else {
+        return cx.send(|out| write_not_held(out, id));
+    };
+    let respond = |message| run_responder(message, &store.items(&collection));
+    match round.message.and_then(respond) {
+        Some(response) => cx.send(|out| write_reconciled(out, id, &response)),
+        None => cx.send(|out| write_unreadable(out, id)),
+    }
+}
+
+/// Runs one round as the initiator. Returns the differences and the next message, or `None` if the
+/// response is malformed.
+fn run_initiator(message: Vec<u8>, items: &SortedItems) -> Option<(IdDiff, Option<Vec<u8>>)> {
+    let mut round = Initiator::new(message, FrameLimit::SYNC).ok()?;
+    let mut total = IdDiff::default();
+    loop {
+        let (found, next) = match round.step(items) {
+            // An in-memory set never needs to load items.
+            InitiatorStep::NeedsItems(_) => return None,
+            InitiatorStep::Found(found) => (found, None),
+            InitiatorStep::Done { diff: found, next } => (found, Some(next)),
+        };
+        total.have.extend(found.have);
+        total.need.extend(found.need);
+        if let Some(next) = next {
+            return Some((total, next));
+        }
+    }
+}
+
+/// Runs one round as the responder. Returns `None` if the message is malformed.
+fn run_responder(message: Vec<u8>, items: &SortedItems) -> Option<Vec<u8>> {
+    match Responder::new(message, FrameLimit::SYNC).ok()?.step(items) {
+        ResponderStep::NeedsItems(_) => None,
+        ResponderStep::Done(response) => Some(response),
+    }
+}
