@@ -1,51 +1,27 @@
-//! The `holdfast member` command-line client: argument definitions, dispatch and shared output
-//! helpers.
+//! The `holdfast member` command-line client: the subcommands and their dispatch.
 
 mod access;
-mod access_change;
 mod account;
-mod caveats;
-mod definitions;
-mod file_progress;
-mod file_transfer;
+mod args;
 mod files;
 mod hosts;
-mod invites;
-mod keys;
-mod maintenance;
-mod membership;
-mod network;
+mod output;
 mod records;
-mod roles;
+mod space_sync;
 mod spaces;
 mod sync;
-mod sync_space;
 
-use std::io::Write;
-use std::path::PathBuf;
+pub use args::parse_node_url;
+pub use output::format_error;
 
-use anyhow::bail;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use minca_record::json::Object;
 
-use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
-use crate::replica::{Record, Replica};
-use access_change::parse_space_id;
-
-pub use access::AccessArgs;
-pub use account::{InitArgs, JoinArgs};
-pub use definitions::DefineCollectionArgs;
-pub use files::{FileCommand, GetArgs, PutArgs};
-pub use hosts::{HostCommand, LeaveArgs, StatusArgs, UseArgs};
-pub use invites::{CloseArgs, InviteCommand, OpenArgs, ViewArgs};
-pub use keys::{KeyCommand, RevokeArgs};
-pub use membership::{ChangeArgs, RemoveArgs, SucceedArgs};
-pub use network::{KeepersArgs, RelaysArgs};
-pub use records::{DeleteArgs, EditArgs, ListArgs, WriteArgs};
-pub use roles::{AssignArgs, DefineArgs, LeaveRoleArgs, RoleCommand, UnassignArgs};
-pub use spaces::{CardArgs, FoundArgs, SpaceArgs, SpacesArgs};
-pub use sync::{SyncArgs, parse_node_url};
+use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
+use args::{CommonArgs, SpaceSelector};
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
@@ -57,218 +33,114 @@ pub struct MemberArgs {
         default_value = "holdfast-member",
         env = "HOLDFAST_MEMBER"
     )]
-    pub folder: PathBuf,
-    /// The subcommand.
+    folder: PathBuf,
     #[command(subcommand)]
-    pub command: MemberCommand,
+    command: Command,
 }
 
 /// Subcommands of `holdfast member`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum MemberCommand {
+enum Command {
     /// Create an account and a device.
-    Init(InitArgs),
+    Init(account::InitArgs),
     /// Create a space.
-    Found(FoundArgs),
+    Found(spaces::FoundArgs),
     /// List this member's spaces.
-    Spaces(SpacesArgs),
+    Spaces(spaces::SpacesArgs),
     /// Print a space's constitution, without its key, for `holdfast carry add`.
-    Space(SpaceArgs),
+    Space(SpaceSelector),
     /// Create a record.
-    Write(WriteArgs),
+    Write(records::WriteArgs),
     /// Replace a record's content.
-    Edit(EditArgs),
+    Edit(records::EditArgs),
     /// Delete a record.
-    Delete(DeleteArgs),
+    Delete(records::DeleteArgs),
     /// List the records of a space.
-    List(ListArgs),
+    List(records::ListArgs),
     /// Upload and download files attached to records.
     #[command(subcommand)]
-    File(FileCommand),
+    File(files::FileCommand),
     /// Define or redefine a collection. `delete collection:<name>` removes a definition.
-    Define(DefineCollectionArgs),
+    Define(collections::DefineCollectionArgs),
     /// Sync a space with its hosts.
-    Sync(SyncArgs),
+    Sync(sync::SyncArgs),
     /// Manage this account's hosts and subscriptions.
     #[command(subcommand)]
-    Host(HostCommand),
+    Host(hosts::HostCommand),
     /// Write a space card that lets another device join.
-    Card(CardArgs),
+    Card(spaces::CardArgs),
     /// Join a space with a card or an invite.
-    Join(JoinArgs),
+    Join(account::JoinArgs),
     /// Show a space's members, roles, invites and keys.
-    Access(AccessArgs),
+    Access(CommonArgs),
     /// Define and assign roles.
     #[command(subcommand)]
-    Role(RoleCommand),
+    Role(roles::RoleCommand),
     /// Create and close invites.
     #[command(subcommand)]
-    Invite(InviteCommand),
+    Invite(invites::InviteCommand),
     /// Remove an account from a space.
-    Remove(RemoveArgs),
+    Remove(membership::RemoveArgs),
     /// Leave a space.
-    Leave(ChangeArgs),
+    Leave(CommonArgs),
     /// Step down as a founder of a space.
-    StepDown(ChangeArgs),
+    StepDown(CommonArgs),
     /// Rotate or share a space's key, or revoke a device key.
     #[command(subcommand)]
-    Key(KeyCommand),
+    Key(keys::KeyCommand),
     /// Set a space's relays.
-    Relays(RelaysArgs),
+    Relays(relays_and_keepers::RelaysArgs),
     /// Set a space's keepers, the nodes that store a full copy.
-    Keepers(KeepersArgs),
+    Keepers(relays_and_keepers::KeepersArgs),
     /// Declare a space's successor.
-    Succeed(SucceedArgs),
+    Succeed(membership::SucceedArgs),
     /// Publish proofs for keys that forked their lines, which withdraws the forked versions.
-    ProveForks(ChangeArgs),
+    ProveForks(CommonArgs),
 }
 
 /// Runs a command and writes its output to `out`.
 ///
 /// # Errors
 /// Returns a user-facing error if the command fails.
-pub async fn run(args: MemberArgs, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    let folder = args.folder.as_path();
-    match args.command {
-        MemberCommand::Init(init) => account::init(folder, &init, out),
-        MemberCommand::Join(join) => account::join(folder, &join, out),
-        MemberCommand::Found(found) => spaces::found(&open_folder(folder)?, &found, out),
-        MemberCommand::Spaces(list) => spaces::list(&open_folder(folder)?, &list, out),
-        MemberCommand::Space(space) => spaces::show(&open_folder(folder)?, &space, out),
-        MemberCommand::Card(card) => spaces::card(&open_folder(folder)?, &card, out),
-        MemberCommand::Write(write) => records::write(&open_folder(folder)?, write, out),
-        MemberCommand::Edit(edit) => records::edit(&open_folder(folder)?, edit, out),
-        MemberCommand::Delete(delete) => records::delete(&open_folder(folder)?, &delete, out),
-        MemberCommand::List(list) => records::list(&open_folder(folder)?, &list, out),
-        MemberCommand::Define(define) => definitions::define(&open_folder(folder)?, &define, out),
-        MemberCommand::File(file) => files::run(&open_folder(folder)?, &file, out).await,
+pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Result<()> {
+    let path = args.folder.as_path();
+    let folder = || open_folder(path);
+    match &args.command {
+        Command::Init(args) => account::init(path, args, out),
+        Command::Join(args) => account::join(path, args, out),
+        Command::Found(args) => spaces::found(&folder()?, args, out),
+        Command::Spaces(args) => spaces::list(&folder()?, args, out),
+        Command::Space(args) => spaces::show(&folder()?, args, out),
+        Command::Card(args) => spaces::card(&folder()?, args, out),
+        Command::Write(args) => records::write(&folder()?, args, out),
+        Command::Edit(args) => records::edit(&folder()?, args, out),
+        Command::Delete(args) => records::delete(&folder()?, args, out),
+        Command::List(args) => records::list(&folder()?, args, out),
+        Command::File(args) => files::run(&folder()?, args, out).await,
         // Boxed so that these large futures do not inflate every other command's.
-        MemberCommand::Sync(sync) => {
-            Box::pin(sync::sync(&mut open_folder(folder)?, &sync, out)).await
-        }
-        MemberCommand::Host(host) => {
-            Box::pin(hosts::run(&mut open_folder(folder)?, &host, out)).await
-        }
-        MemberCommand::Access(access) => access::show(&open_folder(folder)?, &access, out),
-        MemberCommand::Role(role) => roles::run(&open_folder(folder)?, &role, out),
-        MemberCommand::Invite(invite) => invites::run(&open_folder(folder)?, &invite, out),
-        MemberCommand::Remove(remove) => membership::remove(&open_folder(folder)?, &remove, out),
-        MemberCommand::Leave(leave) => membership::leave(&open_folder(folder)?, &leave, out),
-        MemberCommand::StepDown(args) => membership::step_down(&open_folder(folder)?, &args, out),
-        MemberCommand::Key(key) => keys::run(&mut open_folder(folder)?, &key, out),
-        MemberCommand::Relays(relays) => network::relays(&open_folder(folder)?, &relays, out),
-        MemberCommand::Keepers(keepers) => network::keepers(&open_folder(folder)?, &keepers, out),
-        MemberCommand::Succeed(succeed) => {
-            membership::succeed(&open_folder(folder)?, &succeed, out)
-        }
-        MemberCommand::ProveForks(args) => {
-            membership::prove_forks(&open_folder(folder)?, &args, out)
-        }
+        Command::Sync(args) => Box::pin(sync::sync(&mut folder()?, args, out)).await,
+        Command::Host(args) => Box::pin(hosts::run(&mut folder()?, args, out)).await,
+        Command::Access(args) => show::show(&folder()?, args, out),
+        Command::Define(args) => collections::define(&folder()?, args, out),
+        Command::Role(args) => roles::run(&folder()?, args, out),
+        Command::Invite(args) => invites::run(&folder()?, args, out),
+        Command::Key(args) => keys::run(&mut folder()?, args, out),
+        Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
+        Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
+        Command::Remove(args) => membership::remove(&folder()?, args, out),
+        Command::Leave(args) => membership::leave(&folder()?, args, out),
+        Command::StepDown(args) => membership::step_down(&folder()?, args, out),
+        Command::Succeed(args) => membership::succeed(&folder()?, args, out),
+        Command::ProveForks(args) => membership::prove_forks(&folder()?, args, out),
     }
 }
 
-fn open_folder(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
-    match MemberFolder::open(folder) {
-        Err(error @ FolderError::NoAccount(_)) => {
-            bail!(
-                "{error}: create one with `holdfast member init`, or join a space with `holdfast member join`"
-            )
-        }
+fn open_folder(path: &Path) -> Result<MemberFolder> {
+    match MemberFolder::open(path) {
+        Err(error @ FolderError::NoAccount(_)) => bail!(
+            "{error}: create one with `holdfast member init`, or join a space with `holdfast \
+             member join`"
+        ),
         other => Ok(other?),
     }
-}
-
-/// Selects the space that a command applies to.
-#[derive(Clone, Debug, Default, Args)]
-pub struct SpaceSelector {
-    /// The space's id, or a unique prefix of it. Optional if the member has only one space.
-    #[arg(long)]
-    pub space: Option<String>,
-}
-
-impl SpaceSelector {
-    fn find(&self, folder: &MemberFolder) -> anyhow::Result<SpaceEntry> {
-        let mut spaces = folder.spaces()?;
-        match &self.space {
-            Some(prefix) => {
-                spaces.retain(|entry| entry.space.id().to_string().starts_with(prefix.as_str()));
-            }
-            // Account spaces must be selected explicitly.
-            None => spaces.retain(|entry| entry.purpose == Purpose::Records),
-        }
-        match (spaces.pop(), spaces.is_empty()) {
-            (Some(entry), true) => Ok(entry),
-            (None, _) if self.space.is_some() => bail!(
-                "no space matches that id or prefix: run `holdfast member spaces` to list them"
-            ),
-            (None, _) => bail!(
-                "this member has no spaces yet: run `holdfast member found <name>` or `holdfast \
-                 member join <card>`"
-            ),
-            _ => bail!(
-                "this member has several spaces: select one with --space (`holdfast member spaces` lists them)"
-            ),
-        }
-    }
-}
-
-/// Returns all records outside the `sys.*` collections.
-fn app_records(replica: &Replica) -> Vec<Record> {
-    let mut records = replica.records(None);
-    records.retain(|record| !record.collection.starts_with("sys."));
-    records
-}
-
-/// Prints `object` as one line of JSON.
-fn print_json(out: &mut (dyn Write + Send), object: &Object) -> anyhow::Result<()> {
-    out.write_all(&object.canonical())?;
-    writeln!(out)?;
-    Ok(())
-}
-
-fn visibility_label(entry: &SpaceEntry) -> &'static str {
-    match entry.space.is_private() {
-        true => "private",
-        false => "public",
-    }
-}
-
-/// Returns the space's name with control characters escaped, since the name is untrusted.
-fn display_name(entry: &SpaceEntry) -> String {
-    escape_control(
-        entry
-            .space
-            .constitution()
-            .name()
-            .as_str()
-            .unwrap_or("(unreadable)"),
-    )
-}
-
-/// Formats an error with its chain of causes. A cause is skipped if the text already ends with it.
-pub fn format_error(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain() {
-        let message = cause.to_string();
-        if text.is_empty() {
-            text = message;
-        } else if !text.ends_with(&message) {
-            text = format!("{text}: {message}");
-        }
-    }
-    text
-}
-
-/// Escapes control characters in untrusted text.
-fn escape_control(text: &str) -> String {
-    text.chars()
-        .flat_map(|character| {
-            let is_control = character.is_control();
-            let escaped = is_control
-                .then(|| character.escape_default())
-                .into_iter()
-                .flatten();
-            escaped.chain((!is_control).then_some(character))
-        })
-        .collect()
 }

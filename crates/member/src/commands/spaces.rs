@@ -1,16 +1,18 @@
 //! Space commands: `found`, `spaces`, `space` and `card`.
 
-use std::io::Write;
 use std::path::PathBuf;
 
-use anyhow::bail;
+use anyhow::{Result, bail};
 use clap::Args;
 use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
+use super::args::{SpaceSelector, parse_node_url, parse_space_id};
 use super::hosts::uses_hosts;
-use super::{SpaceSelector, app_records, display_name, print_json, visibility_label};
+use super::output::{
+    Output, app_records, display_name, escape_control, print_json, visibility_label,
+};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{MemberFolder, write_secret};
 use crate::identity::randomness::SystemRandomness;
@@ -18,60 +20,47 @@ use crate::space::{Space, Visibility};
 
 /// `holdfast member found`
 #[derive(Clone, Debug, Args)]
-pub struct FoundArgs {
+pub(super) struct FoundArgs {
     /// The space's name.
-    pub name: String,
+    name: String,
     /// Do not encrypt records. Anyone who knows the space's id can read them.
     #[arg(long)]
-    pub public: bool,
+    public: bool,
     /// Node URL of a host to sync with.
     #[arg(long)]
-    pub node: Vec<String>,
+    node: Vec<String>,
     /// The id of the space that this one replaces. Run `holdfast member succeed` there afterwards.
     #[arg(long)]
-    pub succeeds: Option<String>,
+    succeeds: Option<String>,
     /// Print only the space's constitution as JSON, for `holdfast carry add`.
     #[arg(long)]
-    pub json: bool,
+    json: bool,
 }
 
 /// `holdfast member spaces`
 #[derive(Clone, Debug, Args)]
-pub struct SpacesArgs {
+pub(super) struct SpacesArgs {
     /// Print one line of JSON per space.
     #[arg(long)]
-    pub json: bool,
-}
-
-/// `holdfast member space`
-#[derive(Clone, Debug, Args)]
-pub struct SpaceArgs {
-    /// The space to use.
-    #[command(flatten)]
-    pub selector: SpaceSelector,
+    json: bool,
 }
 
 /// `holdfast member card`
 #[derive(Clone, Debug, Args)]
-pub struct CardArgs {
+pub(super) struct CardArgs {
     /// Output path. The file is readable only by its owner.
-    pub file: PathBuf,
+    file: PathBuf,
     /// Include the account's seed, so that the other device joins as the same account. Without it,
     /// the card gives read-only access.
     #[arg(long)]
-    pub with_account: bool,
-    /// The space to use.
+    with_account: bool,
     #[command(flatten)]
-    pub selector: SpaceSelector,
+    selector: SpaceSelector,
 }
 
-pub(super) fn found(
-    folder: &MemberFolder,
-    args: &FoundArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+pub(super) fn found(folder: &MemberFolder, args: &FoundArgs, out: Output<'_>) -> Result<()> {
     for node in &args.node {
-        super::sync::parse_node_url(node)?;
+        parse_node_url(node)?;
     }
     let visibility = if args.public {
         Visibility::Public
@@ -84,7 +73,7 @@ pub(super) fn found(
     let space = match &args.succeeds {
         None => Space::found(&args.name, visibility, &founder, now, &mut randomness)?,
         Some(predecessor) => {
-            let predecessor = super::parse_space_id(predecessor)?;
+            let predecessor = parse_space_id(predecessor)?;
             let mut constitution = Space::default_constitution(&args.name, &founder);
             constitution.insert("succeeds", predecessor.to_string());
             Space::found_with(constitution, visibility, now, &mut randomness)?
@@ -99,7 +88,7 @@ pub(super) fn found(
         out,
         "Founded {:?}, a {} space",
         display_name(&entry),
-        self::visibility_label(&entry)
+        visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
     if uses_hosts(folder)? {
@@ -109,7 +98,7 @@ pub(super) fn found(
         )?;
         return Ok(());
     }
-    let key_note = if self::visibility_label(&entry) == "private" {
+    let key_note = if entry.space.is_private() {
         "; the space's key stays on this device"
     } else {
         ""
@@ -121,11 +110,7 @@ pub(super) fn found(
     Ok(())
 }
 
-pub(super) fn list(
-    folder: &MemberFolder,
-    args: &SpacesArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) -> Result<()> {
     let spaces = folder.spaces()?;
     if spaces.is_empty() && !args.json {
         writeln!(out, "This member has no spaces yet.")?;
@@ -169,26 +154,18 @@ pub(super) fn list(
         writeln!(out, "  id       {}", entry.space.id())?;
         writeln!(out, "  records  {records} (versions: {versions})")?;
         for node in &entry.nodes {
-            writeln!(out, "  host     {}", super::escape_control(node))?;
+            writeln!(out, "  host     {}", escape_control(node))?;
         }
     }
     Ok(())
 }
 
-pub(super) fn show(
-    folder: &MemberFolder,
-    args: &SpaceArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let entry = args.selector.find(folder)?;
+pub(super) fn show(folder: &MemberFolder, selector: &SpaceSelector, out: Output<'_>) -> Result<()> {
+    let entry = selector.find(folder)?;
     print_json(out, &entry.space.constitution().to_object_with_id())
 }
 
-pub(super) fn card(
-    folder: &MemberFolder,
-    args: &CardArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> Result<()> {
     let entry = args.selector.find(folder)?;
     if std::fs::exists(&args.file)? {
         bail!("{} already exists", args.file.display());

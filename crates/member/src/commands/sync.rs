@@ -1,21 +1,21 @@
 //! `holdfast member sync`: syncs a space with its hosts, once or continuously.
 
-use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Result, bail};
 use clap::Args;
-use minca_record::json::{Object, Text, Value};
-use minca_record::url::NodeUrl;
+use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 
-use super::access_change::warn_if_key_due;
+use super::args::{SpaceSelector, parse_node_url};
 use super::hosts::update_hosts;
-use super::maintenance::run_maintenance;
-use super::sync_space::{
-    SyncReport, SyncTimeouts, is_admission_denied, rotate_device_key, sync_space,
+use super::output::{
+    Output, app_records, display_error, escape_control, print_json, warn_if_key_due,
 };
-use super::{SpaceSelector, app_records, print_json};
+use super::space_sync::{
+    SyncReport, SyncTimeouts, is_admission_denied, nodes_to_dial, rotate_key_if_reused,
+    run_maintenance, sync_space,
+};
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
 use crate::client::{ConnectError, Connection, ConnectionError, Options};
 use crate::folder::MemberFolder;
@@ -27,40 +27,29 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(300);
 
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
-pub struct SyncArgs {
+pub(super) struct SyncArgs {
     /// Add a host by its node URL. Append `#` and its DID to pin it; otherwise the DID is pinned on
     /// first use.
     #[arg(long)]
-    pub node: Vec<String>,
+    node: Vec<String>,
     /// Sync timeout for each host, in seconds.
     #[arg(long, default_value_t = 60)]
-    pub timeout: u64,
+    timeout: u64,
     /// Stay connected to the first host and report changes, reconnecting when necessary.
     #[arg(long)]
-    pub watch: bool,
-    /// The space to use.
+    watch: bool,
     #[command(flatten)]
-    pub selector: SpaceSelector,
+    selector: SpaceSelector,
     /// Print one line of JSON per host.
     #[arg(long)]
-    pub json: bool,
-}
-
-/// Parses a node URL entered by the user.
-///
-/// # Errors
-/// Returns a user-facing error that shows the expected format.
-pub fn parse_node_url(text: &str) -> anyhow::Result<NodeUrl> {
-    let expected = "wss://host.example/peer#did:key:zDn…, or ws:// for localhost";
-    NodeUrl::parse_user_input(text)
-        .with_context(|| format!("invalid node URL {text:?} (use {expected})"))
+    json: bool,
 }
 
 pub(super) async fn sync(
     folder: &mut MemberFolder,
     args: &SyncArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let space = args.selector.find(folder)?.space.id();
     for node in &args.node {
         parse_node_url(node)?;
@@ -73,14 +62,11 @@ pub(super) async fn sync(
         entry.nodes.push(node.clone());
     }
     let mut replica = folder.replica(&entry)?;
-    let mut nodes = entry.nodes.clone();
-    nodes.extend(invited_nodes(&entry, &replica));
+    let nodes = nodes_to_dial(&entry, &replica);
     if nodes.is_empty() {
         bail!("this space has no host: add one with --node");
     }
-    if replica.needs_key_rotation() {
-        rotate_device_key(folder, &mut replica, out)?;
-    }
+    rotate_key_if_reused(folder, &mut replica, out)?;
     let mut failed = 0;
     for node in &nodes {
         let maintain =
@@ -90,24 +76,18 @@ pub(super) async fn sync(
             Ok(report) => print_report(report, &replica, args.json, out)?,
             Err(error) => {
                 failed += 1;
-                let reason = super::escape_control(&super::format_error(&error));
-                writeln!(
-                    out,
-                    "Sync with {} failed: {reason}",
-                    super::escape_control(node)
-                )?;
+                let reason = display_error(&error);
+                writeln!(out, "Sync with {} failed: {reason}", escape_control(node))?;
                 if is_admission_denied(&error) {
                     writeln!(out, "{ADMISSION_DENIED_HINT}")?;
                 }
             }
         }
-        if replica.needs_key_rotation() {
-            rotate_device_key(folder, &mut replica, out)?;
-        }
+        rotate_key_if_reused(folder, &mut replica, out)?;
     }
     if args.watch {
         // Prefer the stored URL, which the sync above may have pinned.
-        let node = entry.nodes.first().cloned().unwrap_or(nodes.swap_remove(0));
+        let node = entry.nodes.first().unwrap_or(&nodes[0]).clone();
         return watch(folder, &mut entry, &node, &mut replica, out).await;
     }
     match failed {
@@ -122,30 +102,8 @@ const ADMISSION_DENIED_HINT: &str = "The host may not carry this space, or its d
      `holdfast member invite view` on a current member's device, then pass the result to \
      `holdfast member join` here.";
 
-/// Returns the nodes from an invite that may be dialed. Once the space lists keepers, only those
-/// qualify (03 §7.4).
-pub(super) fn invited_nodes(entry: &SpaceEntry, replica: &Replica) -> Vec<String> {
-    let keepers = replica.gatekeeper().history().current().keepers;
-    let is_allowed = |node: &&String| {
-        let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
-        let pin = pin.map(|pin| Text::from(pin.to_string()));
-        keepers.is_empty()
-            || keepers
-                .iter()
-                .any(|keeper| Some(&keeper.did) == pin.as_ref())
-    };
-    let invited = entry.invited_nodes.iter().filter(is_allowed);
-    let is_new = |node: &&String| !entry.nodes.contains(node);
-    invited.filter(is_new).cloned().collect()
-}
-
 /// Prints the result of a successful sync.
-fn print_report(
-    report: SyncReport,
-    replica: &Replica,
-    json: bool,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_report(report: SyncReport, replica: &Replica, json: bool, out: Output<'_>) -> Result<()> {
     let versions = replica.store().len();
     let device = replica.device().did();
     let unconfirmed = replica.store().unconfirmed(&device).len();
@@ -170,7 +128,7 @@ fn print_report(
         )?;
     }
     for message in report.messages {
-        writeln!(out, "{}", super::escape_control(&message))?;
+        writeln!(out, "{}", escape_control(&message))?;
     }
     warn_if_key_due(replica, out)
 }
@@ -181,8 +139,8 @@ async fn watch(
     entry: &mut SpaceEntry,
     node: &str,
     replica: &mut Replica,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let mut backoff = ReconnectBackoff::default();
     loop {
         let url = parse_node_url(node)?;
@@ -202,9 +160,7 @@ async fn watch(
                 watch_connection(connection, folder, entry, replica, out).await?
             }
         };
-        if replica.needs_key_rotation() {
-            rotate_device_key(folder, replica, out)?;
-        }
+        rotate_key_if_reused(folder, replica, out)?;
         if requires_smaller_messages(reason) {
             replica.sync_mut().reduce_message_size();
         }
@@ -219,8 +175,8 @@ async fn watch_connection(
     folder: &MemberFolder,
     entry: &mut SpaceEntry,
     replica: &mut Replica,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<DisconnectReason> {
+    out: Output<'_>,
+) -> Result<DisconnectReason> {
     let mut known_count = replica.store().len();
     loop {
         let changed = |replica: &Replica| replica.store().len() != known_count;
@@ -235,7 +191,7 @@ async fn watch_connection(
                 )?;
                 let outcome = run_maintenance(folder, entry, replica)?;
                 for message in outcome.messages {
-                    writeln!(out, "{}", super::escape_control(&message))?;
+                    writeln!(out, "{}", escape_control(&message))?;
                 }
                 for version in &outcome.written {
                     if let Err(error) = connection.push(replica, version).await {

@@ -57,8 +57,8 @@ impl Trial {
         let carry_key = carry_space.current_key();
         let carry_key = carry_key.context("the new carry space has no key")?;
         let invite = account_spaces::create_invite(&mut carry, carry_key, UnixTime::now())?;
-        let subscriber = trial.client.subscription(trial.host, trial.key.clone());
-        let attached = subscriber.attach(&account.did(), &invite).await;
+        let subscription = trial.client.subscription(trial.host, trial.key.clone());
+        let attached = subscription.attach(&account.did(), &invite).await;
         attached.context("attaching the carry space")?;
 
         let known = spaces.iter().map(|space| KnownSpace {
@@ -70,7 +70,7 @@ impl Trial {
         connection.sync_until_level(&mut carry, timeout).await?;
         connection.close(&mut carry).await;
         let hosted = async {
-            while subscriber.status().await?.status.spaces < spaces.len() as u64 {
+            while subscription.status().await?.status.spaces < spaces.len() as u64 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             anyhow::Ok(())
@@ -94,8 +94,8 @@ impl Trial {
     /// # Errors
     /// [`CallError`](super::api::CallError).
     pub async fn end(self) -> anyhow::Result<()> {
-        let subscriber = self.client.subscription(self.host, self.key);
-        subscriber.detach().await?;
+        let subscription = self.client.subscription(self.host, self.key);
+        subscription.detach().await?;
         Ok(())
     }
 }

@@ -292,7 +292,7 @@ async fn use_retries_until_the_host_applies_the_passes() {
     let (output, result) =
         run_with_output(&first, &["host", "use", &host.url, "--timeout", "1"]).await;
     assert!(
-        output.contains("failed   \"Films\": the host does not carry it"),
+        output.contains("failed   \"Films\": the host does not store it"),
         "{output}"
     );
     assert!(output.contains("synced   \"Notes\""), "{output}");

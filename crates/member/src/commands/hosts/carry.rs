@@ -1,20 +1,17 @@
 //! Keeps each host's carry space up to date with the account's spaces. Runs on every sync.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clock::UnixTime;
 use hosting::constants::CARRY_CLOSED;
 use minca_record::content_id::ContentId;
 use minca_record::time::parse_date_time;
 
-use crate::commands::access_change::with_hint;
-use crate::commands::maintenance::MaintenanceOutcome;
-use crate::commands::sync_space::{
-    SyncReport, SyncTimeouts, is_admission_denied, rotate_device_key, sync_space,
+use crate::commands::output::{Output, display_error, with_hint};
+use crate::commands::space_sync::{
+    SyncReport, SyncTimeouts, WriteOutcome, is_admission_denied, open_for_writing, sync_space,
 };
-use crate::commands::{escape_control, format_error};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
 use crate::hosts::account_spaces;
@@ -22,17 +19,19 @@ use crate::hosts::passes::{KnownSpace, close_carry_space, update_passes};
 use crate::hosts::registry::{RegisteredHost, list_hosts, remove_carrier};
 use crate::replica::Replica;
 
+pub(super) const NO_SYNC_ENDPOINT: &str = "the host does not advertise a sync endpoint";
+
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
 const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// Updates the passes at each of the account's hosts for spaces that were created, joined, left or
 /// rekeyed. A failure is printed and retried by the next sync. Returns the timeouts to use with
 /// these hosts afterwards.
-pub(in crate::commands) async fn update_hosts(
+pub(crate) async fn update_hosts(
     folder: &mut MemberFolder,
     mut timeouts: SyncTimeouts,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<SyncTimeouts> {
+    out: Output<'_>,
+) -> Result<SyncTimeouts> {
     // Reload the list each time: syncing the registry may reveal a host added by another device.
     let mut updated = BTreeSet::new();
     while let Some(host) = active_hosts(folder)?
@@ -42,11 +41,7 @@ pub(in crate::commands) async fn update_hosts(
         match update_host(folder, &host, timeouts, out).await {
             Ok(has_new_passes) if has_new_passes => timeouts = timeouts.with_hosting_wait(),
             Ok(_) => {}
-            Err(error) => writeln!(
-                out,
-                "Could not update a host: {}",
-                escape_control(&format_error(&error))
-            )?,
+            Err(error) => writeln!(out, "Could not update a host: {}", display_error(&error))?,
         }
         // Keyed by subscription. If two devices subscribed concurrently, the one that lost learns
         // the winning subscription here.
@@ -62,11 +57,9 @@ pub(super) async fn update_host(
     folder: &mut MemberFolder,
     host: &RegisteredHost,
     mut timeouts: SyncTimeouts,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<bool> {
-    let node = host
-        .node()
-        .context("the host does not advertise a sync endpoint")?;
+    out: Output<'_>,
+) -> Result<bool> {
+    let node = sync_endpoint(host)?;
     let spaces = known_spaces(folder)?;
     let mut carry = carry_entry(folder, host, &node)?;
     let url = &host.url;
@@ -79,7 +72,7 @@ pub(super) async fn update_host(
             "another device of this account left the host: {resubscribe_hint}"
         );
         let written = update_passes(carry, &spaces, UnixTime::now());
-        Ok(MaintenanceOutcome {
+        Ok(WriteOutcome {
             written: with_hint(written)?,
             messages: Vec::new(),
         })
@@ -99,7 +92,6 @@ pub(super) async fn update_host(
     }
     update_space_nodes(folder, &node, &spaces)?;
     if let Some(mut registry) = registry_entry(folder)? {
-        let no_writes = |_: &mut Replica| Ok(MaintenanceOutcome::default());
         let synced =
             sync_account_space(folder, &mut registry, &node, timeouts, no_writes, out).await;
         synced.with_context(|| format!("syncing the account registry with {url}"))?;
@@ -113,29 +105,26 @@ pub(super) async fn sync_account_space(
     entry: &mut SpaceEntry,
     node: &str,
     timeouts: SyncTimeouts,
-    write: impl FnOnce(&mut Replica) -> anyhow::Result<MaintenanceOutcome>,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<SyncReport> {
-    let mut replica = open_account_space(folder, entry, out)?;
+    write: impl FnOnce(&mut Replica) -> Result<WriteOutcome>,
+    out: Output<'_>,
+) -> Result<SyncReport> {
+    let mut replica = open_for_writing(folder, entry, out)?;
     let write = |_: &mut SpaceEntry, replica: &mut Replica| write(replica);
     sync_space(folder, entry, node, &mut replica, timeouts, write).await
 }
 
-/// Opens an account space for writing, rotating the device key if necessary.
-pub(super) fn open_account_space(
-    folder: &mut MemberFolder,
-    entry: &SpaceEntry,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<Replica> {
-    let mut replica = folder.replica(entry)?;
-    if replica.needs_key_rotation() {
-        rotate_device_key(folder, &mut replica, out)?;
-    }
-    Ok(replica)
+/// The `write` argument of [`sync_account_space`] for a sync without local writes.
+pub(super) fn no_writes(_: &mut Replica) -> Result<WriteOutcome> {
+    Ok(WriteOutcome::default())
+}
+
+/// Returns the pinned URL of the host's sync endpoint.
+pub(super) fn sync_endpoint(host: &RegisteredHost) -> Result<String> {
+    host.node().context(NO_SYNC_ENDPOINT)
 }
 
 /// Returns the account registry, or `None` if this device has never used a host.
-pub(super) fn registry_entry(folder: &MemberFolder) -> anyhow::Result<Option<SpaceEntry>> {
+pub(super) fn registry_entry(folder: &MemberFolder) -> Result<Option<SpaceEntry>> {
     match folder.space(account_spaces::registry(folder.account())?.id()) {
         Err(FolderError::NoSpace(_)) => Ok(None),
         entry => Ok(Some(entry?)),
@@ -143,7 +132,7 @@ pub(super) fn registry_entry(folder: &MemberFolder) -> anyhow::Result<Option<Spa
 }
 
 /// Returns the hosts whose last known status shows an attached carry space.
-fn active_hosts(folder: &MemberFolder) -> anyhow::Result<Vec<RegisteredHost>> {
+fn active_hosts(folder: &MemberFolder) -> Result<Vec<RegisteredHost>> {
     let Some(registry) = registry_entry(folder)? else {
         return Ok(Vec::new());
     };
@@ -153,7 +142,7 @@ fn active_hosts(folder: &MemberFolder) -> anyhow::Result<Vec<RegisteredHost>> {
 }
 
 /// Returns whether the next sync uploads this device's spaces to at least one host.
-pub(in crate::commands) fn uses_hosts(folder: &MemberFolder) -> anyhow::Result<bool> {
+pub(crate) fn uses_hosts(folder: &MemberFolder) -> Result<bool> {
     Ok(!active_hosts(folder)?.is_empty())
 }
 
@@ -162,7 +151,7 @@ pub(super) fn carry_entry(
     folder: &MemberFolder,
     host: &RegisteredHost,
     node: &str,
-) -> anyhow::Result<SpaceEntry> {
+) -> Result<SpaceEntry> {
     let space = account_spaces::carry_space(folder.account(), &host.host, host.generation)?;
     match folder.space(space.id()) {
         Err(FolderError::NoSpace(_)) => {
@@ -178,7 +167,7 @@ pub(super) fn carry_entry(
 }
 
 /// Returns the spaces that need passes, which is all except carry spaces.
-fn known_spaces(folder: &MemberFolder) -> anyhow::Result<Vec<KnownSpace>> {
+fn known_spaces(folder: &MemberFolder) -> Result<Vec<KnownSpace>> {
     let account = folder.account().did();
     let entries = folder.spaces()?;
     let entries = entries
@@ -199,11 +188,7 @@ fn known_spaces(folder: &MemberFolder) -> anyhow::Result<Vec<KnownSpace>> {
 }
 
 /// Adds `node` to each current space and removes it from each space that the account has left.
-fn update_space_nodes(
-    folder: &MemberFolder,
-    node: &str,
-    spaces: &[KnownSpace],
-) -> anyhow::Result<()> {
+fn update_space_nodes(folder: &MemberFolder, node: &str, spaces: &[KnownSpace]) -> Result<()> {
     for known in spaces {
         let mut entry = folder.space(known.space.id())?;
         let is_changed = match known.has_left {
@@ -218,10 +203,7 @@ fn update_space_nodes(
 }
 
 /// Removes `nodes` from every space except carry spaces.
-pub(super) fn remove_nodes_from_spaces(
-    folder: &MemberFolder,
-    nodes: &[String],
-) -> anyhow::Result<()> {
+pub(super) fn remove_nodes_from_spaces(folder: &MemberFolder, nodes: &[String]) -> Result<()> {
     let mut entries = folder.spaces()?;
     entries.retain(|entry| entry.purpose != Purpose::Carry);
     for mut entry in entries {
@@ -241,19 +223,19 @@ pub(super) fn remove_nodes_from_spaces(
 pub(super) async fn close_unused_carry_spaces(
     folder: &mut MemberFolder,
     timeouts: SyncTimeouts,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let Some(registry) = registry_entry(folder)? else {
         return Ok(());
     };
-    let mut registry = open_account_space(folder, &registry, out)?;
+    let mut registry = open_for_writing(folder, &registry, out)?;
     let hosts = list_hosts(&registry);
     let account = folder.account();
     let in_use = hosts.iter().map(|host| {
         let space = account_spaces::carry_space(account, &host.host, host.generation)?;
         Ok(space.id())
     });
-    let in_use: BTreeSet<ContentId> = in_use.collect::<anyhow::Result<_>>()?;
+    let in_use: BTreeSet<ContentId> = in_use.collect::<Result<_>>()?;
     let mut unused = folder.spaces()?;
     unused.retain(|entry| entry.purpose == Purpose::Carry && !in_use.contains(&entry.space.id()));
     for carry in &unused {
@@ -281,9 +263,9 @@ async fn close_and_notify(
     folder: &mut MemberFolder,
     carry: &mut SpaceEntry,
     timeouts: SyncTimeouts,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut replica = open_account_space(folder, carry, out)?;
+    out: Output<'_>,
+) -> Result<()> {
+    let mut replica = open_for_writing(folder, carry, out)?;
     let now = UnixTime::now();
     with_hint(close_carry_space(&mut replica, now))?;
     let closed = replica.record(CARRY_CLOSED);
@@ -291,7 +273,6 @@ async fn close_and_notify(
     let mut can_forget = closed.is_some_and(|closed| retry_period_expired(closed, now));
     drop(replica);
     for node in carry.nodes.clone() {
-        let no_writes = |_: &mut Replica| Ok(MaintenanceOutcome::default());
         match sync_account_space(folder, carry, &node, timeouts, no_writes, out).await {
             Ok(_) => can_forget = true,
             // The host has already dropped the carry space.

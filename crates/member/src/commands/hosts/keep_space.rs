@@ -1,15 +1,13 @@
 //! `holdfast member host keep-space`: hosts one space under its own subscription, independent of
 //! any account (08 §19).
 
-use std::io::Write;
-
-use anyhow::anyhow;
+use anyhow::{Result, anyhow};
 use clock::UnixTime;
 use hosting::subscription::SubscriptionId;
 
 use super::status::format_status;
 use super::{KeepSpaceArgs, describe, parse_origin};
-use crate::commands::{display_name, escape_control, format_error};
+use crate::commands::output::{Output, display_error, display_name, escape_control};
 use crate::folder::MemberFolder;
 use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
@@ -17,8 +15,8 @@ use crate::hosts::api::{CallError, HostClient};
 pub(super) async fn keep_space(
     folder: &MemberFolder,
     args: &KeepSpaceArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let origin = parse_origin(&args.url)?;
     let mut entry = args.selector.find(folder)?;
     let client = HostClient::new(&origin);
@@ -28,7 +26,7 @@ pub(super) async fn keep_space(
     let id = space.id();
     let explain = |error: CallError| {
         let is_unpaid = matches!(error, CallError::Rejected { status: 402, .. });
-        let message = escape_control(&format_error(&error.into()));
+        let message = display_error(&error.into());
         match is_unpaid {
             true => {
                 let id = SubscriptionId::Space(id);

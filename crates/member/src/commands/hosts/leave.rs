@@ -1,20 +1,17 @@
 //! `holdfast member host leave`: detaches the carry space and removes the host from the account.
 
-use std::io::Write;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Result, bail};
 use clock::UnixTime;
 
 use super::carry::{
-    carry_entry, close_unused_carry_spaces, open_account_space, registry_entry,
-    remove_nodes_from_spaces,
+    carry_entry, close_unused_carry_spaces, registry_entry, remove_nodes_from_spaces,
 };
 use super::status::format_date;
 use super::{LeaveArgs, parse_origin, with_advice};
-use crate::commands::access_change::with_hint;
-use crate::commands::escape_control;
-use crate::commands::sync_space::SyncTimeouts;
+use crate::commands::output::{Output, escape_control, with_hint};
+use crate::commands::space_sync::{SyncTimeouts, open_for_writing};
 use crate::folder::MemberFolder;
 use crate::hosts::account_spaces;
 use crate::hosts::api::HostClient;
@@ -27,24 +24,22 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn leave(
     folder: &mut MemberFolder,
     args: &LeaveArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let origin = parse_origin(&args.url)?;
     let unknown_host =
         "this account does not use that host: run `holdfast member host status` to list its hosts";
     let Some(registry) = registry_entry(folder)? else {
         bail!(unknown_host);
     };
-    let mut registry = open_account_space(folder, &registry, out)?;
+    let mut registry = open_for_writing(folder, &registry, out)?;
     let Some(host) = find_host(&registry, &origin) else {
         bail!(unknown_host);
     };
     let client = HostClient::new(&origin);
+    let subscription = client.subscription(host.host, host.subscription_key());
     if !args.give_up_paid_time
-        && let Ok(response) = client
-            .subscription(host.host, host.subscription_key())
-            .status()
-            .await
+        && let Ok(response) = subscription.status().await
         && response.status.paid_until > UnixTime::now().seconds()
     {
         let paid_until = format_date(response.status.paid_until);
@@ -53,10 +48,7 @@ pub(super) async fn leave(
              time: use `--give-up-paid-time` to leave anyway"
         );
     }
-    let detached = client
-        .subscription(host.host, host.subscription_key())
-        .detach()
-        .await;
+    let detached = subscription.detach().await;
     let detached = detached.map_err(|error| with_advice(error, folder, Some(&host)));
     match &detached {
         Ok(_) => writeln!(
@@ -76,7 +68,7 @@ pub(super) async fn leave(
     let carry = account_spaces::carry_space(folder.account(), &host.host, host.generation)?.id();
     if let Some(node) = host.node() {
         let entry = carry_entry(folder, &host, &node)?;
-        let mut replica = open_account_space(folder, &entry, out)?;
+        let mut replica = open_for_writing(folder, &entry, out)?;
         with_hint(close_carry_space(&mut replica, UnixTime::now()))?;
         remove_nodes_from_spaces(folder, &[node])?;
     }

@@ -6,23 +6,24 @@ mod leave;
 mod status;
 mod subscribe;
 
-use std::io::Write;
+pub(super) use carry::{update_hosts, uses_hosts};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, Result, anyhow};
 use clap::{Args, Subcommand};
 use hosting::device::{ParsedDescription, origin, peer_address};
 use minca_record::url::NodeUrl;
 
-use super::{SpaceSelector, escape_control, format_error};
+use crate::commands::args::SpaceSelector;
+use crate::commands::output::{Output, display_error};
 use crate::folder::MemberFolder;
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::registry::RegisteredHost;
 
-pub(super) use carry::{update_hosts, uses_hosts};
+const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
 
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]
-pub enum HostCommand {
+pub(super) enum HostCommand {
     /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
     Use(UseArgs),
     /// Show the status of this account's subscriptions.
@@ -35,55 +36,54 @@ pub enum HostCommand {
 
 /// `holdfast member host use`
 #[derive(Clone, Debug, Args)]
-pub struct UseArgs {
+pub(super) struct UseArgs {
     /// The host's URL, such as `https://host.example`; `http://` is allowed for localhost.
-    pub url: String,
+    url: String,
     /// Sync timeout for each space, in seconds.
     #[arg(long, default_value_t = 60)]
-    pub timeout: u64,
+    timeout: u64,
     /// Print only the subscription status, as JSON.
     #[arg(long)]
-    pub json: bool,
+    json: bool,
 }
 
 /// `holdfast member host status`
 #[derive(Clone, Debug, Args)]
-pub struct StatusArgs {
+pub(super) struct StatusArgs {
     /// The host's URL. Defaults to all hosts of this account.
-    pub url: Option<String>,
+    url: Option<String>,
     /// Print one line of JSON per host.
     #[arg(long)]
-    pub json: bool,
+    json: bool,
 }
 
 /// `holdfast member host leave`
 #[derive(Clone, Debug, Args)]
-pub struct LeaveArgs {
+pub(super) struct LeaveArgs {
     /// The host's URL.
-    pub url: String,
+    url: String,
     /// Leave even if the host is unreachable or refuses. Later syncs retry notifying it.
     #[arg(long)]
-    pub force: bool,
+    force: bool,
     /// Leave even if paid time remains. That time is forfeited.
     #[arg(long)]
-    pub give_up_paid_time: bool,
+    give_up_paid_time: bool,
 }
 
 /// `holdfast member host keep-space`
 #[derive(Clone, Debug, Args)]
-pub struct KeepSpaceArgs {
+pub(super) struct KeepSpaceArgs {
     /// The host's URL.
-    pub url: String,
-    /// The space to use.
+    url: String,
     #[command(flatten)]
-    pub selector: SpaceSelector,
+    selector: SpaceSelector,
 }
 
 pub(super) async fn run(
     folder: &mut MemberFolder,
     command: &HostCommand,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     match command {
         HostCommand::Use(args) => subscribe::use_host(folder, args, out).await,
         HostCommand::Status(args) => status::status(folder, args, out).await,
@@ -93,7 +93,7 @@ pub(super) async fn run(
 }
 
 /// Parses a host URL argument into its origin.
-fn parse_origin(url: &str) -> anyhow::Result<String> {
+fn parse_origin(url: &str) -> Result<String> {
     let expected = "https://host.example, or http:// for localhost";
     origin(url).with_context(|| format!("invalid host URL {url:?} (use {expected})"))
 }
@@ -103,12 +103,12 @@ async fn describe(
     client: &HostClient,
     origin: &str,
     folder: &MemberFolder,
-) -> anyhow::Result<(ParsedDescription, NodeUrl)> {
+) -> Result<(ParsedDescription, NodeUrl)> {
     let description = client.describe().await;
     let description = description.map_err(|error| with_advice(error, folder, None))?;
     let peer = description.peer.as_deref();
     let peer = peer.and_then(|peer| peer_address(origin, peer));
-    let peer = peer.context("the host does not advertise a sync endpoint")?;
+    let peer = peer.context(carry::NO_SYNC_ENDPOINT)?;
     Ok((description, peer))
 }
 
@@ -119,7 +119,7 @@ fn with_advice(
     host: Option<&RegisteredHost>,
 ) -> anyhow::Error {
     let advice = advice(&error, folder, host);
-    let message = escape_control(&format_error(&error.into()));
+    let message = display_error(&error.into());
     match advice {
         Some(advice) => anyhow!("{message}. {advice}"),
         None => anyhow!(message),
@@ -138,9 +138,7 @@ fn advice(
             ..
         } => (*status, *retry_after),
         CallError::InvalidDescription(_) => {
-            return Some(
-                "Check that the URL is that of a host that accepts subscriptions".to_owned(),
-            );
+            return Some(CHECK_URL.to_owned());
         }
         _ => return None,
     };
@@ -162,7 +160,7 @@ fn advice(
             "Ask the operator to add the account {} to the allowlist, then run this command again",
             folder.account().did()
         ),
-        404 => "Check that the URL is that of a host that accepts subscriptions".to_owned(),
+        404 => CHECK_URL.to_owned(),
         429 => format!("Rate limited: try again {when}"),
         500.. => format!("The host has a server error: try again {when}"),
         _ => return None,

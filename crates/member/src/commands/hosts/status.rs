@@ -1,18 +1,16 @@
 //! `holdfast member host status`: prints the status of the account's subscriptions.
 
-use std::io::Write;
-
-use anyhow::{bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clock::UnixTime;
 use hosting::status::Status;
 use hosting::subscription::State;
 use indicatif::HumanBytes;
 use minca_record::json::{Object, Value};
 
-use super::carry::{open_account_space, registry_entry};
+use super::carry::registry_entry;
 use super::{StatusArgs, parse_origin, with_advice};
-use crate::commands::access_change::with_hint;
-use crate::commands::{escape_control, print_json};
+use crate::commands::output::{Output, escape_control, print_json, with_hint};
+use crate::commands::space_sync::open_for_writing;
 use crate::folder::MemberFolder;
 use crate::hosts::api::HostClient;
 use crate::hosts::registry::{RegisteredHost, list_hosts, save_host};
@@ -28,13 +26,13 @@ pub(super) enum StatusOutcome {
 pub(super) async fn status(
     folder: &mut MemberFolder,
     args: &StatusArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let requested = args.url.as_deref().map(parse_origin).transpose()?;
     let Some(registry) = registry_entry(folder)? else {
         return report_no_hosts(requested.as_deref(), args.json, out);
     };
-    let mut registry = open_account_space(folder, &registry, out)?;
+    let mut registry = open_for_writing(folder, &registry, out)?;
     let mut hosts = list_hosts(&registry);
     hosts.retain(|host| {
         requested
@@ -47,11 +45,8 @@ pub(super) async fn status(
     let (total, mut failed) = (hosts.len(), 0);
     for mut host in hosts {
         let client = HostClient::new(&host.url);
-        let outcome = match client
-            .subscription(host.host, host.subscription_key())
-            .status()
-            .await
-        {
+        let subscription = client.subscription(host.host, host.subscription_key());
+        let outcome = match subscription.status().await {
             Ok(response) => {
                 host.update_receipt(&response.receipt, &response.status);
                 with_hint(save_host(&mut registry, &host, UnixTime::now()))?;
@@ -71,11 +66,7 @@ pub(super) async fn status(
     Ok(())
 }
 
-fn report_no_hosts(
-    requested: Option<&str>,
-    json: bool,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn report_no_hosts(requested: Option<&str>, json: bool, out: Output<'_>) -> Result<()> {
     if let Some(requested) = requested {
         bail!("this account does not use the host at {requested}");
     }
@@ -93,8 +84,8 @@ pub(super) fn print_outcome(
     host: &RegisteredHost,
     outcome: &StatusOutcome,
     json: bool,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let now = UnixTime::now().seconds();
     let (status, error) = match outcome {
         StatusOutcome::Fresh(status) => (Some(status), None),
@@ -123,8 +114,8 @@ pub(super) fn print_status(
     host: &RegisteredHost,
     status: &Status,
     now: u64,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     for line in format_status(status, now) {
         writeln!(out, "  {line}")?;
     }
@@ -167,18 +158,14 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         ));
     }
     lines.push(format!("spaces   {}", status.spaces));
-    let quota = status
-        .quota
-        .map(|quota| format!(" of {}", HumanBytes(quota)));
-    if let Some(bytes) = status.bytes {
-        let quota = quota.unwrap_or_default();
-        lines.push(format!("storage  {}{quota}", HumanBytes(bytes)));
-    } else if let Some(quota) = quota {
-        lines.push(format!(
-            "storage  at most{}",
-            quota.trim_start_matches(" of")
-        ));
-    }
+    lines.extend(
+        match (status.bytes.map(HumanBytes), status.quota.map(HumanBytes)) {
+            (Some(bytes), Some(quota)) => Some(format!("storage  {bytes} of {quota}")),
+            (Some(bytes), None) => Some(format!("storage  {bytes}")),
+            (None, Some(quota)) => Some(format!("storage  at most {quota}")),
+            (None, None) => None,
+        },
+    );
     if let Some(full) = status.full {
         let since = format_date(full.since);
         lines.push(format!(

@@ -4,10 +4,9 @@
 //! its result before the next step starts. The subscription's seed is generated once and saved
 //! before it is first used.
 
-use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use clock::UnixTime;
 use hosting::description::MAX_HOST_NAME_LENGTH;
 use hosting::device::ParsedDescription;
@@ -15,20 +14,17 @@ use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
 use super::carry::{
-    carry_entry, close_unused_carry_spaces, open_account_space, registry_entry, sync_account_space,
-    update_host,
+    carry_entry, close_unused_carry_spaces, no_writes, registry_entry, sync_account_space,
+    sync_endpoint, update_host,
 };
 use super::status::{StatusOutcome, print_outcome, print_status};
 use super::{UseArgs, describe, parse_origin, with_advice};
-use crate::commands::access_change::with_hint;
-use crate::commands::maintenance::{MaintenanceOutcome, run_maintenance};
-use crate::commands::sync_space::{
-    SyncTimeouts, is_admission_denied, rotate_device_key, sync_space,
+use crate::commands::output::{Output, display_error, display_name, escape_control, with_hint};
+use crate::commands::space_sync::{
+    SyncTimeouts, is_admission_denied, open_for_writing, run_maintenance, sync_space,
 };
-use crate::commands::{display_name, escape_control, format_error};
 use crate::folder::MemberFolder;
-use crate::folder::entry::pinned_url;
-use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry, pinned_url};
 use crate::hosts::account_spaces;
 use crate::hosts::api::HostClient;
 use crate::hosts::registry::{
@@ -46,8 +42,8 @@ const MAX_CLOSED_GENERATIONS: u64 = 8;
 pub(super) async fn use_host(
     folder: &mut MemberFolder,
     args: &UseArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     let origin = parse_origin(&args.url)?;
     let client = HostClient::new(&origin);
     let (description, peer) = describe(&client, &origin, folder).await?;
@@ -63,11 +59,11 @@ pub(super) async fn use_host(
         fetch_registry(folder, &pinned_url(&peer, description.did), timeouts, out).await?;
 
     let mut host = register_host(&mut registry, &origin, &description, peer)?;
-    let subscriber = client.subscription(host.host, host.subscription_key());
+    let subscription = client.subscription(host.host, host.subscription_key());
     let last_generation = host.generation + MAX_CLOSED_GENERATIONS;
     let attached = loop {
         let invite = create_carry_invite(folder, &mut registry, &host, out)?;
-        let attached = subscriber.attach(&folder.account().did(), &invite).await;
+        let attached = subscription.attach(&folder.account().did(), &invite).await;
         let attached = attached.map_err(|error| with_advice(error, folder, Some(&host)))?;
         if attached.status.is_carrying {
             break attached;
@@ -90,7 +86,7 @@ pub(super) async fn use_host(
     close_unused_carry_spaces(folder, timeouts, out).await?;
     let summary = sync_all_spaces(folder, &host, timeouts, args.json, out).await?;
     // Fetch the status again, since the passes have changed the host's counts.
-    let response = subscriber.status().await;
+    let response = subscription.status().await;
     let response = response.map_err(|error| with_advice(error, folder, Some(&host)))?;
     match args.json {
         true => print_outcome(&host, &StatusOutcome::Fresh(response.status), true, out)?,
@@ -106,11 +102,7 @@ pub(super) async fn use_host(
 }
 
 /// Prints the host's name, price and terms.
-fn print_description(
-    origin: &str,
-    description: &ParsedDescription,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_description(origin: &str, description: &ParsedDescription, out: Output<'_>) -> Result<()> {
     let sanitize =
         |text: &str| escape_control(&text.chars().take(MAX_FIELD_CHARS).collect::<String>());
     writeln!(out, "{} ({origin})", sanitize(&description.name))?;
@@ -131,8 +123,8 @@ async fn fetch_registry(
     folder: &mut MemberFolder,
     node: &str,
     timeouts: SyncTimeouts,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<Replica> {
+    out: Output<'_>,
+) -> Result<Replica> {
     let mut entry = match registry_entry(folder)? {
         Some(entry) => entry,
         None => {
@@ -144,13 +136,12 @@ async fn fetch_registry(
             entry
         }
     };
-    let no_writes = |_: &mut Replica| Ok(MaintenanceOutcome::default());
     match sync_account_space(folder, &mut entry, node, timeouts, no_writes, out).await {
         Ok(_) => {}
         Err(error) if is_admission_denied(&error) => {}
         Err(error) => return Err(error.context("fetching the account registry from the host")),
     }
-    open_account_space(folder, &entry, out)
+    open_for_writing(folder, &entry, out)
 }
 
 /// Saves the host in the registry, generating a subscription seed if the host is new.
@@ -159,7 +150,7 @@ fn register_host(
     origin: &str,
     description: &ParsedDescription,
     peer: NodeUrl,
-) -> anyhow::Result<RegisteredHost> {
+) -> Result<RegisteredHost> {
     let now = UnixTime::now();
     let mut host = match find_host(registry, origin) {
         Some(host) => host,
@@ -186,7 +177,7 @@ fn register_host(
 }
 
 /// Checks that the host still has its registered key. A new key means a different host (08 §2.3).
-fn check_host_key(host: &RegisteredHost, description: &ParsedDescription) -> anyhow::Result<()> {
+fn check_host_key(host: &RegisteredHost, description: &ParsedDescription) -> Result<()> {
     let url = &host.url;
     ensure!(
         host.host == description.did,
@@ -201,12 +192,10 @@ fn create_carry_invite(
     folder: &mut MemberFolder,
     registry: &mut Replica,
     host: &RegisteredHost,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<String> {
-    let node = host
-        .node()
-        .context("the host does not advertise a sync endpoint")?;
-    let mut carry = open_account_space(folder, &carry_entry(folder, host, &node)?, out)?;
+    out: Output<'_>,
+) -> Result<String> {
+    let node = sync_endpoint(host)?;
+    let mut carry = open_for_writing(folder, &carry_entry(folder, host, &node)?, out)?;
     let id = carry.space().id();
     let now = UnixTime::now();
     let key = carry.space().current_key().cloned();
@@ -228,19 +217,14 @@ async fn sync_all_spaces(
     host: &RegisteredHost,
     timeouts: SyncTimeouts,
     json: bool,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<SyncSummary> {
-    let node = host
-        .node()
-        .context("the host does not advertise a sync endpoint")?;
+    out: Output<'_>,
+) -> Result<SyncSummary> {
+    let node = sync_endpoint(host)?;
     let mut spaces = folder.spaces()?;
     spaces.retain(|entry| entry.purpose == Purpose::Records && entry.is_synced_with(&node));
     let mut failed = 0;
     for entry in &mut spaces {
-        let mut replica = folder.replica(entry)?;
-        if replica.needs_key_rotation() {
-            rotate_device_key(folder, &mut replica, out)?;
-        }
+        let mut replica = open_for_writing(folder, entry, out)?;
         let maintain =
             |entry: &mut SpaceEntry, replica: &mut Replica| run_maintenance(folder, entry, replica);
         let synced = sync_space(folder, entry, &node, &mut replica, timeouts, maintain).await;
@@ -260,9 +244,9 @@ async fn sync_all_spaces(
             Err(error) => {
                 let reason = match is_admission_denied(&error) {
                     true => {
-                        "the host does not carry it; the subscription may be over quota".to_owned()
+                        "the host does not store it; the subscription may be over quota".to_owned()
                     }
-                    false => escape_control(&format_error(&error)),
+                    false => display_error(&error),
                 };
                 writeln!(out, "  failed   {:?}: {reason}", display_name(entry))?;
             }

@@ -1,6 +1,7 @@
 //! Maintenance after each sync: completes a pending join, publishes the member key, and shares the
 //! current space key with readers that lack it.
 
+use anyhow::Result;
 use clock::UnixTime;
 use minca_record::derive::invite_key;
 use minca_record::json::Text;
@@ -8,25 +9,24 @@ use minca_record::version::Version;
 
 use crate::folder::MemberFolder;
 use crate::folder::entry::SpaceEntry;
-use crate::replica::access;
-use crate::replica::{Replica, WriteError};
+use crate::replica::{Replica, WriteError, access};
 
-/// The result of a maintenance pass.
+/// The local writes made in the middle of a sync.
 #[derive(Default)]
-pub(super) struct MaintenanceOutcome {
+pub(crate) struct WriteOutcome {
     /// New versions to push.
-    pub(super) written: Vec<Version>,
+    pub(crate) written: Vec<Version>,
     /// Messages for the user.
-    pub(super) messages: Vec<String>,
+    pub(crate) messages: Vec<String>,
 }
 
 /// Runs all maintenance tasks. Does nothing if the device needs a new key first.
-pub(super) fn run_maintenance(
+pub(crate) fn run_maintenance(
     folder: &MemberFolder,
     entry: &mut SpaceEntry,
     replica: &mut Replica,
-) -> anyhow::Result<MaintenanceOutcome> {
-    let mut outcome = MaintenanceOutcome::default();
+) -> Result<WriteOutcome> {
+    let mut outcome = WriteOutcome::default();
     if replica.needs_key_rotation() {
         return Ok(outcome);
     }
@@ -53,8 +53,8 @@ fn complete_join(
     folder: &MemberFolder,
     entry: &mut SpaceEntry,
     replica: &mut Replica,
-    outcome: &mut MaintenanceOutcome,
-) -> anyhow::Result<()> {
+    outcome: &mut WriteOutcome,
+) -> Result<()> {
     let Some(secret) = entry.invite_secret else {
         return Ok(());
     };

@@ -1,17 +1,16 @@
 //! `holdfast member role`: defines, assigns and unassigns roles.
 
-use std::io::Write;
-
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use minca_record::command::is_command;
 use minca_record::constitution::is_role_name;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::policy::Policy;
 
-use super::SpaceSelector;
-use super::access_change::{Action, SpaceEditor, parse_account};
-use super::caveats;
+use super::editor::{Action, SpaceEditor};
+use super::warnings;
+use crate::commands::args::{CommonArgs, parse_account};
+use crate::commands::output::Output;
 use crate::folder::MemberFolder;
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::access::{self, Grant, RoleDraft};
@@ -19,7 +18,7 @@ use crate::replica::cutoff;
 
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
-pub enum RoleCommand {
+pub(crate) enum RoleCommand {
     /// Define a role, replacing any earlier definition.
     Define(DefineArgs),
     /// Assign a role to an account.
@@ -32,78 +31,58 @@ pub enum RoleCommand {
 
 /// `holdfast member role define`
 #[derive(Clone, Debug, Args)]
-pub struct DefineArgs {
+pub(crate) struct DefineArgs {
     /// The role's name.
-    pub name: String,
+    name: String,
     /// The role's display name.
     #[arg(long)]
-    pub title: Option<String>,
+    title: Option<String>,
     /// A command to permit, such as `/record`, optionally with a policy on its arguments, such as
     /// `/role/assign=[["==",".role","editor"]]`. Omit to remove all grants.
     #[arg(long)]
-    pub grant: Vec<String>,
+    grant: Vec<String>,
     /// Another role whose permissions this role includes.
     #[arg(long)]
-    pub nest: Vec<String>,
-    /// The space to use.
+    nest: Vec<String>,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
 /// `holdfast member role assign`
 #[derive(Clone, Debug, Args)]
-pub struct AssignArgs {
+pub(crate) struct AssignArgs {
     /// The account's DID, or `me`.
-    pub account: String,
+    account: String,
     /// The role.
-    pub role: String,
-    /// The space to use.
+    role: String,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
 /// `holdfast member role unassign`
 #[derive(Clone, Debug, Args)]
-pub struct UnassignArgs {
+pub(crate) struct UnassignArgs {
     /// The account's DID.
-    pub account: String,
+    account: String,
     /// The role.
-    pub role: String,
+    role: String,
     /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
-    pub without_cutoff: bool,
-    /// The space to use.
+    without_cutoff: bool,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
 /// `holdfast member role leave`
 #[derive(Clone, Debug, Args)]
-pub struct LeaveRoleArgs {
+pub(crate) struct LeaveRoleArgs {
     /// The role.
-    pub role: String,
-    /// The space to use.
+    role: String,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
-pub(super) fn run(
-    folder: &MemberFolder,
-    command: &RoleCommand,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+pub(crate) fn run(folder: &MemberFolder, command: &RoleCommand, out: Output<'_>) -> Result<()> {
     match command {
         RoleCommand::Define(args) => define(folder, args, out),
         RoleCommand::Assign(args) => assign(folder, args, out),
@@ -112,11 +91,7 @@ pub(super) fn run(
     }
 }
 
-fn define(
-    folder: &MemberFolder,
-    args: &DefineArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<()> {
     for name in args.nest.iter().chain([&args.name]) {
         ensure!(
             is_role_name(name),
@@ -128,9 +103,9 @@ fn define(
         "the role {} cannot be nested in itself",
         args.name
     );
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let grants = args.grant.iter().map(|input| parse_grant(input));
-    let grants: Vec<Grant<'_>> = grants.collect::<anyhow::Result<_>>()?;
+    let grants: Vec<Grant<'_>> = grants.collect::<Result<_>>()?;
     let nests: Vec<&str> = args.nest.iter().map(String::as_str).collect();
     let role = RoleDraft {
         name: &args.name,
@@ -138,16 +113,16 @@ fn define(
         grants: &grants,
         nests: &nests,
     };
-    let state = editor.replica.gatekeeper().history().current();
-    editor.caveats = caveats::for_role_definition(&state, &grants, &nests);
+    let state = editor.state();
+    editor.warn(warnings::for_role_definition(&state, &grants, &nests));
     let (space, issuer) = (editor.entry.space.id(), folder.account().did());
     let write = access::define_role(space, &issuer, &role, &mut SystemRandomness)?;
-    let action = Action("Defined", "defining", format!("the role {}", args.name));
-    editor.apply(&action, write, args.json, out)
+    let action = Action::new("Defined", "defining", format!("the role {}", args.name));
+    editor.apply(&action, write, out)
 }
 
 /// Parses `/command` or `/command=policy`.
-fn parse_grant(input: &str) -> anyhow::Result<Grant<'_>> {
+fn parse_grant(input: &str) -> Result<Grant<'_>> {
     let (command, policy) = match input.split_once('=') {
         None => (input, Value::Array(Vec::new())),
         Some((command, policy)) => {
@@ -164,54 +139,41 @@ fn parse_grant(input: &str) -> anyhow::Result<Grant<'_>> {
     Ok((command, policy))
 }
 
-fn assign(
-    folder: &MemberFolder,
-    args: &AssignArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = parse_account(folder, &args.account)?;
-    let state = editor.replica.gatekeeper().history().current();
-    let caveat = caveats::for_assignment(&state, &account, &args.role);
-    editor.caveats.extend(caveat);
+    let state = editor.state();
+    editor.warn(warnings::for_assignment(&state, &account, &args.role));
     let write = access::assign(&account.to_string(), &args.role);
-    let action = Action(
+    let action = Action::new(
         "Assigned",
         "assigning",
         format!("{} to {account}", args.role),
     );
-    editor.apply(&action, write, args.json, out)
+    editor.apply(&action, write, out)
 }
 
-fn unassign(
-    folder: &MemberFolder,
-    args: &UnassignArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = parse_account(folder, &args.account)?;
     let cutoff = match args.without_cutoff {
-        true => Default::default(),
+        true => Object::new(),
         false => cutoff::for_account(&editor.replica, &account),
     };
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
-    let action = Action(
+    let action = Action::new(
         "Unassigned",
         "unassigning",
         format!("{} from {account}", args.role),
     );
-    editor.apply(&action, write, args.json, out)
+    editor.apply(&action, write, out)
 }
 
-fn leave(
-    folder: &MemberFolder,
-    args: &LeaveRoleArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+fn leave(folder: &MemberFolder, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = folder.account().did();
     let cutoff = cutoff::for_account(&editor.replica, &account);
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
-    let action = Action("Left", "leaving", format!("the role {}", args.role));
-    editor.apply(&action, write, args.json, out)
+    let action = Action::new("Left", "leaving", format!("the role {}", args.role));
+    editor.apply(&action, write, out)
 }

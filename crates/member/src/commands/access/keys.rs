@@ -1,53 +1,42 @@
 //! `holdfast member key`: rotates and shares a private space's key, and revokes device keys.
 
-use std::io::Write;
-
-use anyhow::bail;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use clock::UnixTime;
+use minca_record::json::Object;
 
-use super::SpaceSelector;
-use super::access_change::{
-    Action, SpaceEditor, parse_did, print_written, warn_if_key_due, with_hint,
-};
-use super::caveats;
-use super::membership::ChangeArgs;
+use super::editor::{Action, SpaceEditor};
+use super::warnings;
+use crate::commands::args::{CommonArgs, parse_did};
+use crate::commands::output::{Output, warn_if_key_due, with_hint};
 use crate::folder::MemberFolder;
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::{access, cutoff};
 
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]
-pub enum KeyCommand {
+pub(crate) enum KeyCommand {
     /// Rotate a private space's key and share the new key with every reader.
-    Change(ChangeArgs),
+    Change(CommonArgs),
     /// Share the current key with readers that lack it. `sync` also does this.
-    Share(ChangeArgs),
+    Share(CommonArgs),
     /// Revoke one of this account's keys, such as a lost device's, in a space.
     Revoke(RevokeArgs),
 }
 
 /// `holdfast member key revoke`
 #[derive(Clone, Debug, Args)]
-pub struct RevokeArgs {
+pub(crate) struct RevokeArgs {
     /// The DID of the device key to revoke.
-    pub key: String,
+    key: String,
     /// Also withdraw everything that the key has signed, for example after a theft.
     #[arg(long)]
-    pub without_cutoff: bool,
-    /// The space to use.
+    without_cutoff: bool,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
-pub(super) fn run(
-    folder: &mut MemberFolder,
-    command: &KeyCommand,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+pub(crate) fn run(folder: &mut MemberFolder, command: &KeyCommand, out: Output<'_>) -> Result<()> {
     match command {
         KeyCommand::Change(args) => change(folder, args, out),
         KeyCommand::Share(args) => share(folder, args, out),
@@ -55,15 +44,11 @@ pub(super) fn run(
     }
 }
 
-fn change(
-    folder: &MemberFolder,
-    args: &ChangeArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
-    let action = Action("Changed", "changing", "the space's key".to_owned());
+fn change(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
+    let action = Action::new("Changed", "changing", "the space's key");
     let written = action.add_context(editor.replica.change_key(UnixTime::now()))?;
-    print_written("Changed the space's key", &written, args.json, out)?;
+    editor.print_written("Changed the space's key", &written, out)?;
     if args.json {
         return Ok(());
     }
@@ -77,12 +62,8 @@ fn change(
     warn_if_key_due(&editor.replica, out)
 }
 
-fn share(
-    folder: &MemberFolder,
-    args: &ChangeArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
     let written = with_hint(editor.replica.share_key(UnixTime::now()))?;
     let message = match written.len() {
         0 => "Every reader that has published a member key has the current key.".to_owned(),
@@ -92,18 +73,14 @@ fn share(
         writeln!(out, "{message}")?;
         return Ok(());
     }
-    print_written(&message, &written, args.json, out)
+    editor.print_written(&message, &written, out)
 }
 
-fn revoke(
-    folder: &mut MemberFolder,
-    args: &RevokeArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Result<()> {
     let key = parse_did(&args.key)?;
-    let mut editor = SpaceEditor::open(folder, &args.selector)?;
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = folder.account().did();
-    if let Some(owner) = caveats::foreign_key_owner(&editor.replica, &key, &account) {
+    if let Some(owner) = warnings::foreign_key_owner(&editor.replica, &key, &account) {
         bail!(
             "only this account's keys can be revoked, and {key} is {}",
             match owner == key {
@@ -112,25 +89,24 @@ fn revoke(
             }
         );
     }
-    let caveat = caveats::for_revocation(&editor.replica, &key, &account);
-    editor.caveats.extend(caveat);
+    editor.warn(warnings::for_revocation(&editor.replica, &key, &account));
     let cutoff = match args.without_cutoff {
-        true => Default::default(),
+        true => Object::new(),
         false => cutoff::for_key(&editor.replica, &key),
     };
     let write = access::revoke(&key, &account, cutoff);
-    let action = Action("Revoked", "revoking", key.to_string());
+    let action = Action::new("Revoked", "revoking", key);
     if key == folder.device().did() {
         // Check that the revocation is allowed before discarding the current key.
         action.add_context(editor.replica.prepare(write.clone(), UnixTime::now()))?;
         folder.rotate_device_key(&mut SystemRandomness)?;
         editor.replica.set_device(folder.device());
-        if !args.json {
+        if !args.common.json {
             writeln!(
                 out,
                 "That was this device's key; the device now uses a new one."
             )?;
         }
     }
-    editor.apply(&action, write, args.json, out)
+    editor.apply(&action, write, out)
 }

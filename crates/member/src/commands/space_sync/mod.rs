@@ -1,19 +1,23 @@
-//! Syncs one space with one host.
+//! Syncs one space with one host, for the commands `sync`, `host` and `file`.
 
-use std::io::Write;
+mod maintenance;
+
+pub(super) use maintenance::{WriteOutcome, run_maintenance};
+
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, Result};
 use backon::{BackoffBuilder, ExponentialBuilder};
 use minca_record::did::Did;
+use minca_record::json::Text;
+use minca_record::url::NodeUrl;
 use tokio::time::Instant;
 
-use super::maintenance::MaintenanceOutcome;
-use super::sync::parse_node_url;
 use crate::client::{ConnectError, Connection, Options};
+use crate::commands::args::parse_node_url;
+use crate::commands::output::Output;
 use crate::folder::MemberFolder;
-use crate::folder::entry::SpaceEntry;
-use crate::folder::entry::pinned_url;
+use crate::folder::entry::{SpaceEntry, pinned_url};
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::Replica;
 
@@ -71,14 +75,14 @@ pub(super) async fn sync_space(
     node: &str,
     replica: &mut Replica,
     timeouts: SyncTimeouts,
-    write: impl FnOnce(&mut SpaceEntry, &mut Replica) -> anyhow::Result<MaintenanceOutcome>,
-) -> anyhow::Result<SyncReport> {
+    write: impl FnOnce(&mut SpaceEntry, &mut Replica) -> Result<WriteOutcome>,
+) -> Result<SyncReport> {
     let before = replica.store().len();
     let mut connection = connect_with_retry(folder, entry, node, replica, timeouts.hosting).await?;
     let node = connection.node();
     let timeout = timeouts.sync;
     let mut result = connection.sync_until_level(replica, timeout).await;
-    let mut outcome = MaintenanceOutcome::default();
+    let mut outcome = WriteOutcome::default();
     if result.is_ok() {
         outcome = write(entry, replica)?;
         for version in &outcome.written {
@@ -111,7 +115,7 @@ async fn connect_with_retry(
     node: &str,
     replica: &mut Replica,
     timeout: Duration,
-) -> anyhow::Result<Connection> {
+) -> Result<Connection> {
     let deadline = Instant::now() + timeout;
     let backoff = ExponentialBuilder::new().with_min_delay(INITIAL_RETRY_DELAY);
     let mut delays = backoff.without_max_times().build();
@@ -139,7 +143,7 @@ pub(super) async fn connect(
     entry: &mut SpaceEntry,
     node: &str,
     replica: &mut Replica,
-) -> anyhow::Result<Connection> {
+) -> Result<Connection> {
     let url = parse_node_url(node)?;
     let connection = Connection::open(&url, replica, Options::default()).await?;
     if url.pin().is_none() {
@@ -151,17 +155,50 @@ pub(super) async fn connect(
     Ok(connection)
 }
 
-/// Generates a new device key and switches the replica to it.
-pub(super) fn rotate_device_key(
+/// Switches to a new device key if a copy of this device has used the current one.
+pub(super) fn rotate_key_if_reused(
     folder: &mut MemberFolder,
     replica: &mut Replica,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    folder.rotate_device_key(&mut SystemRandomness)?;
-    replica.set_device(folder.device());
-    writeln!(
-        out,
-        "A copy of this device used the same key; this device now uses a new one."
-    )?;
+    out: Output<'_>,
+) -> Result<()> {
+    if replica.needs_key_rotation() {
+        folder.rotate_device_key(&mut SystemRandomness)?;
+        replica.set_device(folder.device());
+        let message = "A copy of this device used the same key; this device now uses a new one.";
+        writeln!(out, "{message}")?;
+    }
     Ok(())
+}
+
+/// Opens a space's replica, rotating the device key if necessary.
+pub(super) fn open_for_writing(
+    folder: &mut MemberFolder,
+    entry: &SpaceEntry,
+    out: Output<'_>,
+) -> Result<Replica> {
+    let mut replica = folder.replica(entry)?;
+    rotate_key_if_reused(folder, &mut replica, out)?;
+    Ok(replica)
+}
+
+/// Returns the space's own nodes, then those from an invite. Once the space lists keepers, an
+/// invite's node qualifies only if it is one of them (03 §7.4).
+pub(super) fn nodes_to_dial(entry: &SpaceEntry, replica: &Replica) -> Vec<String> {
+    let keepers = replica.gatekeeper().history().current().keepers;
+    let is_allowed = |node: &&String| {
+        let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
+        let pin = pin.map(|pin| Text::from(pin.to_string()));
+        keepers.is_empty()
+            || keepers
+                .iter()
+                .any(|keeper| Some(&keeper.did) == pin.as_ref())
+    };
+    let invited = entry.invited_nodes.iter().filter(is_allowed);
+    let is_new = |node: &&String| !entry.nodes.contains(node);
+    entry
+        .nodes
+        .iter()
+        .chain(invited.filter(is_new))
+        .cloned()
+        .collect()
 }

@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Result, anyhow};
 
-use super::file_progress::FileProgress;
-use super::sync_space::connect;
+use super::progress::FileProgress;
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
 use crate::client::{ConnectError, Connection, ConnectionError, FetchError};
+use crate::commands::space_sync::connect;
 use crate::folder::MemberFolder;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
@@ -42,7 +42,7 @@ impl Transfer {
         file: &SealedFile,
         timeout: Duration,
         progress: &mut FileProgress<'_>,
-    ) -> anyhow::Result<()> {
+    ) -> Result<()> {
         let mut backoff = ReconnectBackoff::default();
         loop {
             let (reason, error) = match connect(target.folder, target.entry, target.node, replica)

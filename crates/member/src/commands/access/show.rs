@@ -2,37 +2,23 @@
 //! access history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 
-use clap::Args;
+use anyhow::Result;
 use minca_access::history::{RoleState, State};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
-use super::access_change::{SpaceEditor, warn_if_key_due};
-use super::{SpaceSelector, display_name, escape_control, print_json, visibility_label};
+use crate::commands::args::CommonArgs;
+use crate::commands::output::{
+    Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
+};
 use crate::folder::MemberFolder;
 use crate::replica::Replica;
-use crate::sync::gatekeeper::author_account;
 
-/// `holdfast member access`
-#[derive(Clone, Debug, Args)]
-pub struct AccessArgs {
-    /// The space to use.
-    #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
-}
-
-pub(super) fn show(
-    folder: &MemberFolder,
-    args: &AccessArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let SpaceEditor { entry, replica, .. } = SpaceEditor::open(folder, &args.selector)?;
+pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let entry = args.selector.find(folder)?;
+    let replica = folder.replica(&entry)?;
     let state = replica.gatekeeper().history().current();
     if args.json {
         return print_json(out, &to_json(&replica, &state));
@@ -51,12 +37,9 @@ pub(super) fn show(
     print_signing_keys(&replica, out)?;
     print_network(&state, out)?;
     print_revocations_and_forks(&replica, out)?;
-    print_heading(
-        out,
-        "Heads",
-        replica.gatekeeper().history().heads().is_empty(),
-    )?;
-    for head in replica.gatekeeper().history().heads() {
+    let heads = replica.gatekeeper().history().heads();
+    print_heading(out, "Heads", heads.is_empty())?;
+    for head in heads {
         writeln!(out, "  {head}")?;
     }
     warn_if_key_due(&replica, out)
@@ -110,8 +93,8 @@ fn to_json(replica: &Replica, state: &State) -> Object {
     json
 }
 
-fn ids_to_json(ids_to_json: &[ContentId]) -> Vec<Value> {
-    ids_to_json.iter().map(|id| id.to_string().into()).collect()
+fn ids_to_json(ids: &[ContentId]) -> Vec<Value> {
+    ids.iter().map(|id| id.to_string().into()).collect()
 }
 
 /// Maps every founder and role holder to its roles.
@@ -124,11 +107,7 @@ fn member_roles(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     members
 }
 
-fn print_members(
-    state: &State,
-    own_account: &Did,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_members(state: &State, own_account: &Did, out: Output<'_>) -> Result<()> {
     let members = member_roles(state);
     print_heading(out, "Members", members.is_empty())?;
     for (account, roles) in members {
@@ -145,7 +124,7 @@ fn print_members(
     Ok(())
 }
 
-fn print_roles(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_roles(state: &State, out: Output<'_>) -> Result<()> {
     print_heading(out, "Roles", state.roles.is_empty())?;
     for (role, definitions) in &state.roles {
         let conflict_note = match definitions.len() {
@@ -162,10 +141,7 @@ fn print_roles(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()
     Ok(())
 }
 
-fn print_role_definition(
-    definition: &RoleState,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_role_definition(definition: &RoleState, out: Output<'_>) -> Result<()> {
     if let Some(title) = &definition.title {
         writeln!(out, "    {:?}", display_text(title))?;
     }
@@ -190,7 +166,7 @@ fn print_role_definition(
     Ok(())
 }
 
-fn print_invites(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_invites(state: &State, out: Output<'_>) -> Result<()> {
     print_heading(out, "Invites", state.invites.is_empty())?;
     for (key, invite) in &state.invites {
         let status = if invite.open { "open" } else { "closed" };
@@ -204,11 +180,7 @@ fn print_invites(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<
     Ok(())
 }
 
-fn print_space_keys(
-    state: &State,
-    replica: &Replica,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result<()> {
     if state.keys.is_empty() {
         return Ok(());
     }
@@ -240,14 +212,12 @@ fn print_space_keys(
 /// Returns this device's key and every key that signed a stored version for this account. These are
 /// the keys that `key revoke` accepts.
 fn signing_keys(replica: &Replica) -> BTreeSet<String> {
-    let account = replica.device().account().did();
-    let versions = replica.store().versions();
-    let own = versions.filter(|version| author_account(version) == Some(account));
-    let own = own.filter_map(|version| Some(version.author().as_str()?.to_owned()));
-    own.chain([replica.device().did().to_string()]).collect()
+    let mut keys = replica.signing_keys(&replica.device().account().did());
+    keys.insert(replica.device().did().to_string());
+    keys
 }
 
-fn print_signing_keys(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_signing_keys(replica: &Replica, out: Output<'_>) -> Result<()> {
     print_heading(out, "Signing keys of this account", false)?;
     let device = replica.device().did().to_string();
     for key in signing_keys(replica) {
@@ -257,7 +227,7 @@ fn print_signing_keys(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow
     Ok(())
 }
 
-fn print_network(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+fn print_network(state: &State, out: Output<'_>) -> Result<()> {
     if !state.relays.is_empty() {
         print_heading(out, "Relays", false)?;
         for relay in &state.relays {
@@ -290,10 +260,7 @@ fn print_network(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<
 }
 
 /// Prints revoked keys and proven forks.
-fn print_revocations_and_forks(
-    replica: &Replica,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+fn print_revocations_and_forks(replica: &Replica, out: Output<'_>) -> Result<()> {
     let (revoked, forks) = {
         let mut history = replica.gatekeeper().history();
         (history.revokes(), history.forks())
@@ -323,13 +290,9 @@ fn print_revocations_and_forks(
     Ok(())
 }
 
-fn print_heading(
-    out: &mut (dyn Write + Send),
-    print_heading: &str,
-    is_empty: bool,
-) -> anyhow::Result<()> {
+fn print_heading(out: Output<'_>, heading: &str, is_empty: bool) -> Result<()> {
     let suffix = if is_empty { ": none" } else { "" };
-    Ok(writeln!(out, "{print_heading}{suffix}")?)
+    Ok(writeln!(out, "{heading}{suffix}")?)
 }
 
 /// Formats a role name. A role called `founder` is marked, because it does not make its holder a

@@ -1,17 +1,18 @@
 //! Progress output for file transfers: a bar on a terminal, plain lines otherwise.
 
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use minca_record::files::CHUNK_SIZE;
+
+use crate::commands::output::Output;
 
 /// Number of progress lines printed over a whole transfer.
 const PROGRESS_LINES: u64 = 10;
 
 /// Reports the progress of one file transfer.
 pub(super) struct FileProgress<'a> {
-    out: &'a mut (dyn Write + Send),
+    out: Output<'a>,
     json: bool,
     bar: ProgressBar,
     /// The file's encrypted size in bytes.
@@ -27,14 +28,14 @@ pub(super) struct FileProgress<'a> {
 impl<'a> FileProgress<'a> {
     /// Creates a reporter for a file of `size` bytes. Lines are written to `out` unless `json` is
     /// set.
-    pub(super) fn new(size: u64, json: bool, out: &'a mut (dyn Write + Send)) -> FileProgress<'a> {
+    pub(super) fn new(size: u64, json: bool, out: Output<'a>) -> FileProgress<'a> {
         FileProgress::with_draw_target(size, json, out, ProgressDrawTarget::stderr())
     }
 
     fn with_draw_target(
         size: u64,
         json: bool,
-        out: &'a mut (dyn Write + Send),
+        out: Output<'a>,
         target: ProgressDrawTarget,
     ) -> FileProgress<'a> {
         let bar = ProgressBar::with_draw_target(Some(size), target);

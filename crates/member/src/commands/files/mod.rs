@@ -1,31 +1,34 @@
 //! `holdfast member file`: uploads and downloads files attached to records.
 
+mod progress;
+mod transfer;
+
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use clock::UnixTime;
 use indicatif::HumanBytes;
-use minca_record::files::{MAX_FILE_SIZE, sealed_size};
+use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
 
-use super::file_progress::FileProgress;
-use super::file_transfer::{Transfer, TransferTarget};
-use super::records::find_key;
-use super::sync::invited_nodes;
-use super::{SpaceSelector, escape_control, format_error, print_json};
+use crate::commands::args::{CommonArgs, find_key};
+use crate::commands::output::{Output, display_error, escape_control, print_json};
+use crate::commands::space_sync::nodes_to_dial;
 use crate::folder::MemberFolder;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::storage::files::{SealedFile, chunks_for_range, content_length};
+use progress::FileProgress;
+use transfer::{Transfer, TransferTarget};
 
 /// `holdfast member file …`
 #[derive(Clone, Debug, Subcommand)]
-pub enum FileCommand {
+pub(super) enum FileCommand {
     /// Create a record with an attached file, and wait until every host has stored the file.
     ///
     /// Each host is polled every two seconds until it serves the file's chunk list.
@@ -36,50 +39,42 @@ pub enum FileCommand {
 
 /// `holdfast member file put`
 #[derive(Clone, Debug, Args)]
-pub struct PutArgs {
+pub(super) struct PutArgs {
     /// The file to upload. It is encrypted with a key that is stored in its record.
-    pub path: PathBuf,
+    path: PathBuf,
     /// The collection of the record.
     #[arg(long, default_value = "app.file")]
-    pub collection: String,
+    collection: String,
     /// Give up on a host after this many seconds without progress.
     #[arg(long, default_value_t = 60)]
-    pub timeout: u64,
-    /// The space to use.
+    timeout: u64,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
 /// `holdfast member file get`
 #[derive(Clone, Debug, Args)]
-pub struct GetArgs {
+pub(super) struct GetArgs {
     /// The record's key, or a unique suffix of it.
-    pub key: String,
+    key: String,
     /// Output path. Repeat the command to resume an interrupted download.
-    pub out: PathBuf,
+    out: PathBuf,
     /// Download only this inclusive, zero-based byte range, such as 0-999 or 1000-.
     #[arg(long, value_parser = parse_range)]
-    pub range: Option<ByteRange>,
+    range: Option<ByteRange>,
     /// File id or id prefix, if the record has several files.
     #[arg(long)]
-    pub file: Option<String>,
+    file: Option<String>,
     /// Give up on a host after this many seconds without progress.
     #[arg(long, default_value_t = 60)]
-    pub timeout: u64,
-    /// The space to use.
+    timeout: u64,
     #[command(flatten)]
-    pub selector: SpaceSelector,
-    /// Print the result as JSON.
-    #[arg(long)]
-    pub json: bool,
+    common: CommonArgs,
 }
 
 /// An inclusive byte range. Without `last` it extends to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ByteRange {
+pub(super) struct ByteRange {
     first: u64,
     last: Option<u64>,
 }
@@ -87,20 +82,16 @@ pub struct ByteRange {
 pub(super) async fn run(
     folder: &MemberFolder,
     command: &FileCommand,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+    out: Output<'_>,
+) -> Result<()> {
     match command {
         FileCommand::Put(args) => put(folder, args, out).await,
         FileCommand::Get(args) => get(folder, args, out).await,
     }
 }
 
-async fn put(
-    folder: &MemberFolder,
-    args: &PutArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
-    let mut entry = args.selector.find(folder)?;
+async fn put(folder: &MemberFolder, args: &PutArgs, out: Output<'_>) -> Result<()> {
+    let mut entry = args.common.selector.find(folder)?;
     let mut replica = folder.replica(&entry)?;
     let nodes = host_urls(&entry, &replica)?;
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
@@ -114,7 +105,7 @@ async fn put(
     let mut content = BufReader::new(content);
     let now = UnixTime::now();
     let (version, file) = replica.write_file(&args.collection, &name, &mut content, now)?;
-    if !args.json {
+    if !args.common.json {
         writeln!(out, "Wrote {}", version.key())?;
         writeln!(out, "  version  {}", version.id())?;
         writeln!(out, "  file     {}", file.reference.id)?;
@@ -122,24 +113,23 @@ async fn put(
     let timeout = Duration::from_secs(args.timeout);
     let (mut stored_on, mut failed) = (Vec::new(), Vec::new());
     for node in &nodes {
-        let mut progress = FileProgress::new(file.reference.size, args.json, &mut *out);
-        let transfer = Transfer::Upload;
+        let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
         let target = TransferTarget {
             folder,
             entry: &mut entry,
             node,
         };
-        let upload = transfer.run(target, &mut replica, &file, timeout, &mut progress);
+        let upload = Transfer::Upload.run(target, &mut replica, &file, timeout, &mut progress);
         match upload.await {
             Ok(()) => stored_on.push(node),
             Err(error) => failed.push(format_failure(node, &error)),
         }
         drop(progress);
-        if !args.json && stored_on.last() == Some(&node) {
+        if !args.common.json && stored_on.last() == Some(&node) {
             writeln!(out, "Stored on {}", escape_control(node))?;
         }
     }
-    if args.json {
+    if args.common.json {
         let stored_on: Vec<Value> = stored_on.iter().map(|node| node.as_str().into()).collect();
         let summary = Object::from([
             ("key", Value::from(version.key())),
@@ -161,15 +151,11 @@ async fn put(
     )
 }
 
-async fn get(
-    folder: &MemberFolder,
-    args: &GetArgs,
-    out: &mut (dyn Write + Send),
-) -> anyhow::Result<()> {
+async fn get(folder: &MemberFolder, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let mut entry = args.selector.find(folder)?;
+    let mut entry = args.common.selector.find(folder)?;
     let mut replica = folder.replica(&entry)?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
@@ -179,16 +165,13 @@ async fn get(
     let chunks = chunks_for_range(file.reference.size, &content);
     let mut missing = 0;
     for index in chunks.clone() {
-        missing += u64::from(
-            !replica
-                .sync_mut()
-                .files_mut()
-                .has_chunk(&file.reference.id, index)?,
-        );
+        let files = replica.sync_mut().files_mut();
+        missing += u64::from(!files.has_chunk(&file.reference.id, index)?);
     }
     if missing > 0 {
-        let size = missing * minca_record::files::CHUNK_SIZE;
-        let mut progress = FileProgress::new(size.min(file.reference.size), args.json, &mut *out);
+        let size = missing * CHUNK_SIZE;
+        let mut progress =
+            FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
         let timeout = Duration::from_secs(args.timeout);
         let (mut is_complete, mut failed) = (false, Vec::new());
         for node in &host_urls(&entry, &replica)? {
@@ -217,7 +200,7 @@ async fn get(
     save_to_path(&mut replica, &file, &content, &args.out)
         .with_context(|| args.out.display().to_string())?;
     let length = content.end - content.start;
-    if args.json {
+    if args.common.json {
         let summary = Object::from([
             ("file", Value::from(file.reference.id.to_string())),
             ("bytes", Value::from(length)),
@@ -230,9 +213,8 @@ async fn get(
 }
 
 /// Returns the space's hosts, including those from an invite.
-fn host_urls(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String>> {
-    let mut nodes = entry.nodes.clone();
-    nodes.extend(invited_nodes(entry, replica));
+fn host_urls(entry: &SpaceEntry, replica: &Replica) -> Result<Vec<String>> {
+    let nodes = nodes_to_dial(entry, replica);
     match nodes.is_empty() {
         true => bail!("this space has no host: add one with `holdfast member sync --node`"),
         false => Ok(nodes),
@@ -240,15 +222,11 @@ fn host_urls(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String
 }
 
 fn format_failure(node: &str, error: &anyhow::Error) -> String {
-    format!(
-        "{}: {}",
-        escape_control(node),
-        escape_control(&format_error(error))
-    )
+    format!("{}: {}", escape_control(node), display_error(error))
 }
 
 /// Finds a record's file by the record's key or key suffix, and an optional file id prefix.
-fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> anyhow::Result<SealedFile> {
+fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> Result<SealedFile> {
     let key = find_key(replica, key)?;
     let mut records = replica.records(None).into_iter();
     let record = records.find(|record| record.key == key);
@@ -270,7 +248,7 @@ fn save_to_path(
     file: &SealedFile,
     content: &Range<u64>,
     path: &Path,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let mut part_path = path.as_os_str().to_owned();
     part_path.push(".part");
     let mut write = || {
@@ -304,7 +282,7 @@ fn parse_range(text: &str) -> Result<ByteRange, String> {
 
 impl ByteRange {
     /// Converts to a half-open range, truncated to a file of `length` bytes.
-    fn resolve(self, length: u64) -> anyhow::Result<Range<u64>> {
+    fn resolve(self, length: u64) -> Result<Range<u64>> {
         if self.first >= length {
             bail!(
                 "the file has {length} bytes, so offset {} is out of range",

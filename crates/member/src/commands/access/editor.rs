@@ -1,0 +1,114 @@
+//! Writes an access change for a command and prints the result.
+
+use anyhow::{Context, Result};
+use clock::UnixTime;
+use minca_access::history::State;
+use minca_record::json::Object;
+use minca_record::version::Version;
+
+use crate::commands::args::CommonArgs;
+use crate::commands::output::{
+    Output, SAVED_LOCALLY, escape_control, print_json, warn_if_key_due, with_hint,
+};
+use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
+use crate::replica::{Replica, Write, WriteError};
+
+/// Describes a change in its success and error messages.
+pub(super) struct Action {
+    /// Such as `Assigned`.
+    past_tense: &'static str,
+    /// Such as `assigning`.
+    participle: &'static str,
+    object: String,
+}
+
+impl Action {
+    pub(super) fn new(
+        past_tense: &'static str,
+        participle: &'static str,
+        object: impl ToString,
+    ) -> Action {
+        let object = object.to_string();
+        Action {
+            past_tense,
+            participle,
+            object,
+        }
+    }
+
+    /// Adds a hint and a description of this action to a write error.
+    pub(super) fn add_context<T>(&self, result: Result<T, WriteError>) -> Result<T> {
+        let context = || escape_control(&format!("{} {}", self.participle, self.object));
+        with_hint(result).with_context(context)
+    }
+}
+
+/// A space opened for an access change.
+pub(super) struct SpaceEditor {
+    pub(super) entry: SpaceEntry,
+    pub(super) replica: Replica,
+    json: bool,
+    warnings: Vec<String>,
+}
+
+impl SpaceEditor {
+    pub(super) fn open(folder: &MemberFolder, args: &CommonArgs) -> Result<SpaceEditor> {
+        let entry = args.selector.find(folder)?;
+        Ok(SpaceEditor {
+            replica: folder.replica(&entry)?,
+            entry,
+            json: args.json,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Returns the space's current access state.
+    pub(super) fn state(&self) -> State {
+        self.replica.gatekeeper().history().current()
+    }
+
+    /// Adds warnings to print after the change, one sentence each.
+    pub(super) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        self.warnings.extend(warnings);
+    }
+
+    /// Writes a change and prints the result. Nothing is written if the change is refused.
+    pub(super) fn apply(&mut self, action: &Action, write: Write, out: Output<'_>) -> Result<()> {
+        let version = action.add_context(self.replica.write(write, UnixTime::now()))?;
+        let message = format!("{} {}", action.past_tense, action.object);
+        self.print_written(&message, &[version], out)?;
+        if !self.json {
+            for warning in &self.warnings {
+                writeln!(out, "{}.", escape_control(warning))?;
+            }
+            warn_if_key_due(&self.replica, out)?;
+        }
+        Ok(())
+    }
+
+    /// Prints the written versions. JSON output has one line per version.
+    pub(super) fn print_written(
+        &self,
+        message: &str,
+        versions: &[Version],
+        out: Output<'_>,
+    ) -> Result<()> {
+        if self.json {
+            for version in versions {
+                let summary = Object::from([
+                    ("collection", version.collection()),
+                    ("key", version.key()),
+                    ("id", &version.id().to_string()),
+                ]);
+                print_json(out, &summary)?;
+            }
+            return Ok(());
+        }
+        writeln!(out, "{}", escape_control(message))?;
+        for version in versions {
+            writeln!(out, "  change   {}", version.id())?;
+        }
+        Ok(writeln!(out, "{SAVED_LOCALLY}")?)
+    }
+}

@@ -1,0 +1,115 @@
+//! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `prove-forks`.
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use clock::UnixTime;
+use minca_record::json::Object;
+
+use super::editor::{Action, SpaceEditor};
+use super::warnings;
+use crate::commands::args::{CommonArgs, parse_account, parse_space_id};
+use crate::commands::output::{Output, with_hint};
+use crate::folder::MemberFolder;
+use crate::replica::{access, cutoff, forks};
+
+/// `holdfast member remove`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// The account's DID.
+    account: String,
+    /// Also withdraw everything that the account wrote before seeing this change.
+    #[arg(long)]
+    without_cutoff: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member succeed`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SucceedArgs {
+    /// The id of the successor space, created with `found --succeeds`.
+    successor: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let account = parse_account(folder, &args.account)?;
+    ensure!(
+        account != folder.account().did(),
+        "cannot remove your own account: use `holdfast member leave`"
+    );
+    let cutoff = match args.without_cutoff {
+        true => Object::new(),
+        false => cutoff::for_account(&editor.replica, &account),
+    };
+    let write = access::remove(&account.to_string(), cutoff);
+    let action = Action::new("Removed", "removing", account);
+    editor.apply(&action, write, out)
+}
+
+pub(crate) fn leave(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
+    let account = folder.account().did();
+    ensure!(
+        editor
+            .replica
+            .readers()
+            .iter()
+            .any(|reader| *reader != account),
+        "cannot leave a space that has no other members"
+    );
+    let state = editor.state();
+    editor.warn(warnings::for_departing_founder(&state, &account));
+    let cutoff = cutoff::for_account(&editor.replica, &account);
+    let write = access::remove(&account.to_string(), cutoff);
+    let action = Action::new("Left", "leaving", "the space");
+    editor.apply(&action, write, out)
+}
+
+pub(crate) fn step_down(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
+    let account = folder.account().did();
+    let state = editor.state();
+    editor.warn(warnings::for_departing_founder(&state, &account));
+    let cutoff = cutoff::for_account(&editor.replica, &account);
+    let write = access::step_down(&account.to_string(), cutoff);
+    let action = Action::new("Stepped down", "stepping down", "as a founder");
+    editor.apply(&action, write, out)
+}
+
+pub(crate) fn succeed(folder: &MemberFolder, args: &SucceedArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let successor = parse_space_id(&args.successor)?;
+    ensure!(
+        successor != editor.entry.space.id(),
+        "a space cannot be its own successor"
+    );
+    let action = Action::new("Named", "naming", format!("{successor} as successor"));
+    editor.apply(&action, access::succeed(successor), out)
+}
+
+pub(crate) fn prove_forks(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
+    let unproven = forks::find_unproven(&editor.replica);
+    if unproven.is_empty() {
+        if !args.json {
+            writeln!(out, "No unproven forks found.")?;
+        }
+        return Ok(());
+    }
+    let proofs = with_hint(forks::prove(
+        &mut editor.replica,
+        &unproven,
+        UnixTime::now(),
+    ))?;
+    let messages: Vec<String> = unproven
+        .iter()
+        .map(|fork| {
+            let (writer, collection, from) = (fork.writer, &fork.collection, fork.from);
+            format!("Proved that {writer} forked its line in {collection} at position {from}")
+        })
+        .collect();
+    editor.print_written(&messages.join("; "), &proofs, out)
+}

@@ -1,0 +1,112 @@
+//! Output and error formatting that several commands share.
+
+use anyhow::{Context, Result, bail};
+use minca_record::json::Object;
+
+use crate::folder::entry::SpaceEntry;
+use crate::replica::{Record, Replica, WriteError};
+use crate::space::SpaceError;
+
+/// The destination of a command's output.
+pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
+
+/// Printed after every local write.
+pub(super) const SAVED_LOCALLY: &str = "Saved locally. Run `holdfast member sync` to upload it.";
+
+/// Prints `object` as one line of JSON.
+pub(super) fn print_json(out: Output<'_>, object: &Object) -> Result<()> {
+    out.write_all(&object.canonical())?;
+    writeln!(out)?;
+    Ok(())
+}
+
+pub(super) fn visibility_label(entry: &SpaceEntry) -> &'static str {
+    match entry.space.is_private() {
+        true => "private",
+        false => "public",
+    }
+}
+
+/// Returns the space's name with control characters escaped, since the name is untrusted.
+pub(super) fn display_name(entry: &SpaceEntry) -> String {
+    let name = entry.space.constitution().name();
+    escape_control(name.as_str().unwrap_or("(unreadable)"))
+}
+
+/// Returns all records outside the `sys.*` collections.
+pub(super) fn app_records(replica: &Replica) -> Vec<Record> {
+    let mut records = replica.records(None);
+    records.retain(|record| !record.collection.starts_with("sys."));
+    records
+}
+
+/// Adds a hint on how to recover from a write error.
+pub(super) fn with_hint<T>(result: Result<T, WriteError>) -> Result<T> {
+    match result {
+        Err(error @ WriteError::DeviceKeyReused) => {
+            Err(error).context("run `holdfast member sync` to give this device a new key")
+        }
+        Err(
+            error @ (WriteError::ChangeRefused(_)
+            | WriteError::ChangeNotGranted { .. }
+            | WriteError::NotMember
+            | WriteError::NotGranted { .. }),
+        ) => bail!(
+            "{error}. Nothing was written. Run `holdfast member access` to see the permissions \
+             known to this device"
+        ),
+        Err(error @ WriteError::Space(SpaceError::CurrentKeyMissing)) => bail!(
+            "{error}. Nothing was written. Run `holdfast member sync` to fetch it, or pass \
+             another member's invite or card to `holdfast member join`"
+        ),
+        other => Ok(other?),
+    }
+}
+
+/// Prints a reminder if the space's key is due for rotation. Only members see it, since only they
+/// can rotate the key.
+pub(super) fn warn_if_key_due(replica: &Replica, out: Output<'_>) -> Result<()> {
+    let account = replica.device().account().did();
+    let should_warn = {
+        let mut history = replica.gatekeeper().history();
+        history.is_member(&account) && history.is_key_due()
+    };
+    if should_warn {
+        writeln!(
+            out,
+            "A former member still has the space's key. Rotate it with `holdfast member key change`."
+        )?;
+    }
+    Ok(())
+}
+
+/// Formats an error with its chain of causes. A cause is skipped if the text already ends with it.
+pub fn format_error(error: &anyhow::Error) -> String {
+    let mut text = String::new();
+    for cause in error.chain() {
+        let message = cause.to_string();
+        if text.is_empty() {
+            text = message;
+        } else if !text.ends_with(&message) {
+            text = format!("{text}: {message}");
+        }
+    }
+    text
+}
+
+/// Like [`format_error`], with control characters escaped, since an error may quote a host.
+pub(super) fn display_error(error: &anyhow::Error) -> String {
+    escape_control(&format_error(error))
+}
+
+/// Escapes control characters in untrusted text.
+pub(super) fn escape_control(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
