@@ -9,7 +9,7 @@ use super::*;
 use crate::identity::randomness::SeededRandomness;
 
 /// Returns test data in which every chunk is different.
-pub(crate) fn bytes(length: usize) -> Vec<u8> {
+fn bytes(length: usize) -> Vec<u8> {
     (0..length)
         .map(|index| (index / 251 + index) as u8)
         .collect()

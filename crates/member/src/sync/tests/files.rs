@@ -49,7 +49,7 @@ fn reference_file(replica: &mut Replica, key: &str, reference: FileRef) {
     let write = Write {
         collection: NOTES.to_owned(),
         key: Some(own_key(replica, key)),
-        body: Some(text("names a file")),
+        body: Some(text("references a file")),
         files: vec![files_entry(&reference)],
         ..Write::default()
     };
@@ -280,7 +280,9 @@ fn file_is_removed_with_its_last_reference() {
     fetch(&mut pair, &mut link, reference).unwrap();
     for (key, is_kept) in [("k", true), ("other", false)] {
         let key = &own_key(&pair[0], key);
-        let edit = pair[0].edit(key, text("names none"), at(2)).unwrap();
+        let edit = pair[0]
+            .edit(key, text("references no file"), at(2))
+            .unwrap();
         let effects = pair[0].push(&edit);
         link.apply_effects(0, effects);
         link.run(&mut pair);

@@ -396,7 +396,7 @@ fn device_restored_from_a_backup_must_rotate_its_key() {
     let mut link = TestLink::connect(&mut pair);
     link.run(&mut pair);
     let version = pair[0]
-        .create(NOTES, text("before the copy was put back"), at(1))
+        .create(NOTES, text("before the restore"), at(1))
         .unwrap();
     let effects = pair[0].push(&version);
     link.apply_effects(0, effects);

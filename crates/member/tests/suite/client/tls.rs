@@ -14,8 +14,8 @@ use member::storage::local_store::LocalStore;
 use minca_record::url::NodeUrl;
 use testkit::tls_proxy::tls_proxy;
 
-use crate::fake_host::{Behavior, FakeHost};
-use crate::subscription_host::SubscriptionHost;
+use crate::support::fake_host::{Behavior, FakeHost};
+use crate::support::subscription_host::SubscriptionHost;
 
 fn replica(space: Space) -> Replica {
     let mut randomness = SeededRandomness::new(11);

@@ -2,8 +2,8 @@
 
 use minca_record::json::Value;
 
-use crate::cli::{run_err, run_ok};
-use crate::group::TestGroup;
+use crate::support::cli::{run_err, run_ok};
+use crate::support::group::TestGroup;
 
 const UNDEFINED_ROLE: &str = "is not defined yet";
 

@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cli::{json_lines, run_err, run_ok, str_field};
-use crate::fake_host::{Behavior, FakeHost};
 use member::folder::MemberFolder;
 use minca_record::json::Value;
 use tempfile::TempDir;
+
+use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::fake_host::{Behavior, FakeHost};
 
 /// Two devices of one account in a hosted space, and a file to upload.
 struct Devices {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use hosting::attach::{AttachContext, attach};
 use hosting::call::Call;
@@ -13,9 +12,9 @@ use hosting::constants::DESCRIPTION_PATH;
 use hosting::description::Description;
 use hosting::pass::Pass;
 use hosting::policy::Policy;
-use hosting::request::Request as Signed;
+use hosting::request::Request as SignedRequest;
 use hosting::status::Status;
-use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -30,7 +29,7 @@ use minca_record::version::VerifiedVersion;
 use tokio::net::TcpListener;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request as Upgrade};
 
-use crate::fake_host::{Behavior, HostedSpace, serve};
+use crate::support::fake_host::{Behavior, HostedSpace, serve};
 
 /// The parsed contents of a carry space.
 #[derive(Default)]
@@ -78,11 +77,11 @@ pub(crate) struct State {
 impl SubscriptionHost {
     /// Starts a free host that accepts any account.
     pub(crate) async fn start() -> SubscriptionHost {
-        let calls = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let peers = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let api_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let state = State {
             key: Account::from_seed([210; 16]).root_key().clone(),
-            peer_address: peers.local_addr().unwrap(),
+            peer_address: peer_listener.local_addr().unwrap(),
             policy: Policy::free(None),
             subscriptions: BTreeMap::new(),
             readers: BTreeMap::new(),
@@ -93,11 +92,11 @@ impl SubscriptionHost {
             over_quota_space: None,
         };
         let host = SubscriptionHost {
-            url: format!("http://{}", calls.local_addr().unwrap()),
+            url: format!("http://{}", api_listener.local_addr().unwrap()),
             state: Arc::new(Mutex::new(state)),
         };
-        tokio::spawn(host.clone().serve_api(calls));
-        tokio::spawn(host.clone().serve_devices(peers));
+        tokio::spawn(host.clone().serve_api(api_listener));
+        tokio::spawn(host.clone().serve_devices(peer_listener));
         host
     }
 
@@ -161,10 +160,10 @@ impl SubscriptionHost {
         let fault = index.and_then(|index| state.faults.remove(index));
         let fault = fault.map(|(_, fault)| fault);
         if fault == Some(Fault::DropRequest) {
-            return Err("lost".into());
+            return Err("injected connection drop".into());
         }
         if let Some(Fault::Reject(status, retry_after)) = fault {
-            let mut response = Response::new(Full::from(r#"{"error":"as told"}"#));
+            let mut response = Response::new(Full::from(r#"{"error":"injected fault"}"#));
             *response.status_mut() = StatusCode::from_u16(status)?;
             if let Some(seconds) = retry_after {
                 let headers = response.headers_mut();
@@ -174,7 +173,7 @@ impl SubscriptionHost {
         }
         let (status, response_body) = state.reply(method, path, authorization, &body);
         if fault == Some(Fault::DropResponse) {
-            return Err("lost".into());
+            return Err("injected connection drop".into());
         }
         let mut response = Response::new(Full::from(response_body));
         *response.status_mut() = StatusCode::from_u16(status)?;
@@ -224,11 +223,11 @@ impl State {
         }
         let error = |status: u16, message: String| (status, format!(r#"{{"error":"{message}"}}"#));
         let (subscription, call) = match Call::parse(method, path) {
-            Ok(read) => read,
+            Ok(parsed) => parsed,
             Err(rejection) => return error(rejection.http_status(), rejection.to_string()),
         };
-        let now = now();
-        let signed = Signed {
+        let now = clock::unix_seconds();
+        let signed = SignedRequest {
             method,
             target: path,
             body,
@@ -240,13 +239,13 @@ impl State {
         self.detach_closed_carry_spaces();
         match call {
             Call::Attach => {
-                let known = AttachContext {
+                let context = AttachContext {
                     subscriber: subscription,
                     subscription: self.subscriptions.get(&subscription),
                     policy: &self.policy,
                     now,
                 };
-                let attached = match attach(body, known) {
+                let attached = match attach(body, context) {
                     Ok(attached) => attached,
                     Err(rejection) => return error(rejection.http_status(), rejection.to_string()),
                 };
@@ -263,10 +262,10 @@ impl State {
             }
             _ => {}
         }
-        let known = self.subscriptions.get(&subscription);
+        let stored = self.subscriptions.get(&subscription);
         let (id, host_did) = (SubscriptionId::Account(subscription), self.key.did());
-        let mut status = Status::new(id, known, None, &self.policy, host_did, now);
-        let carry = known.and_then(|known| known.carry.as_ref());
+        let mut status = Status::new(id, stored, None, &self.policy, host_did, now);
+        let carry = stored.and_then(|stored| stored.carry.as_ref());
         let carry = carry.map(|carry| carry.space.to_string());
         status.spaces = carry.map_or(0, |carry| self.contents(&carry).passes.len() as u64);
         (200, status.sign(&self.key).to_json())
@@ -277,7 +276,7 @@ impl State {
             did: self.key.did(),
             name: "Test hosting".to_owned(),
             is_free: self.policy.is_free,
-            price: Some("a song".to_owned()),
+            price: Some("5 EUR a month".to_owned()),
             terms: None,
         };
         // Devices connect on a separate port.
@@ -290,7 +289,7 @@ impl State {
         self.detach_closed_carry_spaces();
         let within_quota = self
             .over_quota_space
-            .is_none_or(|item| item.to_string() != space);
+            .is_none_or(|id| id.to_string() != space);
         if self.not_hosted_responses > 0 || !within_quota {
             self.not_hosted_responses = self.not_hosted_responses.saturating_sub(1);
             return Arc::default();
@@ -327,8 +326,7 @@ impl State {
         for carry in self.attached() {
             if self.contents(&carry).is_closed {
                 for subscription in self.subscriptions.values_mut() {
-                    let is_closed_carry =
-                        |item: &hosting::subscription::Carry| item.space.to_string() == carry;
+                    let is_closed_carry = |attached: &Carry| attached.space.to_string() == carry;
                     if subscription.carry.as_ref().is_some_and(is_closed_carry) {
                         subscription.detach();
                     }
@@ -355,7 +353,8 @@ impl State {
 
     /// Returns the current versions of a space.
     pub(crate) fn current_versions(&self, space: &str) -> Vec<VerifiedVersion> {
-        // Spin: the lock is held only briefly, while a message is handled.
+        // Callers hold the state lock and cannot await, so spin. The space is locked only while it
+        // handles a message.
         let hosted = loop {
             if let Ok(hosted) = self.spaces[space].try_lock() {
                 break hosted;
@@ -365,8 +364,8 @@ impl State {
         let mut dids = DidCache::default();
         let hosted = hosted.as_ref().unwrap();
         let current = hosted.store.current_versions();
-        let current =
-            current.filter_map(|item| VerifiedVersion::from_stored((**item).clone(), &mut dids));
+        let current = current
+            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids));
         current.collect()
     }
 
@@ -377,11 +376,4 @@ impl State {
         assert_eq!(attached.len(), 1);
         attached.remove(0)
     }
-}
-
-fn now() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_secs()
 }

@@ -1,9 +1,10 @@
 //! Tests of the commands that change access, with a separate folder for each member.
 
-use crate::cli::{json_lines, run_ok, str_field};
-use crate::group::TestGroup;
 use member::folder::MemberFolder;
 use minca_record::json::{Object, Text, Value};
+
+use crate::support::cli::{copy_folder, json_lines, run_ok, str_field};
+use crate::support::group::TestGroup;
 
 fn readable(notes: &[&str]) -> Vec<Option<String>> {
     notes.iter().map(|note| Some((*note).to_owned())).collect()
@@ -85,7 +86,7 @@ async fn roles_can_be_defined_assigned_and_unassigned() {
     group
         .run(0, &["role", "unassign", &other_account, "editor"])
         .await;
-    group.write_note(other, "meanwhile").await;
+    group.write_note(other, "concurrent").await;
     group.sync(&[0, other, 0]).await;
     for member in [0, other] {
         assert_eq!(group.notes(member).await, readable(&["known"]));
@@ -206,7 +207,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     let account = group.account(removed);
     let output = group.run(0, &["remove", &account]).await;
     assert!(output.contains("holdfast member key change"));
-    group.write_note(removed, "meanwhile").await;
+    group.write_note(removed, "concurrent").await;
     group.sync(&[removed]).await;
     let output = group.run(0, &["key", "change"]).await;
     assert!(!output.contains("Rotate it"), "{output}");
@@ -318,7 +319,7 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
         .device()
         .did()
         .to_string();
-    run_ok(&lost, &["write", "app.note", "\"by the finder\""]).await;
+    run_ok(&lost, &["write", "app.note", "\"by the thief\""]).await;
     run_ok(&lost, &["sync"]).await;
     group.run(member, &["key", "revoke", &key]).await;
     group.sync(&[member, 0]).await;
@@ -375,20 +376,6 @@ async fn proving_a_fork_withdraws_the_line_from_that_position() {
     group.write_note(member, "under a fresh key").await;
 }
 
-fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &target),
-            false => {
-                std::fs::copy(entry.path(), target).unwrap();
-            }
-        }
-    }
-}
-
 #[tokio::test]
 async fn founder_steps_down_and_a_steward_declares_a_successor() {
     let mut group = TestGroup::found(&["--public"]).await;
@@ -428,7 +415,14 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
     let founded = group
         .run(
             steward,
-            &["found", "Anew", "--public", "--succeeds", &old, "--json"],
+            &[
+                "found",
+                "Successor",
+                "--public",
+                "--succeeds",
+                &old,
+                "--json",
+            ],
         )
         .await;
     let founded = &json_lines(&founded)[0];

@@ -1,9 +1,10 @@
 //! Tests of the basic commands against a fake host.
 
-use crate::cli::{json_lines, run_err, run_ok, str_field};
-use crate::fake_host::{Behavior, FakeHost};
 use member::folder::MemberFolder;
 use minca_record::json::{Object, Value};
+
+use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::fake_host::{Behavior, FakeHost};
 
 #[tokio::test]
 async fn space_syncs_between_two_folders_through_a_host() {

@@ -1,9 +1,5 @@
 //! Tests of access changes between in-memory replicas, and of which records stand afterwards.
 
-use crate::replicas_in_memory::{
-    NOTES, account, account_did, account_id, apply_change, at, device, expect_refused, found_space,
-    founder_and_editor, notes, sync_pair, unreadable_count, write_note,
-};
 use member::identity::randomness::SeededRandomness;
 use member::replica::access::{self, RoleDraft};
 use member::replica::cutoff;
@@ -16,6 +12,11 @@ use minca_access::history::{Refusal, Verdict};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
 use minca_record::version::Version;
+
+use crate::support::replicas::{
+    NOTES, account, account_did, account_id, apply_change, at, device, expect_refused, found_space,
+    founder_and_editor, notes, sync_pair, unreadable_count, write_note,
+};
 
 #[test]
 fn writing_requires_a_role() {
@@ -76,7 +77,7 @@ fn concurrent_write_by_a_demoted_member_is_withdrawn() {
         &mut founder,
         access::unassign(&account_id(&editor), "editor", cutoff),
     );
-    let concurrent = write_note(&mut editor, "meanwhile");
+    let concurrent = write_note(&mut editor, "concurrent");
     sync_pair(&mut founder, &mut editor);
     for replica in [&founder, &editor] {
         assert_eq!(notes(replica), ["before"]);
@@ -102,7 +103,7 @@ fn withdrawn_edit_falls_back_to_the_previous_version() {
     let cutoff = cutoff::for_account(&founder, &account_did(&editor));
     apply_change(&mut founder, access::remove(&account_id(&editor), cutoff));
     editor
-        .edit(first.key(), "vandalised".into(), at(25))
+        .edit(first.key(), "vandalized".into(), at(25))
         .unwrap();
     sync_pair(&mut founder, &mut editor);
     assert_eq!(notes(&founder), ["first"]);
@@ -403,7 +404,7 @@ fn revoked_key_cannot_write_but_other_devices_can() {
     assert_eq!(notes(&founder), ["known"]);
     let error = lost.create(NOTES, "x".into(), at(31)).unwrap_err();
     assert!(matches!(error, WriteError::Withdrawn));
-    write_note(&mut other, "goes on");
+    write_note(&mut other, "still writable");
 }
 
 #[test]
@@ -485,7 +486,7 @@ fn declaring_a_successor_does_not_affect_the_space() {
     let state = editor.gatekeeper().history().current();
     let by = &state.successors[&successor.to_string().into()];
     assert_eq!(by[..], [Text::from(account_id(&founder))]);
-    write_note(&mut editor, "goes on");
+    write_note(&mut editor, "still writable");
     let self_succession = access::succeed(founder.space().id());
     assert!(matches!(
         expect_refused(&mut founder, self_succession),

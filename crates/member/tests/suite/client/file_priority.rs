@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::fake_host::{Behavior, admit};
 use clock::UnixTime;
 use futures::{SinkExt, StreamExt};
 use member::client::{Connection, ConnectionError, ConnectionEvent, Options};
@@ -23,6 +22,8 @@ use minca_sync::message::{MAX_FILE_BYTES, Message as SyncMessage, PartSelection,
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
+
+use crate::support::fake_host::{Behavior, admit};
 
 /// Requests 16 MiB of a file and reads nothing until `written` fires. Returns the number of bytes
 /// received before the first push.

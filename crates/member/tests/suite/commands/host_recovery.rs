@@ -12,9 +12,8 @@ use member::hosts::registry::list_hosts;
 use member::space::OpenedBody;
 use minca_record::content_id::ContentId;
 
-use crate::cli::{json_lines, run_err, run_ok, str_field};
-use crate::host_commands::device_with_notes;
-use crate::subscription_host::{Fault, SubscriptionHost};
+use crate::support::cli::{copy_folder, device_with_notes, json_lines, run_err, run_ok, str_field};
+use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Asserts that there is exactly one subscription and that no pass was written twice.
 async fn assert_subscribed_once(folder: &Path, host: &SubscriptionHost) {
@@ -25,14 +24,14 @@ async fn assert_subscribed_once(folder: &Path, host: &SubscriptionHost) {
     let subscriptions: Vec<String> = state
         .subscriptions
         .keys()
-        .map(|item| item.to_string())
+        .map(ToString::to_string)
         .collect();
     assert_eq!(subscriptions, [str_field(&listed[0], "subscription")]);
     let current = state.current_versions(&state.only_carry());
     let passes = current
         .iter()
-        .filter(|item| item.version.collection() == PASSES);
-    let seqs: Vec<u64> = passes.map(|item| item.version.seq()).collect();
+        .filter(|verified| verified.version.collection() == PASSES);
+    let seqs: Vec<u64> = passes.map(|verified| verified.version.seq()).collect();
     assert_eq!(seqs, [0, 0]);
     drop(state);
     let spaces = MemberFolder::open(folder).unwrap().spaces().unwrap();
@@ -51,7 +50,7 @@ async fn use_resumes_after_any_failed_call() {
         (Some(Call::Status), Fault::DropRequest),
     ];
     for (call, fault) in faults {
-        let (_temporary, folder) = device_with_notes().await;
+        let (_temp_dir, folder) = device_with_notes().await;
         let host = SubscriptionHost::start().await;
         host.inject_fault(call, fault);
         run_err(&folder, &["host", "use", &host.url]).await;
@@ -64,25 +63,13 @@ async fn use_resumes_after_any_failed_call() {
 async fn use_resumes_after_any_dropped_connection() {
     // The connections are the registry lookup, the carry space, the registry and the notes.
     for served in 0..4 {
-        let (_temporary, folder) = device_with_notes().await;
+        let (_temp_dir, folder) = device_with_notes().await;
         let host = SubscriptionHost::start().await;
         host.state().remaining_connections = Some(served);
         run_err(&folder, &["host", "use", &host.url]).await;
         host.state().remaining_connections = None;
         run_ok(&folder, &["host", "use", &host.url]).await;
         assert_subscribed_once(&folder, &host).await;
-    }
-}
-
-fn copy_folder(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
-        }
     }
 }
 
@@ -108,7 +95,7 @@ fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
 fn account_space_ids(folder: &Path) -> (ContentId, ContentId) {
     let folder = MemberFolder::open(folder).unwrap();
     let spaces = folder.spaces().unwrap();
-    let carry = spaces.iter().find(|item| item.purpose == Purpose::Carry);
+    let carry = spaces.iter().find(|entry| entry.purpose == Purpose::Carry);
     let registry = account_spaces::registry(folder.account()).unwrap();
     (registry.id(), carry.unwrap().space.id())
 }
@@ -173,7 +160,7 @@ async fn leave_resumes_after_any_failed_call() {
         Fault::DropResponse,
         Fault::Reject(503, None),
     ] {
-        let (_temporary, folder) = device_with_notes().await;
+        let (_temp_dir, folder) = device_with_notes().await;
         let host = SubscriptionHost::start().await;
         run_ok(&folder, &["host", "use", &host.url]).await;
         host.inject_fault(Call::Detach, fault);
@@ -191,7 +178,7 @@ async fn leave_resumes_after_any_failed_call() {
 
 #[tokio::test]
 async fn later_sync_notifies_a_host_that_was_left_by_force() {
-    let (_temporary, folder) = device_with_notes().await;
+    let (_temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
     run_ok(&folder, &["host", "use", &host.url]).await;
     host.inject_fault(Call::Detach, Fault::DropRequest);
@@ -205,7 +192,11 @@ async fn later_sync_notifies_a_host_that_was_left_by_force() {
     host.state().remaining_connections = None;
     run_err(&folder, &["sync"]).await;
     let closed = host.state().current_versions(&carry.to_string());
-    assert!(closed.iter().any(|item| item.version.key() == CARRY_CLOSED));
+    assert!(
+        closed
+            .iter()
+            .any(|verified| verified.version.key() == CARRY_CLOSED)
+    );
     assert!(host.attached().is_empty());
     assert_left(&folder).await;
 }

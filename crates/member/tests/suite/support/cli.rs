@@ -1,10 +1,12 @@
 //! Helpers that run `holdfast member` commands in-process and parse their output.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use member::commands::{MemberArgs, run};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use tempfile::TempDir;
 
 #[derive(Parser)]
 struct Cli {
@@ -50,8 +52,8 @@ pub(crate) async fn run_err(folder: &Path, arguments: &[&str]) -> String {
 }
 
 pub(crate) fn json_lines(json: &str) -> Vec<Object> {
-    let parse_line = |parse_line: &str| {
-        from_slice(parse_line.as_bytes(), MAX_MESSAGE_DEPTH)
+    let parse_line = |line: &str| {
+        from_slice(line.as_bytes(), MAX_MESSAGE_DEPTH)
             .unwrap()
             .into_object()
             .unwrap()
@@ -61,6 +63,29 @@ pub(crate) fn json_lines(json: &str) -> Vec<Object> {
 
 pub(crate) fn str_field<'a>(object: &'a Object, name: &str) -> &'a str {
     object.get(name).and_then(Value::as_str).unwrap()
+}
+
+/// Creates a folder with an account and a space that contains one note.
+pub(crate) async fn device_with_notes() -> (TempDir, PathBuf) {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("first");
+    run_ok(&folder, &["init"]).await;
+    run_ok(&folder, &["found", "Notes"]).await;
+    run_ok(&folder, &["write", "app.note", "\"from the first\""]).await;
+    (temp_dir, folder)
+}
+
+/// Copies a member folder recursively.
+pub(crate) fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let to = to.join(entry.file_name());
+        match entry.file_type().unwrap().is_dir() {
+            true => copy_folder(&entry.path(), &to),
+            false => drop(fs::copy(entry.path(), to).unwrap()),
+        }
+    }
 }
 
 #[test]

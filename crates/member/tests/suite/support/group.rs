@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::cli::{json_lines, run_err, run_ok, str_field};
-use crate::fake_host::{Behavior, FakeHost};
 use member::folder::MemberFolder;
 use minca_record::json::Object;
 use tempfile::TempDir;
+
+use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::fake_host::{Behavior, FakeHost};
 
 /// The members of one space and their host. Member 0 is the founder.
 pub(crate) struct TestGroup {
@@ -102,8 +103,8 @@ impl TestGroup {
         notes
     }
 
-    pub(crate) async fn write_note(&self, member: usize, write_note: &str) {
-        let body = format!("\"{write_note}\"");
+    pub(crate) async fn write_note(&self, member: usize, text: &str) {
+        let body = format!("\"{text}\"");
         self.run(member, &["write", "app.note", &body]).await;
     }
 }

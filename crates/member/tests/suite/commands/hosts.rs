@@ -13,18 +13,10 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
-use crate::subscription_host::{Fault, SubscriptionHost};
-
-/// Creates a folder with an account and a space that contains one note.
-pub(crate) async fn device_with_notes() -> (TempDir, PathBuf) {
-    let temp_dir = tempfile::tempdir().unwrap();
-    let folder = temp_dir.path().join("first");
-    run_ok(&folder, &["init"]).await;
-    run_ok(&folder, &["found", "Notes"]).await;
-    run_ok(&folder, &["write", "app.note", "\"from the first\""]).await;
-    (temp_dir, folder)
-}
+use crate::support::cli::{
+    device_with_notes, json_lines, run_err, run_ok, run_with_output, str_field,
+};
+use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Creates a second device of the same account, with the same space.
 async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
@@ -62,7 +54,7 @@ async fn two_devices_sync_through_a_shared_subscription() {
     let host = SubscriptionHost::start().await;
     let output = run_ok(&first, &["host", "use", &host.url]).await;
     assert!(
-        output.contains("Test hosting") && output.contains("a song"),
+        output.contains("Test hosting") && output.contains("5 EUR a month"),
         "{output}"
     );
     let notes = space_id(&first, "Notes");
@@ -92,7 +84,10 @@ async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
     let club = space_id(&first, "Club");
     let in_club = |arguments: &[&'static str]| {
         let id = club.to_string();
-        let mut all: Vec<String> = arguments.iter().map(|item| (*item).to_owned()).collect();
+        let mut all: Vec<String> = arguments
+            .iter()
+            .map(|argument| (*argument).to_owned())
+            .collect();
         all.extend(["--space".to_owned(), id]);
         all
     };
@@ -129,7 +124,7 @@ async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
 
 #[tokio::test]
 async fn key_change_updates_the_pass() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
     run_ok(&first, &["host", "use", &host.url]).await;
     let notes = space_id(&first, "Notes");
@@ -154,7 +149,7 @@ async fn key_change_updates_the_pass() {
         let current = state.current_versions(&state.only_carry());
         let pass = current
             .iter()
-            .find(|item| item.version.key() == pass_key(&notes));
+            .find(|verified| verified.version.key() == pass_key(&notes));
         pass.unwrap().version.seq()
     };
     assert_eq!(seq(), 1);
@@ -187,7 +182,7 @@ async fn concurrent_subscriptions_converge_to_one() {
 
 #[tokio::test]
 async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     assert!(
         run_ok(&first, &["host", "status"])
             .await
@@ -220,7 +215,7 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
 
 #[tokio::test]
 async fn host_rejections_include_a_hint() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
     let account = MemberFolder::open(&first).unwrap().account().did();
     for (fault, expected) in [
@@ -233,7 +228,7 @@ async fn host_rejections_include_a_hint() {
         host.inject_fault(Call::Attach, fault);
         let error_text = run_err(&first, &["host", "use", &host.url]).await;
         assert!(
-            error_text.contains("as told") && error_text.contains(expected),
+            error_text.contains("injected fault") && error_text.contains(expected),
             "{error_text}"
         );
     }
@@ -262,7 +257,7 @@ async fn host_rejections_include_a_hint() {
 
 #[tokio::test]
 async fn invalid_urls_and_changed_host_keys_are_rejected() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     for address in ["host.example", "http://host.example", "wss://host.example"] {
         let error_text = run_err(&first, &["host", "use", address]).await;
         assert!(error_text.contains("https://"), "{error_text}");
@@ -279,7 +274,7 @@ async fn invalid_urls_and_changed_host_keys_are_rejected() {
 
 #[tokio::test]
 async fn use_retries_until_the_host_applies_the_passes() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
     host.state().not_hosted_responses = 4;
     run_ok(&first, &["host", "use", &host.url]).await;
@@ -323,7 +318,7 @@ async fn device_learns_that_another_device_left_the_host() {
 
 #[tokio::test]
 async fn no_passes_are_written_to_a_closed_carry_space() {
-    let (_temporary, first) = device_with_notes().await;
+    let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
     run_ok(&first, &["host", "use", &host.url]).await;
     // Simulate a close from another device that the host has not seen yet.

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::fake_host::{Behavior, FakeHost};
 use clock::UnixTime;
 use member::client::reconnect::DisconnectReason;
 use member::client::{
@@ -26,6 +25,8 @@ use minca_sync::envelope::write_who;
 use minca_sync::handshake::Nonce;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+
+use crate::support::fake_host::{Behavior, FakeHost};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -183,9 +184,8 @@ async fn close_codes_are_reported_during_and_after_the_handshake() {
     let space = space(Visibility::Private);
     let host = FakeHost::start(space.constitution_json(), Behavior::Normal).await;
     // A replica of a public space sends no read proof, which the private space requires.
-    let other = replica(self::space(Visibility::Public), 11);
+    let mut other = replica(self::space(Visibility::Public), 11);
     let url = NodeUrl::parse(&host.url()).unwrap();
-    let mut other = other;
     let error = Connection::open(&url, &mut other, Options::default())
         .await
         .unwrap_err();
@@ -206,7 +206,7 @@ async fn close_codes_are_reported_during_and_after_the_handshake() {
         .await
         .unwrap_err();
     assert_eq!(error.disconnect_reason(), DisconnectReason::Closed(4009));
-    assert!(matches!(error, ConnectionError::Closed { reason, .. } if reason == "as told"));
+    assert!(matches!(error, ConnectionError::Closed { reason, .. } if reason == "injected fault"));
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use member::identity::Account;
 use member::space::Space;
 use minca_record::url::NodeUrl;
 
-use crate::fake_host::{Behavior, FakeHost};
+use crate::support::fake_host::{Behavior, FakeHost};
 
 #[tokio::test]
 async fn demo_reports_every_step_in_order() {
@@ -69,7 +69,7 @@ async fn demo_reports_every_step_in_order() {
 async fn demo_reports_a_failure_to_host_the_space() {
     let host = FakeHost::empty(Behavior::Normal).await;
     let url = NodeUrl::parse(&host.url()).unwrap();
-    let host_space = async |_: &Account, _: &Space| anyhow::bail!("no room");
+    let host_space = async |_: &Account, _: &Space| anyhow::bail!("over quota");
     let list_bucket = async || Ok(Vec::new());
     let error = run_demo(
         &url,
@@ -80,5 +80,5 @@ async fn demo_reports_a_failure_to_host_the_space() {
     )
     .await;
     let error = format!("{:#}", error.unwrap_err());
-    assert_eq!(error, "adding the space to the host: no room");
+    assert_eq!(error, "adding the space to the host: over quota");
 }

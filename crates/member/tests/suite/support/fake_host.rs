@@ -88,14 +88,11 @@ impl HostedSpace {
 
     /// Fetches the missing files from a client.
     fn fetch_files(&mut self, from: Did) -> Vec<Effect> {
-        let versions = self.store.versions().filter(|item| !item.is_stub());
-        let references: Vec<FileRef> = versions.flat_map(|item| file_refs(item)).collect();
-        let missing = references
+        let whole = self.store.versions().filter(|version| !version.is_stub());
+        let mut missing: Vec<FileRef> = whole.flat_map(|version| file_refs(version)).collect();
+        missing.retain(|file| !self.sync.files().is_complete(&file.id));
+        missing
             .into_iter()
-            .filter(|item| !self.sync.files().is_complete(&item.id));
-        let missing: Vec<FileRef> = missing.collect();
-        let files = missing.into_iter();
-        files
             .flat_map(|file| self.sync.fetch_file(from, file, None))
             .collect()
     }
@@ -181,7 +178,7 @@ pub(crate) async fn admit(
     let welcome = Message::text(write_welcome(&node, &signature));
     socket.send(welcome).await.ok()?;
     if let Behavior::ClosesWith(code) = behavior {
-        close_with(&mut socket, code, "as told").await?;
+        close_with(&mut socket, code, "injected fault").await?;
         return None;
     }
     let who = Message::binary(write_who(&node, None));

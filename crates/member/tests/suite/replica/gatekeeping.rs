@@ -1,8 +1,5 @@
 //! Tests of which received versions a member accepts, defers or refuses.
 
-use crate::replicas_in_memory::{
-    NOTES, account_id, apply_change, at, device, founder_and_editor, notes, sync_pair, write_note,
-};
 use member::replica::access;
 use member::replica::{Replica, Write, WriteError};
 use member::space::{OpenedBody, Visibility};
@@ -12,6 +9,10 @@ use minca_access::history::Verdict;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::rules::RuleError;
 use minca_record::version::Version;
+
+use crate::support::replicas::{
+    NOTES, account_id, apply_change, at, device, founder_and_editor, notes, sync_pair, write_note,
+};
 
 #[test]
 fn record_is_pending_until_its_seen_change_arrives() {

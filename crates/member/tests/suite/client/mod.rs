@@ -1,0 +1,6 @@
+//! Tests of the WebSocket and HTTP clients over real sockets.
+
+mod file_priority;
+mod host_api;
+mod tls;
+mod websocket;

@@ -1,0 +1,8 @@
+//! Tests of the `holdfast member` commands against fake hosts.
+
+mod access;
+mod access_warnings;
+mod basic;
+mod files;
+mod host_recovery;
+mod hosts;

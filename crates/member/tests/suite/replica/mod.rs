@@ -1,0 +1,4 @@
+//! Tests of replicas that sync in memory, without a host.
+
+mod access_changes;
+mod gatekeeping;
