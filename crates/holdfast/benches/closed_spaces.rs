@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clock::UnixTime;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use sqlx::sqlite::SqliteConnectOptions;

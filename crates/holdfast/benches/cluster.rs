@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use member::hosts::api::HostClient;
 use member::hosts::trial::Trial;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use serde_json::Value;
 use testkit::cluster::{Cluster, NodeId, Role};

@@ -15,12 +15,12 @@ use clock::UnixTime;
 use holdfast::commands::load::schedule::Schedule;
 use holdfast::commands::load::signing::{PushKind, ScriptPlan};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
-use member::raw::{RawSocket, SocketEvent};
+use member::identity::randomness::SystemRandomness;
 use minca_record::content_id::ContentId;
 use minca_sync::envelope::Envelope;
 use minca_sync::frame::Frame;
 use minca_sync::message::Message;
+use testkit::raw_client::{RawSocket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -10,13 +10,13 @@ mod support;
 use std::time::Duration;
 
 use clock::UnixTime;
-use member::access;
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
+use member::replica::access;
 use member::space::Space;
-use member::write::{Draft, Position, new_record_key};
+use member::space::draft::{Draft, Position, new_record_key};
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;

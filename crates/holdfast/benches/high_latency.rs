@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use testkit::wan_proxy::{WanProxy, WanTraffic};

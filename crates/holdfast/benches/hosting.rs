@@ -18,7 +18,7 @@ use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use hosting::sweep::OverdueFilter;
 use member::hosts::api::HostClient;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use member::identity::Account;
-use member::randomness::SystemRandomness;
-use member::raw::RawSocket;
+use member::identity::randomness::SystemRandomness;
+use testkit::raw_client::RawSocket;
 
 use support::{against_target, argument, devices, resident_kib};
 

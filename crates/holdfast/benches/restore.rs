@@ -11,7 +11,7 @@ mod support;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use member::raw::http;
+use testkit::raw_client::http;
 
 use support::small_spaces::{METRICS_ADDRESS, RECORDS, connect, exchange_hellos, populate_spaces};
 use support::{argument, devices, holdfast, report_duration};

@@ -14,8 +14,6 @@
 //! | [`client`] | The WebSocket connection between a replica and a host |
 //! | [`hosts`] | Subscriptions to hosts |
 //! | [`commands`], [`demo`] | `holdfast member` and `holdfast try` |
-//!
-//! [`raw`] is a separate low-level client for testing hosts.
 
 pub mod client;
 pub mod commands;
@@ -23,15 +21,7 @@ pub mod demo;
 pub mod folder;
 pub mod hosts;
 pub mod identity;
-pub mod raw;
 pub mod replica;
 pub mod space;
 pub mod storage;
 pub mod sync;
-
-pub use demo::output as demo_output;
-pub use folder::entry;
-pub use identity::randomness;
-pub use replica::{access, cutoff};
-pub use space::draft as write;
-pub use storage::{files, local_store};

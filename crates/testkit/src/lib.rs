@@ -5,7 +5,7 @@
 //!   [`metered_bucket`].
 //! - Other processes: [`postgres_server`] and [`cluster`]. [`services`] checks that a test declares
 //!   the programs it needs.
-//! - Network: [`wan_proxy`], [`tls_proxy`] and [`file_client`].
+//! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid traffic.
 //! - Assertions: [`poll`].
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
@@ -19,6 +19,7 @@ pub mod garage_server;
 pub mod metered_bucket;
 pub mod poll;
 pub mod postgres_server;
+pub mod raw_client;
 pub mod s3_server;
 pub mod services;
 pub mod shapes;

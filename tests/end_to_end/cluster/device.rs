@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use member::client::{ConnectError, Connection, ConnectionError, Options};
-use member::files::{SealedFile, content_length};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
+use member::storage::files::{SealedFile, content_length};
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use member::files::SealedFile;
 use member::hosts::api::HostClient;
 use member::hosts::trial::Trial;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
+use member::replica::{access, cutoff};
 use member::space::Space;
-use member::{access, cutoff};
+use member::storage::files::SealedFile;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;

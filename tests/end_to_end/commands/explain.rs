@@ -2,10 +2,10 @@
 
 use std::process::Output;
 
-use member::access;
 use member::client::Connection;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
+use member::replica::access;
 use member::replica::{Replica, Write};
 use member::space::Space;
 use minca_record::constitution::Visibility;

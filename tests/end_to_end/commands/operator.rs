@@ -1,7 +1,7 @@
 //! `holdfast carry` and `holdfast bucket pause` against a running and a stopped host.
 
-use member::raw::http;
 use minca_record::constitution::Visibility;
+use testkit::raw_client::http;
 
 use crate::support::{Kit, RunningHost, WAIT, new_account_with_space, output_text, run_holdfast};
 

@@ -6,7 +6,7 @@ use holdfast::commands::verify::Report;
 use holdfast::config::Config;
 use holdfast::roles::{Host, LinkKind};
 use member::client::{Connection, Options};
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
 use minca_record::constitution::Visibility;
 use minca_record::json;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use futures::future::join_all;
-use member::raw::{RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
 use minca_record::constitution::Visibility;
 use minca_record::signing::SigningKey;
 use minca_sync::handshake::Nonce;
 use testkit::eventually;
+use testkit::raw_client::{RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{
@@ -236,7 +236,7 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     let space = add_public_space(data);
 
     // 32 peers each send 14 MiB of a message and never finish it.
-    let frame = RawFrame::new(member::raw::BINARY, vec![b' '; 15 << 20]).encode();
+    let frame = RawFrame::new(testkit::raw_client::BINARY, vec![b' '; 15 << 20]).encode();
     let mut peers = Vec::new();
     for client in 1..=32 {
         let stream = connect(host.address, client.into()).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
@@ -116,7 +116,7 @@ async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_versions_survive_kills_at_random_points() {
     let random: Vec<u8> = (0..kill_count())
-        .map(|_| member::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0])
+        .map(|_| member::identity::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0])
         .collect();
     kill_repeatedly(|kill, device, _| device.store().len() > 2 + usize::from(random[kill]) / 2)
         .await;

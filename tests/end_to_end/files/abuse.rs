@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use member::client::push_only::{self, Pusher, ResponseReader};
 use member::client::{Connection, ConnectionError, DialParams};
-use member::files::SealedFile;
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::replica::{Replica, Write};
+use member::replica::{access, cutoff};
+use member::storage::files::SealedFile;
 use member::sync::ServeMode;
-use member::{access, cutoff};
 use minca_record::derive::invite_key;
 use minca_record::files::{FileRef, chunk_count};
 use minca_sync::envelope::write_sync;

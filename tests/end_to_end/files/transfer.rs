@@ -4,8 +4,8 @@ use std::io::{Cursor, Read, Write};
 use std::time::Duration;
 
 use holdfast::storage::recovery;
-use member::files::DiskFileStore;
 use member::replica::Replica;
+use member::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use store::{SqliteReader, Store};
@@ -240,7 +240,7 @@ async fn the_largest_file_round_trips() {
         device.sync_mut().set_file_store(Box::new(files));
     };
     store_files_in(&mut fixture.device, "one");
-    let length = member::files::content_length(MAX_FILE_SIZE);
+    let length = member::storage::files::content_length(MAX_FILE_SIZE);
     let mut zeros = std::io::repeat(0).take(length);
     let written = fixture
         .device

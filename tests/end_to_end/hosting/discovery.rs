@@ -7,8 +7,8 @@ use hosting::device::ParsedDescription;
 use hosting::request::Request;
 use hosting::status::SignedStatus;
 use hosting::subscription::{State, SubscriptionId};
-use member::raw::{HttpResponse, http};
 use minca_record::derive::identity_key;
+use testkit::raw_client::{HttpResponse, http};
 
 use crate::support::{FREE_HOSTING, Kit, WAIT, config_from_flags};
 

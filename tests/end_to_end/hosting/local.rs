@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use hosting::device::ParsedDescription;
-use member::raw::{HttpResponse, http};
 use minca_record::derive::identity_key;
+use testkit::raw_client::{HttpResponse, http};
 
 use crate::support::{Kit, WAIT, config_from_flags, holdfast};
 

@@ -1,11 +1,11 @@
 //! Accounts, spaces and in-memory devices.
 
 use clock::UnixTime;
+use member::identity::randomness::SystemRandomness;
 use member::identity::{Account, Device};
-use member::local_store::LocalStore;
-use member::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
+use member::storage::local_store::LocalStore;
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 

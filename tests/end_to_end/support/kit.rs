@@ -10,7 +10,7 @@ use holdfast::config::Config;
 use holdfast::roles::{Host, LinkKind};
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use member::raw::{HttpResponse, http};
+use testkit::raw_client::{HttpResponse, http};
 
 use super::settings::WAIT;
 

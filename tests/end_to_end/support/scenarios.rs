@@ -1,8 +1,8 @@
 //! Workloads that tests in several modules run on a [`Kit`].
 
-use member::access;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
+use member::replica::access;
 use member::replica::{Replica, Write};
 use member::space::Space;
 use minca_record::constitution::Visibility;

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use member::client::{Connection, ConnectionEvent, Options};
-use member::randomness::SystemRandomness;
-use member::raw::{RawChallenge, RawFrame, RawHello, RawSocket, SocketEvent, UpgradeRequest};
+use member::identity::randomness::SystemRandomness;
 use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_sync::handshake::Nonce;
+use testkit::raw_client::{
+    RawChallenge, RawFrame, RawHello, RawSocket, SocketEvent, UpgradeRequest,
+};
 
 use crate::support::{
     ConnectedDevice, Initiator, Kit, WAIT, body, new_account_with_space, now, replica,

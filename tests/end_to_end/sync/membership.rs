@@ -3,9 +3,9 @@
 use holdfast::roles::LinkKind;
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::replica::{Replica, Write};
-use member::{access, cutoff};
+use member::replica::{access, cutoff};
 use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::version::Version;

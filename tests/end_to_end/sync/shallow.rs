@@ -1,13 +1,13 @@
 //! A running host serves shallow sets (05 §5.1).
 
-use member::randomness::SystemRandomness;
-use member::raw::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
+use member::identity::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::{base64url, hex};
 use minca_sync::handshake::Nonce;
 use minca_sync::item::Item;
 use minca_sync::negentropy::{SortedItems, initiate};
 use serde_json::{Value, json};
+use testkit::raw_client::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
 
 use crate::support::{Initiator, Kit, WAIT, body, new_account_with_space, now};
 

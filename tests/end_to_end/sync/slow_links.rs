@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use member::client::{Connection, Options};
-use member::raw::{RawChallenge, RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use minca_record::constitution::Visibility;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::handshake::Nonce;
 use minca_sync::message::{Message, write_want_file};
 use testkit::file_client::FileClient;
+use testkit::raw_client::{RawChallenge, RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use testkit::wan_proxy::{WanProxy, WanTraffic};
 
 use crate::support::{

@@ -8,7 +8,6 @@ use hosting::document::{BucketSecret, decode, document_name};
 use hosting::policy::Policy;
 use hosting::request::Request;
 use hosting::subscription::{Subscription, SubscriptionId};
-use member::raw::HttpResponse;
 use minca_access::{InvitationDraft, encode_invite};
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
@@ -18,6 +17,7 @@ use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
 use store::{SpaceRefStore, SqliteStore, SubscriptionChange, SubscriptionStore, WriteOutcome};
+use testkit::raw_client::HttpResponse;
 
 use super::{Host, NOW, assert_error, body, key, settings, text, vectors};
 

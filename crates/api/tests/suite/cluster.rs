@@ -64,7 +64,8 @@ impl Cluster {
              Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        let response = member::raw::http(address, request.as_bytes(), Duration::from_secs(60));
+        let response =
+            testkit::raw_client::http(address, request.as_bytes(), Duration::from_secs(60));
         response.await.unwrap().status
     }
 }

@@ -19,7 +19,6 @@ use hosting::policy::Policy;
 use hosting::request::Request;
 use hosting::subscription::{Subscription, SubscriptionId};
 use jobs::JobMetrics;
-use member::raw::{HttpResponse, http};
 use minca_record::base64url;
 use minca_record::derive::identity_key;
 use minca_record::signing::SigningKey;
@@ -28,6 +27,7 @@ use store::{
     Holder, HostingStore, LeaderLease, Shard, SqliteStore, Store, SubscriptionChange, WriteOutcome,
 };
 use tempfile::TempDir;
+use testkit::raw_client::{HttpResponse, http};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

@@ -8,7 +8,6 @@ use hosting::document::{BucketSecret, decode, document_name};
 use hosting::pass::pass_body;
 use hosting::policy::Policy;
 use hosting::subscription::{JsonText, Subscription, SubscriptionId};
-use member::raw::HttpResponse;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::derive::SpaceKey;
@@ -19,6 +18,7 @@ use store::{
     AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, SpaceRefStore, SqliteStore,
     SubscriptionChange, SubscriptionStore, SuspensionTarget, WriteOutcome,
 };
+use testkit::raw_client::HttpResponse;
 
 use super::attach::{DAY, secret, status};
 use super::{Host, NOW, assert_error, key, settings, text, vectors};

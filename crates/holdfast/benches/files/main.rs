@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use clock::UnixTime;
 use member::client::{Connection, Options};
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::replica::{Replica, Write};
 use member::space::Space;
 use minca_record::base64url;
@@ -252,7 +252,7 @@ impl Device {
         let write = Write {
             collection: "app.file".to_owned(),
             body: Some(body),
-            files: vec![member::files::files_entry(&reference)],
+            files: vec![member::storage::files::files_entry(&reference)],
             ..Write::default()
         };
         let version = self.replica.write(write, UnixTime::now()).unwrap();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::HashSet;
 use std::io;
 
-use member::files::{FileError, FileStore};
+use member::storage::files::{FileError, FileStore};
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_len};
 use minca_record::hash::sha256;
 

@@ -5,10 +5,9 @@ use std::str::FromStr;
 use clock::UnixTime;
 use member::client::push_only::batch;
 use member::identity::Device;
-use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{BINARY, RawFrame};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::space::Space;
-use member::write::{Draft, Position, new_record_key};
+use member::space::draft::{Draft, Position, new_record_key};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_OPEN_ITEMS, Object};
 use minca_record::version::{Chain, LogPosition, Version};
@@ -19,6 +18,7 @@ use minca_sync::message::{
 };
 use minca_sync::negentropy::{SortedItems, initiate};
 use minca_sync::shallow::Depth;
+use testkit::raw_client::{BINARY, RawFrame};
 
 /// The number of pre-signed versions with missing dependencies.
 const WAITING_VERSIONS: usize = 4_000;

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use clock::UnixTime;
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::identity::{Account, Device};
-use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{RawHello, RawSocket, UpgradeRequest};
 use member::space::Space;
 use minca_record::content_id::ContentId;
 use minca_record::json;
 use minca_sync::envelope::write_who;
 use minca_sync::handshake::Nonce;
+use testkit::raw_client::{RawHello, RawSocket, UpgradeRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

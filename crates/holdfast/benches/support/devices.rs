@@ -6,15 +6,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clock::UnixTime;
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::identity::{Account, Device};
-use member::local_store::LocalStore;
-use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{RawHello, RawSocket, UpgradeRequest};
 use member::replica::Replica;
 use member::space::Space;
+use member::storage::local_store::LocalStore;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use minca_sync::handshake::Nonce;
+use testkit::raw_client::{RawHello, RawSocket, UpgradeRequest};
 
 use super::{HostProcess, holdfast, serve};
 

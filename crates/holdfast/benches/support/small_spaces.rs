@@ -11,14 +11,14 @@ use holdfast::commands::load::schedule::Schedule;
 use holdfast::commands::load::signing::{PushKind, Script, ScriptPlan};
 use hyper::Method;
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_sync::envelope::{write_sync, write_who};
 use minca_sync::handshake::Nonce;
 use minca_sync::message::{Holds, write_hello};
 use minca_sync::sum::Sum;
+use testkit::raw_client::{RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use tokio::task::JoinSet;
 
 use super::devices;

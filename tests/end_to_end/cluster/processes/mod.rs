@@ -134,7 +134,8 @@ async fn flush(cluster: &Cluster, node: NodeId) {
     );
     until("the flush completes", async || {
         let response =
-            member::raw::http(cluster[node].admin_address(), request.as_bytes(), TIMEOUT).await;
+            testkit::raw_client::http(cluster[node].admin_address(), request.as_bytes(), TIMEOUT)
+                .await;
         let status = response.unwrap().status;
         log(format_args!("flush: {status}"));
         status == 204

@@ -1,10 +1,10 @@
 //! Checks the admin API's responses against its OpenAPI document.
 
-use member::raw::{HttpResponse, http};
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use serde_json::{Value, json};
 use store::NewSpace;
+use testkit::raw_client::{HttpResponse, http};
 
 use super::fixture::{SUBSCRIPTION, SubscribedHost, subscribed_host};
 use super::schema::matches_schema;

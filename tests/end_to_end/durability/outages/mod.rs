@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use link::INBOUND_WINDOW;
 use member::client::DialParams;
 use member::client::push_only::{self, live_push};
-use member::randomness::{SystemRandomness, random_bytes};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use testkit::postgres_server::Server;

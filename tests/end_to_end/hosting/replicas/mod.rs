@@ -12,8 +12,7 @@ use hosting::subscription::{Subscription, SubscriptionId};
 use member::client::{Connection, Options};
 use member::hosts::account_spaces;
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
-use member::raw::{HttpResponse, http};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
@@ -28,6 +27,7 @@ use store::{
 use tempfile::TempDir;
 use testkit::eventually;
 use testkit::postgres_server::Server;
+use testkit::raw_client::{HttpResponse, http};
 
 use crate::support::{
     LOG, LOG_FILTER, Process, RunningHost, WAIT, assert_no_secrets, body, migrate_with_shards,

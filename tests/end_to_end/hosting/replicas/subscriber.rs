@@ -7,12 +7,12 @@ use hosting::subscription::SubscriptionId;
 use member::hosts::account_spaces;
 use member::hosts::passes::{KnownSpace, update_passes};
 use member::identity::Account;
-use member::raw::HttpResponse;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use minca_record::version::Version;
+use testkit::raw_client::HttpResponse;
 
 use super::{connect, host_did, send};
 use crate::support::{RunningHost, WAIT, now};

@@ -14,7 +14,7 @@ use member::commands::parse_node_url;
 use member::hosts::api::{CallError, HostClient};
 use member::hosts::trial::Trial;
 use member::identity::Account;
-use member::randomness::SystemRandomness;
+use member::identity::randomness::SystemRandomness;
 use member::space::Space;
 use minca_record::base64url;
 use minca_record::constitution::Visibility;

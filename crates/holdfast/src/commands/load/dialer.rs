@@ -7,7 +7,7 @@ use clock::UnixTime;
 use member::client::push_only::{self, Pusher, ResponseReader};
 use member::client::{ConnectError, DialParams};
 use member::identity::Device;
-use member::randomness::{SystemRandomness, random_bytes};
+use member::identity::randomness::{SystemRandomness, random_bytes};
 use member::space::Space;
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;

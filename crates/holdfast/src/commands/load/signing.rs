@@ -6,9 +6,9 @@ use anyhow::{Result, ensure};
 use clock::UnixTime;
 use member::client::push_only::{batch, live_push};
 use member::identity::Device;
-use member::randomness::Randomness;
+use member::identity::randomness::Randomness;
 use member::space::Space;
-use member::write::{Draft, Position, new_record_key};
+use member::space::draft::{Draft, Position, new_record_key};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
@@ -167,7 +167,7 @@ fn random_text(length: usize, randomness: &mut dyn Randomness) -> Result<String>
 mod tests {
     use super::*;
     use member::identity::Account;
-    use member::randomness::SeededRandomness;
+    use member::identity::randomness::SeededRandomness;
     use minca_record::constitution::Visibility;
 
     fn plan(visibility: Visibility, randomness: &mut SeededRandomness) -> ScriptPlan {

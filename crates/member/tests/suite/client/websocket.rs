@@ -10,10 +10,6 @@ use member::client::{
 };
 use member::identity::randomness::SeededRandomness;
 use member::identity::{Account, Device};
-use member::raw::{
-    BINARY, RawChallenge, RawFrame, RawHello, RawOpenError, RawSocket, SocketEvent, TEXT,
-    UpgradeRequest, http,
-};
 use member::replica::Replica;
 use member::space::{Space, Visibility};
 use member::storage::local_store::LocalStore;
@@ -23,6 +19,10 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::url::NodeUrl;
 use minca_sync::envelope::write_who;
 use minca_sync::handshake::Nonce;
+use testkit::raw_client::{
+    BINARY, RawChallenge, RawFrame, RawHello, RawOpenError, RawSocket, SocketEvent, TEXT,
+    UpgradeRequest, http,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
