@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use crate::event::{Lane, PeerId};
 use crate::pipeline::Candidate;
 use crate::principal::{PeerScheduler, Principal};
-use crate::scheduler::FairScheduler;
+use limits::FairScheduler;
 
 /// Each peer's candidates stay in arrival order.
 #[derive(Debug, Default)]

@@ -121,7 +121,7 @@ impl Engine {
             return;
         };
         if !landing.batch.is_empty() {
-            self.commit_backoff.record_success();
+            self.commit_backoff.reset();
             let wider = self.versions_per_group.saturating_mul(2);
             self.versions_per_group = wider.min(self.config.versions_per_commit);
         }

@@ -12,11 +12,11 @@ use minca_sync::envelope::write_who;
 use minca_sync::message::{Holds, Message, ReconcileReply, prepare_batch};
 
 use crate::Engine;
+use crate::cpu_limiter::Throttled;
 use crate::cpu_limiter::{CPU_LIMIT, CpuLimiter, Requester};
 use crate::event::{Effect, JobId, Lane, Metric, Millis, PeerId, PeerMessage, Verdict};
 use crate::peer::Peer;
 use crate::pipeline::{claims_a_change, object_claims_a_change};
-use crate::rate::Throttled;
 use crate::validator::ValidatedVersion;
 
 /// Whether a message contains only access changes and deletes.

@@ -12,7 +12,16 @@ use minca_sync::message::Message;
 use crate::conversation::has_only_changes;
 use crate::event::{Millis, PeerId, PeerMessage};
 use crate::principal::Principal;
-use crate::rate::{Rate, RateLimiter, Throttled};
+use limits::{KeyedRateLimiter, Quota, RateLimiter};
+
+/// A rate limit was exceeded.
+#[derive(Debug)]
+pub(crate) struct Throttled {
+    /// The limit's metric label.
+    pub(crate) limit: &'static str,
+    /// When the next request is allowed.
+    pub(crate) free_at: Millis,
+}
 
 /// Capacity of the limiter. Equals the default limit on peers per space.
 const MAX_PRINCIPALS: usize = 1_024;
@@ -56,9 +65,9 @@ impl Requester {
 /// The CPU budgets of one space.
 #[derive(Debug)]
 pub(crate) struct CpuLimiter {
-    budgets: RateLimiter<Principal>,
+    budgets: KeyedRateLimiter<Principal>,
     /// Limits the access changes and deletes of principals that are over budget.
-    exempt_changes: HashMap<Principal, Rate>,
+    exempt_changes: HashMap<Principal, RateLimiter>,
     /// Microseconds per address that have not been reported to the driver.
     unreported: HashMap<u64, u64>,
     is_report_due: bool,
@@ -75,7 +84,7 @@ impl CpuLimiter {
     /// Gives each principal `micros` microseconds per minute.
     pub(crate) fn per_minute(micros: u64) -> CpuLimiter {
         CpuLimiter {
-            budgets: RateLimiter::per_minute(micros, MAX_PRINCIPALS),
+            budgets: KeyedRateLimiter::new(Quota::per_minute(micros), MAX_PRINCIPALS),
             exempt_changes: HashMap::new(),
             unreported: HashMap::new(),
             is_report_due: false,
@@ -143,14 +152,14 @@ impl CpuLimiter {
         // Queued peers are resumed by `dequeue`, not by a timer of their own.
         let mut free_at = Millis::MAX;
         if has_only_changes(message) {
-            let new = || Rate::per_minute(EXEMPT_CHANGES_PER_MINUTE);
+            let new = || RateLimiter::per_minute(EXEMPT_CHANGES_PER_MINUTE);
             let changes = self
                 .exempt_changes
                 .entry(requester.principal)
                 .or_insert_with(new);
             free_at = changes.free_at();
             if free_at <= now {
-                changes.take(now);
+                changes.charge(1, now);
                 return Ok(());
             }
         }

@@ -10,8 +10,6 @@ use minca_sync::envelope::write_sync;
 use minca_sync::message::{Message, RequestId};
 use minca_sync::shallow::Sums;
 
-use crate::backoff::Backoff;
-use crate::cache::Cache;
 use crate::collections::Collections;
 use crate::config::EngineConfig;
 use crate::cpu_limiter::{CpuLimiter, Requester};
@@ -31,6 +29,8 @@ use crate::round::{Round, RoundState};
 use crate::rows::{IngestPolicy, RowSet};
 use crate::waiting::{self, WaitingSet};
 use crate::wants::reduced_batch_size;
+use limits::Backoff;
+use limits::Cache;
 
 /// One open space. See the crate's documentation.
 #[derive(Debug)]
@@ -401,7 +401,8 @@ impl Engine {
             PeerMessage::Oversized => {
                 let reduced = reduced_batch_size(self.config.ids_per_request);
                 self.want_size = self.want_size.min(reduced);
-                return self.oversized_senders.insert(peer.did, (), 1);
+                self.oversized_senders.insert(peer.did, (), 1);
+                return;
             }
             PeerMessage::Live => self.record(Metric::Limited("live")),
             PeerMessage::Ignored => self.record(Metric::Limited("ignored")),

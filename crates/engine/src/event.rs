@@ -17,8 +17,7 @@ use crate::principal::Principal;
 use crate::rows::{Batch, RowQuery, RowSet, StoredVersion};
 use crate::validator::ValidatedVersion;
 
-/// Milliseconds on a monotonic clock. The driver chooses the origin.
-pub type Millis = u64;
+pub use limits::Millis;
 
 /// Identifies one connection. The driver assigns the ids and never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -130,7 +130,7 @@ impl Engine {
                 peer.late_hello = Some(hello);
                 self.record(Metric::Limited("hello_rate"));
             } else {
-                (0..weight).for_each(|_| peer.rates.hellos.take(now));
+                (0..weight).for_each(|_| peer.rates.hellos.charge(1, now));
                 self.compare_sums(id, &hello, now);
             }
         }

@@ -9,8 +9,6 @@
 //! acknowledged and forwarded. At most one row read and one commit are in flight; later versions
 //! join the next.
 
-mod backoff;
-mod cache;
 mod candidates;
 mod charging;
 mod collections;
@@ -36,19 +34,16 @@ mod peer;
 mod pipeline;
 mod presence;
 mod principal;
-mod rate;
 mod reads;
 mod refusals;
 mod responder;
 mod round;
 pub mod rows;
-mod scheduler;
 mod session;
 mod validator;
 mod waiting;
 mod wants;
 
-pub use cache::Cache;
 pub use config::EngineConfig;
 pub use engine::Engine;
 pub use event::{
@@ -58,7 +53,5 @@ pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome, file_
 pub use judge::{CorruptAccessError, Judge};
 pub use memory::MemoryEstimate;
 pub use principal::{PeerScheduler, Principal};
-pub use rate::RateLimiter;
-pub use scheduler::FairScheduler;
 pub use validator::{ValidatedVersion, Validator};
 pub use waiting::Stall;

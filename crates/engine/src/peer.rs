@@ -9,25 +9,26 @@ use minca_sync::shallow::Depth;
 
 use crate::config::EngineConfig;
 use crate::confirmation::Unconfirmed;
+use crate::cpu_limiter::Throttled;
 use crate::event::{Millis, PeerMessage};
 use crate::files::Downloads;
 use crate::hello::HelloSchedule;
 use crate::id_set::IdSet;
 use crate::pipeline::BatchId;
 use crate::presence::Presence;
-use crate::rate::{Rate, Throttled};
 use crate::responder::PendingReconcile;
 use crate::session::Session;
 use crate::wants::WantQueue;
+use limits::RateLimiter;
 
 /// A peer's request rate limits.
 #[derive(Debug)]
 pub(crate) struct Rates {
-    pub(crate) hellos: Rate,
-    sessions: Rate,
-    wants: Rate,
-    pub(crate) file_wants: Rate,
-    pub(crate) whos: Rate,
+    pub(crate) hellos: RateLimiter,
+    sessions: RateLimiter,
+    wants: RateLimiter,
+    pub(crate) file_wants: RateLimiter,
+    pub(crate) whos: RateLimiter,
     /// Sessions that the peer started, oldest first, with their round counts.
     served: VecDeque<(RequestId, usize)>,
     rounds_per_session: usize,
@@ -39,11 +40,11 @@ const MAX_TRACKED_SESSIONS: usize = 64;
 impl Rates {
     fn new(config: &EngineConfig) -> Rates {
         Rates {
-            hellos: Rate::per_minute(config.hellos_per_minute),
-            sessions: Rate::per_minute(config.sessions_per_minute),
-            wants: Rate::per_minute(config.wants_per_minute),
-            file_wants: Rate::per_minute(config.file_wants_per_minute),
-            whos: Rate::per_minute(config.whos_per_minute),
+            hellos: RateLimiter::per_minute(config.hellos_per_minute),
+            sessions: RateLimiter::per_minute(config.sessions_per_minute),
+            wants: RateLimiter::per_minute(config.wants_per_minute),
+            file_wants: RateLimiter::per_minute(config.file_wants_per_minute),
+            whos: RateLimiter::per_minute(config.whos_per_minute),
             served: VecDeque::new(),
             rounds_per_session: config.rounds_per_session,
         }
@@ -72,7 +73,7 @@ impl Rates {
             let limit = "request_rate";
             return Err(Throttled { limit, free_at });
         }
-        rate.take(now);
+        rate.charge(1, now);
         if let PeerMessage::Sync(Message::Reconcile(reconcile)) = message {
             self.served.retain(|(id, _)| *id != reconcile.id);
             self.served.push_back((reconcile.id, 1));

@@ -12,11 +12,11 @@ use minca_sync::peer_state::{
 };
 
 use crate::Engine;
-use crate::cache::Cache;
 use crate::event::{Effect, Metric, Millis, PeerId};
 use crate::judge::Judge;
 use crate::peer::Peer;
 use crate::pipeline::Candidate;
+use limits::Cache;
 
 /// Delay before a former member's socket is closed, for messages that are still in flight.
 const DISCONNECT_DELAY: Millis = 1_000;
@@ -177,7 +177,7 @@ impl Engine {
             self.record(Metric::Limited("who_rate"));
             return;
         }
-        peer.rates.whos.take(now);
+        peer.rates.whos.charge(1, now);
         // Its next message may depend on the result.
         peer.answering = true;
         let session = peer.did;

@@ -9,7 +9,7 @@ use minca_record::did::Did;
 
 use crate::Engine;
 use crate::event::PeerId;
-use crate::scheduler::FairScheduler;
+use limits::FairScheduler;
 
 /// The owner of a CPU budget and of a share in fair queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

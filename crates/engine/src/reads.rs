@@ -95,7 +95,7 @@ impl Engine {
     ) -> Option<T> {
         match answer {
             Ok(value) => {
-                self.read_backoff.record_success();
+                self.read_backoff.reset();
                 Some(value)
             }
             Err(StoreFailure::NotOwner) => {

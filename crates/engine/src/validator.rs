@@ -17,7 +17,7 @@ use minca_record::version::{
     check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
 };
 
-use crate::cache::Cache;
+use limits::Cache;
 
 /// Capacity of the key cache, in keys of a few hundred bytes.
 const KEY_CACHE_SIZE: usize = 4_096;

@@ -418,7 +418,7 @@ impl Engine {
         self.fetcher.is_dirty = true;
         match outcome {
             Ok(UploadOutcome::Stored) => {
-                self.upload_backoff.record_success();
+                self.upload_backoff.reset();
                 if is_whole {
                     self.fetcher.mark_stored(index);
                     self.record(Metric::File("stored"));

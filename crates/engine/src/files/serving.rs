@@ -244,7 +244,7 @@ impl Engine {
                 }
                 return;
             }
-            peer.rates.file_wants.take(now);
+            peer.rates.file_wants.charge(1, now);
             let Some(mut reply) = serving.queued.pop_front() else {
                 return;
             };

@@ -2,7 +2,7 @@
 
 use crate::config::Timeouts;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
-use crate::limits::rate::TokenBucket;
+use crate::limits::rate::Throttle;
 use crate::limits::receive_timer::ReceiveTimer;
 use crate::limits::send_timer::SendTimer;
 use crate::limits::sockets::SocketPermit;
@@ -128,8 +128,8 @@ pub(crate) struct Peer<S> {
     receive_timer: Option<(Instant, ReceiveTimer)>,
     /// Set while output is queued.
     send_timer: Option<SendTimer>,
-    read_bytes: TokenBucket,
-    read_messages: TokenBucket,
+    read_bytes: Throttle,
+    read_messages: Throttle,
     /// The rate limit currently exceeded, so that the metric counts each episode once.
     exceeded_limit: Option<&'static str>,
     memory: MemoryShare,
@@ -146,8 +146,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             heartbeat: Heartbeat::new(now, shared.timeouts.ping),
             receive_timer: None,
             send_timer: None,
-            read_bytes: TokenBucket::full(limits.read_bytes, now),
-            read_messages: TokenBucket::full(limits.read_messages, now),
+            read_bytes: Throttle::new(limits.read_bytes, now),
+            read_messages: Throttle::new(limits.read_messages, now),
             exceeded_limit: None,
             memory: shared.memory.share(
                 permit.connection,
@@ -271,8 +271,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             self.update_receive_timer(now);
             return Ok(Decoded::Incomplete);
         };
-        let limits = &self.shared.limits;
-        self.read_messages.spend(limits.read_messages, now, 1);
+        self.read_messages.charge(now, 1);
         let metrics = &self.shared.metrics.messages;
         match incoming {
             Incoming::Ping(payload) => {
@@ -302,8 +301,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     fn record_read(&mut self, now: Instant, bytes: usize) {
         self.heartbeat.record_activity(now);
-        let rate = self.shared.limits.read_bytes;
-        self.read_bytes.spend(rate, now, bytes);
+        self.read_bytes.charge(now, bytes);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
             receive_timer.record_read(bytes);
         }
@@ -381,13 +379,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// When to try reading again, if a rate limit or the memory budget forbids it now.
     fn reading_paused_until(&mut self, now: Instant) -> Option<Instant> {
-        let limits = &self.shared.limits;
         let over_rate = [
-            ("read_bytes", self.read_bytes.wait(limits.read_bytes, now)),
-            (
-                "read_messages",
-                self.read_messages.wait(limits.read_messages, now),
-            ),
+            ("read_bytes", self.read_bytes.wait(now)),
+            ("read_messages", self.read_messages.wait(now)),
         ];
         let mut over_rate = over_rate.into_iter();
         let over_rate = over_rate.find_map(|(limit, wait)| Some((limit, wait?)));

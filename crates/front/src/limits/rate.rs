@@ -1,73 +1,58 @@
-//! Token buckets, with time as an argument.
+//! Adapts [`RateLimiter`] to tokio's clock.
 
+use limits::{Millis, Quota, RateLimiter};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The parameters of a token bucket.
+/// The parameters of a rate limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rate {
-    /// Tokens added per second.
+    /// The sustained rate. With 0, only the burst is allowed.
     pub per_second: u32,
-    /// The bucket's capacity.
+    /// Units allowed at once.
     pub burst: u32,
 }
 
-/// The balance can be negative, because input is charged after it is read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TokenBucket {
-    level: f64,
-    at: Instant,
+/// A rate limit that can be overdrawn, because input is charged after it is read.
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    limiter: RateLimiter,
+    epoch: Instant,
 }
 
-impl TokenBucket {
-    /// A full bucket.
-    pub(crate) fn full(rate: Rate, now: Instant) -> Self {
+impl Throttle {
+    pub(crate) fn new(rate: Rate, now: Instant) -> Self {
+        let quota = match rate.per_second {
+            0 => Quota::new(1, u32::MAX.into()),
+            count => Quota::new(count.into(), 1_000),
+        };
         Self {
-            level: f64::from(rate.burst),
-            at: now,
+            limiter: RateLimiter::new(quota.with_burst(rate.burst.into())),
+            epoch: now,
         }
     }
 
-    fn refill(&mut self, rate: Rate, now: Instant) {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
-        self.level = (self.level + passed * f64::from(rate.per_second)).min(f64::from(rate.burst));
-        self.at = self.at.max(now);
+    pub(crate) fn charge(&mut self, now: Instant, amount: usize) {
+        self.limiter.charge(amount as u64, self.millis(now));
     }
 
-    /// Charges `amount`, even if that overdraws the bucket.
-    pub(crate) fn spend(&mut self, rate: Rate, now: Instant, amount: usize) {
-        self.refill(rate, now);
-        self.level -= amount as f64;
+    pub(crate) fn try_acquire(&mut self, now: Instant) -> bool {
+        self.limiter.try_acquire(self.millis(now))
     }
 
-    /// Takes one token if available.
-    pub(crate) fn try_take(&mut self, rate: Rate, now: Instant) -> bool {
-        self.refill(rate, now);
-        if self.level < 1.0 {
-            return false;
-        }
-        self.level -= 1.0;
-        true
+    /// How long until the limit is no longer overdrawn; `None` if it is not.
+    pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
+        let until = self.limiter.overdrawn_until();
+        let wait = until.saturating_sub(self.millis(now));
+        (wait > 0).then(|| Duration::from_millis(wait))
     }
 
-    /// How long until the bucket is no longer overdrawn; `None` when it isn't.
-    pub(crate) fn wait(&self, rate: Rate, now: Instant) -> Option<Duration> {
-        let mut then = *self;
-        then.refill(rate, now);
-        if then.level >= 0.0 {
-            return None;
-        }
-        // Avoid dividing by a zero rate.
-        let seconds = -then.level / f64::from(rate.per_second.max(1));
-        // The extra millisecond covers rounding errors.
-        Some(Duration::from_secs_f64(seconds) + Duration::from_millis(1))
+    pub(crate) fn is_refilled(&self, now: Instant) -> bool {
+        self.limiter.is_refilled(self.millis(now))
     }
 
-    /// A full bucket can be discarded without losing state.
-    pub(crate) fn is_full(&self, rate: Rate, now: Instant) -> bool {
-        let mut then = *self;
-        then.refill(rate, now);
-        then.level >= f64::from(rate.burst)
+    fn millis(&self, now: Instant) -> Millis {
+        now.saturating_duration_since(self.epoch).as_millis() as Millis
     }
 }
 
@@ -84,36 +69,36 @@ mod tests {
     #[test]
     fn the_rate_applies_after_the_burst() {
         let start = Instant::now();
-        let mut bucket = TokenBucket::full(RATE, start);
+        let mut throttle = Throttle::new(RATE, start);
         for _ in 0..100 {
-            assert!(bucket.try_take(RATE, start));
+            assert!(throttle.try_acquire(start));
         }
-        assert!(!bucket.try_take(RATE, start));
+        assert!(!throttle.try_acquire(start));
         let later = start + Duration::from_millis(250);
-        assert!(bucket.try_take(RATE, later));
-        assert!(bucket.try_take(RATE, later));
-        assert!(!bucket.try_take(RATE, later));
+        assert!(throttle.try_acquire(later));
+        assert!(throttle.try_acquire(later));
+        assert!(!throttle.try_acquire(later));
     }
 
     #[test]
-    fn an_overdrawn_bucket_reports_the_delay() {
+    fn an_overdrawn_throttle_reports_the_delay() {
         let start = Instant::now();
-        let mut bucket = TokenBucket::full(RATE, start);
-        bucket.spend(RATE, start, 100);
-        assert_eq!(bucket.wait(RATE, start), None);
-        bucket.spend(RATE, start, 20);
-        let wait = bucket.wait(RATE, start).unwrap();
+        let mut throttle = Throttle::new(RATE, start);
+        throttle.charge(start, 100);
+        assert_eq!(throttle.wait(start), None);
+        throttle.charge(start, 20);
+        let wait = throttle.wait(start).unwrap();
         assert!(wait >= Duration::from_secs(2) && wait < Duration::from_millis(2010));
-        assert_eq!(bucket.wait(RATE, start + wait), None);
+        assert_eq!(throttle.wait(start + wait), None);
     }
 
     #[test]
-    fn an_idle_bucket_refills() {
+    fn an_idle_throttle_refills() {
         let start = Instant::now();
-        let mut bucket = TokenBucket::full(RATE, start);
-        bucket.spend(RATE, start, 50);
-        assert!(!bucket.is_full(RATE, start + Duration::from_secs(4)));
-        assert!(bucket.is_full(RATE, start + Duration::from_secs(6)));
+        let mut throttle = Throttle::new(RATE, start);
+        throttle.charge(start, 50);
+        assert!(!throttle.is_refilled(start + Duration::from_secs(4)));
+        assert!(throttle.is_refilled(start + Duration::from_secs(6)));
     }
 
     proptest! {
@@ -122,14 +107,14 @@ mod tests {
             steps in prop::collection::vec((0u64..500, 1usize..30), 1..200),
         ) {
             let start = Instant::now();
-            let mut bucket = TokenBucket::full(RATE, start);
+            let mut throttle = Throttle::new(RATE, start);
             let mut passed = 0;
             let mut taken = 0;
             for (wait, tries) in steps {
                 passed += wait;
                 let now = start + Duration::from_millis(passed);
                 for _ in 0..tries {
-                    taken += u64::from(bucket.try_take(RATE, now));
+                    taken += u64::from(throttle.try_acquire(now));
                 }
                 prop_assert!(taken <= 100 + passed / 100 + 1);
             }

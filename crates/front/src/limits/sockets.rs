@@ -2,7 +2,7 @@
 
 use crate::config::Limits;
 use crate::limits::address::AddressKey;
-use crate::limits::rate::TokenBucket;
+use crate::limits::rate::Throttle;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
@@ -47,7 +47,7 @@ struct Inner {
 struct AddressUsage {
     open: usize,
     pending: usize,
-    upgrade_rate: TokenBucket,
+    upgrade_rate: Throttle,
     /// New sockets that are exempt from the handshake limits: one for each socket that the host
     /// closed through no fault of the client.
     redials: usize,
@@ -98,7 +98,7 @@ impl SocketRegistry {
             self.metrics.record_limit("sockets");
             return Err(Rejection::Full);
         }
-        inner.prune_idle_addresses(limits, now);
+        inner.prune_idle_addresses(now);
         let per_address = inner
             .addresses
             .entry(address)
@@ -106,7 +106,7 @@ impl SocketRegistry {
                 open: 0,
                 pending: 0,
                 redials: 0,
-                upgrade_rate: TokenBucket::full(limits.connection_rate_per_address, now),
+                upgrade_rate: Throttle::new(limits.connection_rate_per_address, now),
             });
         let is_redial = per_address.redials > 0;
         let exceeded_limit = if per_address.open >= limits.sockets_per_address {
@@ -115,10 +115,7 @@ impl SocketRegistry {
             None
         } else if per_address.pending >= limits.pending_handshakes_per_address {
             Some("pending_handshakes_per_address")
-        } else if !per_address
-            .upgrade_rate
-            .try_take(limits.connection_rate_per_address, now)
-        {
+        } else if !per_address.upgrade_rate.try_acquire(now) {
             Some("connection_rate_per_address")
         } else {
             None
@@ -183,13 +180,12 @@ impl SocketRegistry {
 }
 
 impl Inner {
-    fn prune_idle_addresses(&mut self, limits: &Limits, now: Instant) {
+    fn prune_idle_addresses(&mut self, now: Instant) {
         if self.addresses.len() < self.prune_threshold.max(MIN_PRUNE_SIZE) {
             return;
         }
-        let rate = limits.connection_rate_per_address;
         self.addresses.retain(|_, per_address| {
-            per_address.open > 0 || !per_address.upgrade_rate.is_full(rate, now)
+            per_address.open > 0 || !per_address.upgrade_rate.is_refilled(now)
         });
         self.prune_threshold = self.addresses.len() * 2;
     }

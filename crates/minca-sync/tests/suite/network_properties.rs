@@ -1,6 +1,7 @@
 //! Tests the message formats of part 04: boundary values of limits, round trips, and that parsing
 //! never panics.
 
+use limits::{Quota, RateLimiter};
 use minca_record::{
     json::{self, Object, Text, Value},
     note::sign_note,
@@ -16,7 +17,7 @@ use minca_sync::{
         check_welcome, parse_challenge, parse_hello, prepare_proof, welcome_label, write_challenge,
         write_hello, write_welcome,
     },
-    live::{LIVE_BURST, LIVE_PER_SECOND, LiveRateLimiter, MAX_LIVE_UNITS, is_within_size_limit},
+    live::{LIVE_BURST, LIVE_PER_SECOND, MAX_LIVE_UNITS, is_within_size_limit},
     request::Target,
     who::verify_who_note,
 };
@@ -136,7 +137,7 @@ proptest! {
 
     #[test]
     fn live_rate_limiter_never_exceeds_its_rate(waits in prop::collection::vec(0u64..400, 1..300)) {
-        let mut limiter = LiveRateLimiter::new(0);
+        let mut limiter = RateLimiter::new(Quota::new(LIVE_PER_SECOND, 1_000).with_burst(LIVE_BURST));
         let mut now = 0;
         let mut accepted = 0;
         // The model is a floating-point token bucket.

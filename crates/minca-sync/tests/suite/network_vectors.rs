@@ -1,5 +1,6 @@
 //! Tests the vectors of network.json, except those for the handshake.
 
+use limits::{Quota, RateLimiter};
 use minca_record::{
     base64url,
     derive::invite_topic,
@@ -12,7 +13,7 @@ use minca_sync::{
     close::Close,
     envelope::{Envelope, Kind},
     handshake::PEER_LABEL,
-    live::{LIVE_BURST, LIVE_PER_SECOND, LiveRateLimiter},
+    live::{LIVE_BURST, LIVE_PER_SECOND},
     peer_state::{Membership, Peer, PeerIdentity, PeerState, peer_state},
     relay::{ROOM_LABEL, mail_id, room, turn_credential, turn_username},
     request::Target,
@@ -209,7 +210,7 @@ fn live_rate_limiter_matches_vectors() {
     let vector = &network["liveAllowance"];
     assert_eq!(vector["burst"], LIVE_BURST);
     assert_eq!(vector["perSecond"], LIVE_PER_SECOND);
-    let mut limiter = LiveRateLimiter::new(0);
+    let mut limiter = RateLimiter::new(Quota::new(LIVE_PER_SECOND, 1_000).with_burst(LIVE_BURST));
     for step in cases(vector, "arrivals", 4) {
         let now = step["atMs"].as_u64().unwrap();
         let messages = step["messages"].as_u64().unwrap();

@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use bucket::{Bucket, BucketError, FileLocation};
 use bytes::{Bytes, BytesMut};
-use engine::Cache;
 use futures::TryStreamExt;
+use limits::Cache;
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileId};
 use store::StoredFile;

@@ -2,17 +2,17 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use engine::{Millis, RateLimiter};
+use limits::{KeyedRateLimiter, Millis, Quota};
 
 const MAX_ADDRESSES: usize = 100_000;
 
 #[derive(Debug)]
-pub(crate) struct AddressLimiter(Mutex<RateLimiter<u64>>);
+pub(crate) struct AddressLimiter(Mutex<KeyedRateLimiter<u64>>);
 
 impl AddressLimiter {
     pub(crate) fn new(micros_per_minute: u64) -> AddressLimiter {
-        AddressLimiter(Mutex::new(RateLimiter::per_minute(
-            micros_per_minute,
+        AddressLimiter(Mutex::new(KeyedRateLimiter::new(
+            Quota::per_minute(micros_per_minute),
             MAX_ADDRESSES,
         )))
     }

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use engine::{FairScheduler, Lane, PeerId, PeerScheduler, Principal};
+use engine::{Lane, PeerId, PeerScheduler, Principal};
+use limits::FairScheduler;
 use minca_record::content_id::ContentId;
 
 /// The origin and priority of a queued item.

@@ -8,9 +8,9 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::{Millis, RateLimiter};
 use front::AddressKey;
 use hosting::subscription::SubscriptionId;
+use limits::{KeyedRateLimiter, Millis, Quota};
 use parking_lot::Mutex;
 use store::RateLimit;
 use tokio::time::Instant;
@@ -108,7 +108,7 @@ fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<LocalRateLimit<K>> {
 
 /// An in-memory request limit per key, on the monotonic clock.
 struct LocalRateLimit<K> {
-    limiter: RateLimiter<K>,
+    limiter: KeyedRateLimiter<K>,
     epoch: Instant,
 }
 
@@ -116,7 +116,7 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
     /// Allows each key `count` requests per `period`.
     fn new(count: u32, period: Duration, now: Instant) -> LocalRateLimit<K> {
         LocalRateLimit {
-            limiter: RateLimiter::new(count.into(), millis(period), MAX_KEYS),
+            limiter: KeyedRateLimiter::new(Quota::new(count.into(), millis(period)), MAX_KEYS),
             epoch: now,
         }
     }

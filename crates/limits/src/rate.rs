@@ -1,35 +1,46 @@
-//! Rate limiting with the generic cell rate algorithm (GCRA). The burst is one period's quota.
+//! Rate limiting with the generic cell rate algorithm (GCRA).
+//!
+//! GCRA is equivalent to a token bucket, but its only state is the time at which the bucket will be
+//! full again. Usage may be charged after the fact, which can overdraw the bucket.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-use crate::event::Millis;
+use crate::Millis;
 
 const MINUTE: Millis = 60_000;
-
-/// A rate limit was exceeded.
-#[derive(Debug)]
-pub(crate) struct Throttled {
-    /// The limit's metric label.
-    pub(crate) limit: &'static str,
-    /// When the next request is allowed.
-    pub(crate) free_at: Millis,
-}
 
 /// Time in `1 / count` milliseconds. One unit costs exactly `period` ticks, so no rate is rounded.
 type Ticks = u128;
 
-/// `count` units per `period`.
+/// A sustained rate and a burst size.
 #[derive(Clone, Copy, Debug)]
-struct Quota {
+pub struct Quota {
     count: u64,
     period: Millis,
+    burst: u64,
 }
 
 impl Quota {
-    fn new(count: u64, period: Millis) -> Quota {
+    /// `count` units (at least one) every `period` milliseconds, with a burst of `count`.
+    pub fn new(count: u64, period: Millis) -> Quota {
         let count = count.max(1);
-        Quota { count, period }
+        Quota {
+            count,
+            period,
+            burst: count,
+        }
+    }
+
+    /// `count` units a minute, with a burst of `count`.
+    pub fn per_minute(count: u64) -> Quota {
+        Quota::new(count, MINUTE)
+    }
+
+    /// Sets the burst size, to at least one unit.
+    pub fn with_burst(self, burst: u64) -> Quota {
+        let burst = burst.max(1);
+        Quota { burst, ..self }
     }
 
     fn ticks(self, time: Millis) -> Ticks {
@@ -45,39 +56,61 @@ impl Quota {
         *refilled_at = start.saturating_add(self.cost(units));
     }
 
-    fn free_at(self, refilled_at: Ticks) -> Millis {
-        let ticks = refilled_at.saturating_sub(self.cost(self.count - 1));
+    /// When the balance reaches `units`, which must not exceed the burst.
+    fn balance_at(self, refilled_at: Ticks, units: u64) -> Millis {
+        let ticks = refilled_at.saturating_sub(self.cost(self.burst - units));
         Millis::try_from(ticks.div_ceil(self.count.into())).unwrap_or(Millis::MAX)
     }
 }
 
-/// A single rate limit.
+/// A single rate limit. It starts with its whole burst available.
 #[derive(Debug)]
-pub(crate) struct Rate {
+pub struct RateLimiter {
     quota: Quota,
     refilled_at: Ticks,
 }
 
-impl Rate {
-    pub(crate) fn per_minute(count: u64) -> Rate {
-        Rate {
-            quota: Quota::new(count, MINUTE),
+impl RateLimiter {
+    /// A limiter for `quota`.
+    pub fn new(quota: Quota) -> RateLimiter {
+        RateLimiter {
+            quota,
             refilled_at: 0,
         }
     }
 
+    /// A limiter for [`Quota::per_minute`].
+    pub fn per_minute(count: u64) -> RateLimiter {
+        RateLimiter::new(Quota::per_minute(count))
+    }
+
+    /// Charges one unit if it is available, and returns whether it was.
+    pub fn try_acquire(&mut self, now: Millis) -> bool {
+        let is_allowed = self.free_at() <= now;
+        if is_allowed {
+            self.charge(1, now);
+        }
+        is_allowed
+    }
+
+    /// Records usage, even if that overdraws the balance.
+    pub fn charge(&mut self, units: u64, now: Millis) {
+        self.quota.charge(&mut self.refilled_at, units, now);
+    }
+
     /// When the next unit is allowed. May be in the past.
-    pub(crate) fn free_at(&self) -> Millis {
-        self.quota.free_at(self.refilled_at)
+    pub fn free_at(&self) -> Millis {
+        self.quota.balance_at(self.refilled_at, 1)
     }
 
-    /// Whether the whole burst is available.
-    pub(crate) fn is_refilled(&self, now: Millis) -> bool {
+    /// When the balance is no longer negative. May be in the past.
+    pub fn overdrawn_until(&self) -> Millis {
+        self.quota.balance_at(self.refilled_at, 0)
+    }
+
+    /// Whether the whole burst is available, so that the limiter can be dropped.
+    pub fn is_refilled(&self, now: Millis) -> bool {
         self.refilled_at <= self.quota.ticks(now)
-    }
-
-    pub(crate) fn take(&mut self, now: Millis) {
-        self.quota.charge(&mut self.refilled_at, 1, now);
     }
 }
 
@@ -86,25 +119,20 @@ impl Rate {
 /// A full table evicts the keys with the lowest usage. A flood of new keys therefore cannot exempt
 /// later keys, lock them out, or reset a key that has used more than the flood's keys have.
 #[derive(Debug)]
-pub struct RateLimiter<K> {
+pub struct KeyedRateLimiter<K> {
     quota: Quota,
     max_keys: usize,
     refilled_at: HashMap<K, Ticks>,
 }
 
-impl<K: Eq + Hash> RateLimiter<K> {
-    /// Allows each key `count` units (at least one) every `period` milliseconds.
-    pub fn new(count: u64, period: Millis, max_keys: usize) -> RateLimiter<K> {
-        RateLimiter {
-            quota: Quota::new(count, period),
+impl<K: Eq + Hash> KeyedRateLimiter<K> {
+    /// Gives each key its own `quota`, and tracks at most `max_keys` keys.
+    pub fn new(quota: Quota, max_keys: usize) -> KeyedRateLimiter<K> {
+        KeyedRateLimiter {
+            quota,
             max_keys: max_keys.max(1),
             refilled_at: HashMap::new(),
         }
-    }
-
-    /// Allows each key `count` units a minute.
-    pub fn per_minute(count: u64, max_keys: usize) -> RateLimiter<K> {
-        RateLimiter::new(count, MINUTE, max_keys)
     }
 
     /// Records usage. It may exceed the quota, which delays the key accordingly.
@@ -119,11 +147,11 @@ impl<K: Eq + Hash> RateLimiter<K> {
     /// When the key's next unit is allowed. May be in the past.
     pub fn free_at(&self, key: &K) -> Millis {
         let refilled_at = self.refilled_at.get(key);
-        refilled_at.map_or(0, |at| self.quota.free_at(*at))
+        refilled_at.map_or(0, |at| self.quota.balance_at(*at, 1))
     }
 
     /// Drops the keys that have their whole burst available.
-    pub(crate) fn prune(&mut self, now: Millis) {
+    pub fn prune(&mut self, now: Millis) {
         let now = self.quota.ticks(now);
         self.refilled_at.retain(|_, at| *at > now);
     }
@@ -145,11 +173,10 @@ mod tests {
     #[test]
     fn burst_and_sustained_rate_are_exact() {
         for count in [1, 7, 30, 31_000, 59_999, 100_000] {
-            let mut rate = Rate::per_minute(count);
+            let mut rate = RateLimiter::per_minute(count);
             let mut drain = |now| {
                 let mut taken = 0;
-                while rate.free_at() <= now {
-                    rate.take(now);
+                while rate.try_acquire(now) {
                     taken += 1;
                 }
                 taken
@@ -161,9 +188,20 @@ mod tests {
     }
 
     #[test]
+    fn an_overdraft_is_repaid_at_the_sustained_rate() {
+        let mut limiter = RateLimiter::new(Quota::new(10, 1_000).with_burst(100));
+        limiter.charge(100, NOW);
+        assert_eq!(limiter.overdrawn_until(), NOW);
+        assert_eq!(limiter.free_at(), NOW + 100);
+        limiter.charge(20, NOW);
+        assert_eq!(limiter.overdrawn_until(), NOW + 2_000);
+        assert!(!limiter.is_refilled(NOW + 11_999) && limiter.is_refilled(NOW + 12_000));
+    }
+
+    #[test]
     fn overuse_delays_only_that_key_at_any_rate() {
         for count in [7, 6_000_000, 31_000_000_000, u64::MAX / 2] {
-            let mut limiter = RateLimiter::per_minute(count, 10);
+            let mut limiter = KeyedRateLimiter::new(Quota::per_minute(count), 10);
             limiter.charge('a', 2 * count - 1, NOW);
             assert_eq!(limiter.free_at(&'a'), NOW + MINUTE, "{count}");
             assert!(limiter.free_at(&'b') <= NOW);
@@ -176,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_keys_does_not_reset_a_throttled_key() {
-        let mut limiter = RateLimiter::per_minute(3, 100);
+        let mut limiter = KeyedRateLimiter::new(Quota::per_minute(3), 100);
         limiter.charge(0, 3, NOW);
         for key in 1..1_000 {
             limiter.charge(key, 1, NOW + key);
@@ -187,7 +225,7 @@ mod tests {
 
     #[test]
     fn new_keys_get_exactly_their_quota_when_the_table_is_full() {
-        let mut limiter = RateLimiter::per_minute(3, 100);
+        let mut limiter = KeyedRateLimiter::new(Quota::per_minute(3), 100);
         for key in 0..1_000 {
             let now = NOW + key;
             for _ in 0..3 {

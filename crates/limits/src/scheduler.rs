@@ -82,3 +82,23 @@ impl<K: Copy + Eq + Hash + Ord> FairScheduler<K> {
         self.next_sequence += 1;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_served_in_inverse_proportion_to_their_cost() {
+        let mut scheduler = FairScheduler::default();
+        scheduler.enqueue('a');
+        scheduler.enqueue('b');
+        let mut order = String::new();
+        while order.len() < 8
+            && let Some(key) = scheduler.dequeue()
+        {
+            order.push(key);
+            scheduler.charge(key, if key == 'a' { 3 } else { 1 }, true);
+        }
+        assert_eq!(order, "abbbabbb");
+    }
+}

@@ -1,0 +1,18 @@
+//! Building blocks that bound the use of a resource: a rate limiter, a backoff, a cache and a fair
+//! scheduler.
+//!
+//! Nothing here reads a clock or does I/O. Time is an argument, so the engine can use these types
+//! and tests can drive them without waiting.
+
+mod backoff;
+mod cache;
+mod rate;
+mod scheduler;
+
+pub use backoff::Backoff;
+pub use cache::Cache;
+pub use rate::{KeyedRateLimiter, Quota, RateLimiter};
+pub use scheduler::FairScheduler;
+
+/// Milliseconds on a monotonic clock. The caller chooses the origin.
+pub type Millis = u64;
