@@ -7,18 +7,17 @@ use crate::event::{Effect, PeerId};
 impl Engine {
     /// Charges for versions read and sent.
     pub(crate) fn charge_serving(&mut self, id: PeerId, versions: usize, bytes: usize) {
-        self.charge(id, self.config.micros_to_serve(versions, bytes));
+        self.charge(id, self.config.costs.serving(versions, bytes));
     }
 
     /// Charges for one reconciliation round. `bytes` covers both directions.
     pub(crate) fn charge_round(&mut self, id: PeerId, bytes: usize) {
-        let each = bytes as u64 / self.config.bytes_per_micro.max(1);
-        self.charge(id, self.config.micros_per_round + each);
+        self.charge(id, self.config.costs.round(bytes));
     }
 
     /// Splits the cost of reading items or runs among the peers that waited for them.
     pub(crate) fn charge_item_read(&mut self, waited: &[PeerId], items: usize) {
-        let micros = items as u64 / self.config.items_per_micro.max(1);
+        let micros = self.config.costs.items(items as u64);
         for id in waited {
             self.charge(*id, micros / waited.len() as u64);
         }
@@ -26,20 +25,19 @@ impl Engine {
 
     /// Charges for validation.
     pub(crate) fn charge_validation(&mut self, payer: Requester, micros: u64) {
-        self.cpu
-            .charge(payer, micros / self.config.fair_queue_discount.max(1));
+        self.cpu.charge(payer, micros);
     }
 
     /// Charges for encoding file frames.
     pub(crate) fn charge_file_bytes(&mut self, id: PeerId, bytes: usize) {
-        let micros = bytes as u64 / self.config.file_bytes_per_micro.max(1);
-        self.charge(id, micros / self.config.fair_queue_discount.max(1));
+        let micros = self.config.costs.file_frames(bytes);
+        self.charge(id, micros);
     }
 
     /// Charges for judging a version. The replay of an access change is charged later.
     pub(crate) fn charge_judging(&mut self, payer: Requester, is_change: bool, spent_before: u64) {
         let steps = self.judge.spent() - spent_before;
-        let micros = steps / self.config.steps_per_micro.max(1);
+        let micros = self.config.costs.steps(steps);
         self.cpu.charge(payer, micros);
         if is_change {
             *self.to_replay.entry(payer).or_default() += 1;
@@ -51,7 +49,7 @@ impl Engine {
         let spent_before = self.judge.spent();
         let is_done = self.judge.advance(self.config.replay_steps);
         let steps = self.judge.spent() - spent_before;
-        let micros = steps / self.config.steps_per_micro.max(1);
+        let micros = self.config.costs.steps(steps);
         let changes: u64 = self.to_replay.values().sum();
         if micros > 0 && changes > 0 {
             for (payer, theirs) in &self.to_replay {

@@ -1,5 +1,6 @@
 //! The engine's limits, timeouts and cost weights.
 
+use crate::costs::CpuCosts;
 use crate::event::Millis;
 
 /// Settings of one engine. The defaults are the protocol's where it specifies one.
@@ -51,29 +52,8 @@ pub struct EngineConfig {
     pub sessions_per_minute: u64,
     /// CPU budget per principal, in estimated microseconds per minute.
     pub cpu_micros_per_minute: u64,
-    /// Fixed cost of a reconciliation round, in microseconds.
-    pub micros_per_round: u64,
-    /// Bytes of reconciliation messages per microsecond.
-    pub bytes_per_micro: u64,
-    /// Items or runs read from the store per microsecond.
-    pub items_per_micro: u64,
-    /// Fixed cost of serving a version, in microseconds.
-    pub micros_per_version: u64,
-    /// Bytes of versions served per microsecond.
-    pub bytes_per_micro_served: u64,
-    /// Steps of replaying or judging per microsecond.
-    pub steps_per_micro: u64,
-    /// Fixed cost of validating a version, in microseconds.
-    pub micros_per_check: u64,
-    /// Bytes of versions validated per microsecond.
-    pub bytes_per_micro_checked: u64,
-    /// Cost of validating a note that is not cached, in microseconds.
-    pub micros_per_note: u64,
-    /// Bytes of file frames encoded per microsecond.
-    pub file_bytes_per_micro: u64,
-    /// Divides the charge for validation and file serving. Both are already fairly queued, so a
-    /// first upload can run at the host's full speed.
-    pub fair_queue_discount: u64,
+    /// The weights by which CPU time is estimated.
+    pub costs: CpuCosts,
     /// `want`s answered per peer and minute. Further ones are delayed.
     pub wants_per_minute: u64,
     /// `want-file`s answered per peer and minute. Further ones are delayed.
@@ -135,20 +115,6 @@ pub struct EngineConfig {
     pub retry_max: Millis,
 }
 
-impl EngineConfig {
-    /// Estimated microseconds to serve `versions` versions of `bytes` bytes in total.
-    pub fn micros_to_serve(&self, versions: usize, bytes: usize) -> u64 {
-        let reading = versions as u64 * self.micros_per_version;
-        reading + bytes as u64 / self.bytes_per_micro_served.max(1)
-    }
-
-    /// Estimated microseconds to validate `versions` versions of `bytes` bytes in total.
-    pub fn micros_to_validate(&self, versions: usize, bytes: usize) -> u64 {
-        let signatures = versions as u64 * self.micros_per_check;
-        signatures + bytes as u64 / self.bytes_per_micro_checked.max(1)
-    }
-}
-
 impl Default for EngineConfig {
     fn default() -> EngineConfig {
         EngineConfig {
@@ -174,17 +140,7 @@ impl Default for EngineConfig {
             hellos_per_minute: 1_200,
             sessions_per_minute: 10_000,
             cpu_micros_per_minute: 6_000_000,
-            micros_per_round: 80,
-            bytes_per_micro: 250,
-            items_per_micro: 2,
-            micros_per_version: 5,
-            bytes_per_micro_served: 250,
-            steps_per_micro: 50,
-            micros_per_check: 85,
-            bytes_per_micro_checked: 1_600,
-            micros_per_note: 170,
-            file_bytes_per_micro: 350,
-            fair_queue_discount: 5,
+            costs: CpuCosts::default(),
             wants_per_minute: 10_000,
             file_wants_per_minute: 2_000,
             whos_per_minute: 4,

@@ -307,8 +307,8 @@ impl Engine {
             true => Lane::Change,
             false => lane,
         };
-        let micros = self.config.micros_to_validate(versions.len(), bytes);
-        self.charge_validation(payer, micros);
+        let micros = self.config.costs.validation_time(versions.len(), bytes);
+        self.charge_validation(payer, self.config.costs.validation(versions.len(), bytes));
         self.effects.push(Effect::Verify {
             job,
             principal: payer.principal,
@@ -329,7 +329,7 @@ impl Engine {
         let Some(verified) = self.pipeline.verified(job, outcomes, &self.waiting) else {
             return;
         };
-        self.charge_validation(verified.requester, notes * self.config.micros_per_note);
+        self.charge_validation(verified.requester, self.config.costs.notes(notes));
         for (claimed, refusal) in verified.refused {
             self.record(Metric::Judged(Verdict::Refused));
             self.record(Metric::Refused(refusal.reason()));

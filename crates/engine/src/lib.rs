@@ -16,6 +16,7 @@ mod commit;
 mod config;
 mod confirmation;
 mod conversation;
+mod costs;
 mod cpu_limiter;
 mod engine;
 mod event;
@@ -45,6 +46,7 @@ mod waiting;
 mod wants;
 
 pub use config::EngineConfig;
+pub use costs::CpuCosts;
 pub use engine::Engine;
 pub use event::{
     Effect, Event, JobId, Lane, Metric, Millis, PeerId, PeerMessage, StoreFailure, Verdict,

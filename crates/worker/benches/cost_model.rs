@@ -1,5 +1,5 @@
-//! Calibrates the cost model on SQLite: serving a `want` (`micros_per_version`,
-//! `bytes_per_micro_served`) and reading items for reconciliation (`items_per_micro`).
+//! Calibrates the cost model on SQLite: serving a `want`, and reading items for reconciliation.
+//! The results are the defaults of `engine::CpuCosts`.
 
 #![allow(
     clippy::print_stdout,

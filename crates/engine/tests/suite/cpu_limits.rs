@@ -5,7 +5,7 @@ use crate::support::files::{file_content, run_ready};
 use crate::support::host::Host;
 use crate::support::host_and_pen;
 use crate::support::responder::{answer, did_after, hello};
-use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage};
+use engine::{CpuCosts, EngineConfig, Event, Metric, PeerId, PeerMessage};
 use minca_record::json::Object;
 use minca_record::record_key::derive_owner_part;
 use minca_sync::message::{Message, PartSelection, Reconcile, RequestId, Want, WantFile};
@@ -27,6 +27,31 @@ fn try_reconcile(host: &mut Host, peer: u64) -> bool {
     is_answered(host, peer)
 }
 
+/// No work costs anything.
+const FREE: CpuCosts = CpuCosts {
+    item_nanos: 0,
+    byte_nanos: 0,
+    step_nanos: 0,
+};
+
+/// Items charged for a reconciliation round, for serving a version, and for validating one.
+const ROUND: u64 = 160;
+const SERVE: u64 = 10;
+const VALIDATE: u64 = 34;
+
+/// Costs in which `items` items take `micros` microseconds, and bytes and steps are free.
+fn costs(items: u64, micros: u64) -> CpuCosts {
+    let item_nanos = (micros * 1_000).div_ceil(items);
+    CpuCosts { item_nanos, ..FREE }
+}
+
+/// Stores versions, and lets enough time pass to repay their validation.
+fn store_and_refill(host: &mut Host, versions: &[Object]) {
+    host.receive_versions(1, versions);
+    host.settle();
+    host.now += 3_600_000;
+}
+
 fn is_answered(host: &mut Host, peer: u64) -> bool {
     let is_answer =
         |message: &PeerMessage| matches!(message, PeerMessage::Sync(Message::Reconciled(_)));
@@ -37,7 +62,7 @@ fn is_answered(host: &mut Host, peer: u64) -> bool {
 fn only_the_peer_over_its_cpu_budget_is_throttled() {
     let (mut host, _) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 1_000,
-        micros_per_round: 300,
+        costs: costs(ROUND, 300),
         ..EngineConfig::default()
     });
     host.join(2, key(2).did());
@@ -61,17 +86,18 @@ fn is_throttled_after(host: &mut Host, peer: u64, message: Message) -> bool {
 
 #[test]
 fn versions_served_are_charged_by_number_and_by_bytes() {
-    let costs = [(400, u64::MAX, 3), (0, 1, 1), (0, u64::MAX, usize::MAX)];
-    for (micros_per_version, bytes_per_micro_served, max_served) in costs {
+    let by_bytes = CpuCosts {
+        byte_nanos: 1_000,
+        ..FREE
+    };
+    for (costs, max_served) in [(costs(SERVE, 400), 3), (by_bytes, 1), (FREE, usize::MAX)] {
         let (mut host, mut pen) = host_and_pen(EngineConfig {
             cpu_micros_per_minute: 1_000,
-            micros_per_version,
-            bytes_per_micro_served,
+            costs,
             ..EngineConfig::default()
         });
         let version = pen.write(&Draft::first("a", &"x".repeat(1_000)));
-        host.push(1, &version);
-        host.settle();
+        store_and_refill(&mut host, std::slice::from_ref(&version));
         let want = || {
             Message::Want(Want {
                 id: RequestId::from(1),
@@ -101,13 +127,11 @@ fn versions_served_are_charged_by_number_and_by_bytes() {
 fn sockets_of_one_account_or_address_share_a_budget() {
     let (mut host, mut pen) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 1_000,
-        micros_per_version: 400,
-        bytes_per_micro_served: u64::MAX,
+        costs: costs(SERVE, 400),
         ..EngineConfig::default()
     });
     let version = pen.write(&Draft::first("a", "one"));
-    host.push(1, &version);
-    host.settle();
+    store_and_refill(&mut host, std::slice::from_ref(&version));
     let served = |host: &mut Host, peer: u64| {
         let want = || {
             Message::Want(Want {
@@ -144,8 +168,7 @@ fn sockets_of_one_account_or_address_share_a_budget() {
 fn a_bulk_uploader_does_not_starve_other_sockets_of_its_account() {
     let (mut host, mut pen) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 600_000,
-        micros_per_check: 10_000,
-        fair_queue_discount: 1,
+        costs: costs(VALIDATE, 10_000),
         ..EngineConfig::default()
     });
     // Three more sockets of the founder (two at peer 1's address), and one of another account.
@@ -178,12 +201,11 @@ fn a_bulk_uploader_does_not_starve_other_sockets_of_its_account() {
 fn in_flight_work_is_charged_after_a_disconnect() {
     let (mut host, mut pen) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 1_000,
-        micros_per_version: 2_000,
+        costs: costs(SERVE, 2_000),
         ..EngineConfig::default()
     });
     let version = pen.write(&Draft::first("a", "one"));
-    host.push(1, &version);
-    host.settle();
+    store_and_refill(&mut host, std::slice::from_ref(&version));
     let want = || {
         Message::Want(Want {
             id: RequestId::from(1),
@@ -217,7 +239,7 @@ fn cpu_usage_is_reported_when_the_last_peer_leaves() {
 #[test]
 fn an_address_throttle_from_other_spaces_affects_only_that_address() {
     let (mut host, _) = host_and_pen(EngineConfig {
-        micros_per_round: 6_000,
+        costs: costs(ROUND, 6_000),
         ..EngineConfig::default()
     });
     host.join_from(7, 2, key(2).did());
@@ -262,17 +284,16 @@ fn drain_offers(host: &mut Host) -> usize {
 fn versions_offered_after_a_session_are_charged_and_throttled() {
     for (micros_per_version, burst) in [(100, 5), (1, 20)] {
         let (mut host, mut pen) = host_and_pen(EngineConfig {
-            cpu_micros_per_minute: 2_400,
-            micros_per_version,
-            micros_per_round: 0,
+            // Of this, the session's one round takes 1,600 in the first case.
+            cpu_micros_per_minute: 4_000,
+            costs: costs(SERVE, micros_per_version),
             ids_per_request: 5,
             ..EngineConfig::default()
         });
         let versions: Vec<Object> = (0..20)
             .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
-        host.receive_versions(1, &versions);
-        host.settle();
+        store_and_refill(&mut host, &versions);
         host.join(2, did_after(host.node, true));
         host.receive_sync(2, hello(&[("app.note", Some([7; 16]))], false));
         // Looking up their records costs as much as reading them.
@@ -290,21 +311,18 @@ fn versions_offered_after_a_session_are_charged_and_throttled() {
 
 #[test]
 fn item_reads_for_reconciliation_are_charged() {
+    // Without the charge for reading 600 items, the first case would serve 7 rounds.
     for (items_per_micro, max_served) in [(1, 2), (1_000, 10)] {
         let (mut host, mut pen) = host_and_pen(EngineConfig {
             cpu_micros_per_minute: 1_000,
-            micros_per_round: 0,
-            items_per_micro,
+            costs: costs(items_per_micro, 1),
             item_cache_bytes: 0,
-            micros_per_check: 0,
-            steps_per_micro: u64::MAX,
             ..EngineConfig::default()
         });
         let versions: Vec<Object> = (0..600)
             .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
-        host.receive_versions(1, &versions);
-        host.settle();
+        store_and_refill(&mut host, &versions);
         let answered = (0..10).take_while(|_| try_reconcile(&mut host, 1)).count();
         assert_eq!(answered, max_served);
     }
@@ -314,7 +332,10 @@ fn item_reads_for_reconciliation_are_charged() {
 fn replay_and_judging_are_charged_to_the_sender() {
     let (mut host, mut pen) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 1,
-        steps_per_micro: 1,
+        costs: CpuCosts {
+            step_nanos: 1_000,
+            ..CpuCosts::default()
+        },
         ..EngineConfig::default()
     });
     host.join(2, key(2).did());
@@ -346,7 +367,10 @@ fn replay_and_judging_are_charged_to_the_sender() {
 fn access_changes_bypass_the_cpu_limit_at_a_bounded_rate() {
     let (mut host, mut pen) = host_and_pen(EngineConfig {
         cpu_micros_per_minute: 1,
-        steps_per_micro: 1,
+        costs: CpuCosts {
+            step_nanos: 1_000,
+            ..CpuCosts::default()
+        },
         ..EngineConfig::default()
     });
     for n in 0..70 {
@@ -424,34 +448,24 @@ fn stored_before_throttling(config: EngineConfig, has_notes: bool) -> usize {
 
 #[test]
 fn validation_is_charged_to_the_sender() {
-    let config = |micros_per_check, bytes_per_micro_checked, micros_per_note| EngineConfig {
+    let config = |micros_per_version| EngineConfig {
         cpu_micros_per_minute: 1_000,
-        steps_per_micro: u64::MAX,
-        micros_per_check,
-        bytes_per_micro_checked,
-        micros_per_note,
-        fair_queue_discount: 2,
+        costs: costs(VALIDATE, micros_per_version),
         ..EngineConfig::default()
     };
-    assert_eq!(stored_before_throttling(config(800, u64::MAX, 0), false), 3);
-    assert_eq!(
-        stored_before_throttling(config(200, u64::MAX, 0), false),
-        10
-    );
-    assert_eq!(stored_before_throttling(config(0, u64::MAX, 800), true), 3);
-    assert_eq!(
-        stored_before_throttling(config(0, u64::MAX, 800), false),
-        10
-    );
+    assert_eq!(stored_before_throttling(config(400), false), 3);
+    assert_eq!(stored_before_throttling(config(100), false), 10);
+    // A new note costs twice as much as the version itself.
+    assert_eq!(stored_before_throttling(config(100), true), 4);
 }
 
 #[test]
 fn files_sent_are_charged_by_their_bytes() {
-    for (file_bytes_per_micro, max_served) in [(1_000, 3), (100_000, 10)] {
+    // A weight of 7 charges one nanosecond per byte of a file frame.
+    for (byte_nanos, max_served) in [(7, 3), (1, 10)] {
         let (mut host, _) = host_and_pen(EngineConfig {
             cpu_micros_per_minute: 1_000,
-            file_bytes_per_micro,
-            fair_queue_discount: 1,
+            costs: CpuCosts { byte_nanos, ..FREE },
             ..EngineConfig::default()
         });
         let file = host.files.insert(&file_content(262_144, 3));
@@ -496,6 +510,6 @@ fn files_done(host: &mut Host) -> usize {
 #[test]
 fn validating_100000_versions_costs_under_half_the_budget() {
     let config = EngineConfig::default();
-    let micros = config.micros_to_validate(100_000, 100_000 * 1_100);
-    assert!(micros / config.fair_queue_discount < config.cpu_micros_per_minute / 2);
+    let micros = config.costs.validation(100_000, 100_000 * 1_100);
+    assert!(micros < config.cpu_micros_per_minute / 2);
 }

@@ -492,7 +492,11 @@ async fn count_served(front: &mut Front, connection: u64, id: ContentId, max: us
 #[tokio::test]
 async fn the_address_rate_limit_spans_spaces() {
     let engine = EngineConfig {
-        micros_per_version: 20_000,
+        // Serving a version costs 20 ms.
+        costs: engine::CpuCosts {
+            item_nanos: 2_000_000,
+            ..Default::default()
+        },
         ..EngineConfig::default()
     };
     let (mut host, first, mut signer) = start(WorkerConfig {
