@@ -1,179 +1,180 @@
-//! Store reads and their retries.
+//! Tracks store reads, and retries them after a backoff that all components share.
 
+use std::collections::HashMap;
+
+use limits::Backoff;
 use minca_record::content_id::ContentId;
 use minca_sync::message::Want;
 use minca_sync::shallow::Depth;
 
-use crate::Engine;
-use crate::event::{Effect, JobId, Millis, PeerId, StoreFailure};
-use crate::item_cache::SetKey;
-use crate::rows::{RowQuery, RowSet};
+use crate::config::EngineConfig;
+use crate::event::{Effect, JobId, Millis, PeerId, Principal, StoreFailure};
+use crate::outbox::Outbox;
+use crate::rows::RowQuery;
 
-/// The purpose of a store read.
+/// The purpose of a read in flight, by which the engine routes its result.
 #[derive(Debug)]
-pub(crate) enum ReadPurpose {
-    /// Rows that candidates refer to.
-    Judging,
-    /// Waiting versions that are due for another attempt.
-    Retry { ids: Vec<ContentId> },
-    /// Dependencies of waiting versions, which may have been stored before the space was opened.
-    Dependencies { ids: Vec<ContentId> },
-    /// The runs of collections.
-    Runs {
-        collections: Vec<String>,
-        depth: Depth,
-    },
+pub(crate) enum Read {
+    /// The rows for a round of candidates.
+    Round,
+    /// The runs of these collections.
+    Runs(Vec<String>, Depth),
     /// Some of a collection's items.
-    Items { key: SetKey },
-    /// Versions that a peer requested.
-    Want { peer: PeerId, want: Want },
-    /// The records of versions a peer lacks.
-    Grouping { peer: PeerId, ids: Vec<ContentId> },
-    /// Versions a peer lacks.
-    Offer { peer: PeerId, ids: Vec<ContentId> },
+    Items(String, Depth),
+    Lookup(Lookup),
+}
+
+/// A read that is repeated unchanged if it fails. The other reads depend on state that may change
+/// during the backoff, so their owners plan them again.
+#[derive(Debug)]
+pub(crate) enum Lookup {
+    /// Waiting versions that are due for another attempt.
+    Retry(Vec<ContentId>),
+    /// Dependencies of waiting versions, which may have been stored before the space was opened.
+    Dependencies(Vec<ContentId>),
     /// The total size of the stored versions.
     Usage,
+    /// Versions that a peer requested.
+    Want(PeerId, Want),
+    /// The records of versions that a peer lacks.
+    Grouping(PeerId, Vec<ContentId>),
+    /// Versions that a peer lacks.
+    Offer(PeerId, Vec<ContentId>),
 }
 
-impl ReadPurpose {
-    /// The peer that the read serves, if it is only one.
+impl Lookup {
+    /// The peer that it serves, if any.
     pub(crate) fn peer(&self) -> Option<PeerId> {
         match self {
-            ReadPurpose::Judging
-            | ReadPurpose::Retry { .. }
-            | ReadPurpose::Dependencies { .. }
-            | ReadPurpose::Runs { .. }
-            | ReadPurpose::Items { .. }
-            | ReadPurpose::Usage => None,
-            ReadPurpose::Want { peer, .. }
-            | ReadPurpose::Grouping { peer, .. }
-            | ReadPurpose::Offer { peer, .. } => Some(*peer),
+            Lookup::Retry(_) | Lookup::Dependencies(_) | Lookup::Usage => None,
+            Lookup::Want(peer, _) | Lookup::Grouping(peer, _) | Lookup::Offer(peer, _) => {
+                Some(*peer)
+            }
         }
     }
 }
 
-impl Engine {
-    /// Handles the result of an [`Effect::ReadRows`].
-    pub(crate) fn on_rows_read(
-        &mut self,
-        job: JobId,
-        on_rows_read: Result<RowSet, StoreFailure>,
-        now: Millis,
-    ) {
-        let Some(read) = self.reads.remove(&job) else {
-            return;
-        };
-        let Some(found) = self.check_read(on_rows_read, now) else {
-            match read {
-                ReadPurpose::Judging => self.pipeline.finish_read(job, None),
-                read => self.postpone(read),
-            }
-            return;
-        };
-        match read {
-            ReadPurpose::Judging => self.pipeline.finish_read(job, Some(found)),
-            ReadPurpose::Grouping { peer, ids } => self.group_offers(peer, ids, &found),
-            ReadPurpose::Retry { ids } => self.retry_waiting(&ids, &found, now),
-            ReadPurpose::Dependencies { .. } => {
-                for id in found.versions.into_keys() {
-                    self.waiting.resolve(id);
-                }
-            }
-            ReadPurpose::Runs { .. }
-            | ReadPurpose::Items { .. }
-            | ReadPurpose::Want { .. }
-            | ReadPurpose::Offer { .. }
-            | ReadPurpose::Usage => {}
+/// The reads of one space.
+#[derive(Debug)]
+pub(crate) struct StoreReads {
+    in_flight: HashMap<JobId, Read>,
+    postponed: Vec<Lookup>,
+    backoff: Backoff,
+    response_bytes: usize,
+    offer_bytes: usize,
+}
+
+impl StoreReads {
+    pub(crate) fn new(config: &EngineConfig) -> StoreReads {
+        StoreReads {
+            in_flight: HashMap::new(),
+            postponed: Vec::new(),
+            backoff: Backoff::new(config.retry_initial, config.retry_max),
+            response_bytes: config.response_bytes,
+            offer_bytes: config.offer_bytes,
         }
     }
 
-    /// Unwraps the result of a read, and starts the backoff if it failed.
-    pub(crate) fn check_read<T>(
-        &mut self,
-        answer: Result<T, StoreFailure>,
-        now: Millis,
-    ) -> Option<T> {
-        match answer {
-            Ok(value) => {
-                self.read_backoff.reset();
-                Some(value)
-            }
-            Err(StoreFailure::NotOwner) => {
-                self.effects.push(Effect::Abandon);
-                None
-            }
-            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
-                self.read_backoff.record_failure(now);
-                None
-            }
-        }
+    /// False during the backoff after a failed read.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.backoff.is_ready()
     }
 
-    /// Starts a read, or postpones it during the backoff.
-    pub(crate) fn read(&mut self, read: ReadPurpose) {
-        if !self.read_backoff.is_ready() {
-            self.postpone(read);
-            return;
-        }
-        let job = self.next_job();
-        let Some(effect) = self.read_effect(job, &read) else {
-            return;
-        };
-        self.reads.insert(job, read);
-        self.effects.push(effect);
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        self.backoff.retry_at()
     }
 
-    /// Postpones a read until the backoff ends, unless its peer has left.
-    pub(crate) fn postpone(&mut self, read: ReadPurpose) {
-        let is_gone = |peer| !self.peers.contains_key(&peer);
-        if read.peer().is_some_and(is_gone) {
-            return;
-        }
-        self.failed_reads.push(read);
+    /// Registers a read whose effect the caller emits.
+    pub(crate) fn track(&mut self, read: Read, out: &mut Outbox) -> JobId {
+        let job = out.next_job();
+        self.in_flight.insert(job, read);
+        job
     }
 
-    fn read_effect(&mut self, job: JobId, read: &ReadPurpose) -> Option<Effect> {
-        let versions = |peer, ids: &[ContentId], max_bytes| Effect::ReadVersions {
+    /// Starts a lookup on behalf of `principal`, or postpones it during the backoff.
+    pub(crate) fn start(&mut self, lookup: Lookup, principal: Principal, out: &mut Outbox) {
+        if !self.is_ready() {
+            return self.postpone(lookup);
+        }
+        let job = out.next_job();
+        let versions = |peer: &PeerId, ids: &[ContentId], max_bytes| Effect::ReadVersions {
             job,
-            principal: self.principal(peer),
-            peer,
+            principal,
+            peer: *peer,
             ids: ids.to_vec(),
             max_bytes,
         };
-        match read {
-            ReadPurpose::Judging => None,
-            ReadPurpose::Runs { collections, depth } => Some(Effect::ReadRuns {
-                job,
-                collections: collections.clone(),
-                depth: *depth,
-            }),
-            ReadPurpose::Items { key } => Some(Effect::ReadItems {
-                job,
-                collection: key.0.clone(),
-                depth: key.1,
-                spans: self.item_sets.start_load(key, job),
-            }),
-            ReadPurpose::Want { peer, want } => {
-                Some(versions(*peer, &want.ids, self.config.response_bytes))
+        let mut query = RowQuery::default();
+        out.push(match &lookup {
+            Lookup::Retry(ids) => {
+                query.waiting.clone_from(ids);
+                Effect::ReadRows { job, query }
             }
-            ReadPurpose::Retry { ids } => Some(Effect::ReadRows {
-                job,
-                query: RowQuery {
-                    waiting: ids.clone(),
-                    ..RowQuery::default()
-                },
-            }),
-            ReadPurpose::Grouping { ids, .. } | ReadPurpose::Dependencies { ids } => {
-                Some(Effect::ReadRows {
-                    job,
-                    query: RowQuery {
-                        versions: ids.clone(),
-                        ..RowQuery::default()
-                    },
-                })
+            Lookup::Dependencies(ids) | Lookup::Grouping(_, ids) => {
+                query.versions.clone_from(ids);
+                Effect::ReadRows { job, query }
             }
-            ReadPurpose::Offer { peer, ids } => Some(versions(*peer, ids, self.config.offer_bytes)),
-            ReadPurpose::Usage => Some(Effect::ReadUsage { job }),
+            Lookup::Usage => Effect::ReadUsage { job },
+            Lookup::Want(peer, want) => versions(peer, &want.ids, self.response_bytes),
+            Lookup::Offer(peer, ids) => versions(peer, ids, self.offer_bytes),
+        });
+        self.in_flight.insert(job, Read::Lookup(lookup));
+    }
+
+    /// Takes the read that `job` identifies.
+    pub(crate) fn finish(&mut self, job: JobId) -> Option<Read> {
+        self.in_flight.remove(&job)
+    }
+
+    /// Unwraps the result of a read, and starts the backoff if it failed.
+    pub(crate) fn check<T>(
+        &mut self,
+        result: Result<T, StoreFailure>,
+        now: Millis,
+        out: &mut Outbox,
+    ) -> Option<T> {
+        match result {
+            Ok(_) => self.backoff.reset(),
+            Err(StoreFailure::NotOwner) => out.push(Effect::Abandon),
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
+                self.backoff.record_failure(now);
+            }
         }
+        result.ok()
+    }
+
+    pub(crate) fn postpone(&mut self, lookup: Lookup) {
+        self.postponed.push(lookup);
+    }
+
+    /// If the backoff has just ended, returns the lookups to start again.
+    pub(crate) fn tick(&mut self, now: Millis) -> Option<Vec<Lookup>> {
+        let has_ended = self.backoff.expire(now);
+        has_ended.then(|| std::mem::take(&mut self.postponed))
+    }
+
+    pub(crate) fn remove_peer(&mut self, peer: PeerId) {
+        self.postponed.retain(|lookup| lookup.peer() != Some(peer));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{PEER, effects};
+
+    #[test]
+    fn lookups_wait_for_the_backoff_unless_their_peer_leaves() {
+        let config = EngineConfig::default();
+        let (mut reads, out) = (StoreReads::new(&config), &mut Outbox::default());
+        reads.check::<()>(Err(StoreFailure::Unavailable), 0, out);
+        reads.start(Lookup::Usage, Principal::HOST, out);
+        reads.start(Lookup::Offer(PEER, Vec::new()), Principal::HOST, out);
+        assert!(effects(out).is_empty());
+
+        reads.remove_peer(PEER);
+        assert!(reads.tick(config.retry_initial - 1).is_none());
+        let due = reads.tick(config.retry_initial);
+        assert!(matches!(due.as_deref(), Some([Lookup::Usage])));
     }
 }

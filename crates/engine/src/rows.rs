@@ -9,11 +9,12 @@ use std::collections::{BTreeSet, HashMap};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, FileRef};
+use minca_record::json::Text;
 use minca_record::placement::{PlacedVersion, VersionForm};
+use minca_record::requirement::is_access_collection;
+use minca_record::version::join;
 use minca_sync::item::Item;
 use minca_sync::shallow::{Sums, is_always_shallow};
-
-pub use crate::waiting::{WaitingRow, WaitingWrites};
 
 /// A version as a commit writes it (05 §10).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +60,16 @@ impl VersionRow {
     /// Whether it is in the shallow set even without a body (05 §5.1).
     pub fn is_always_shallow(&self) -> bool {
         is_always_shallow(&self.key, self.seq, self.retain, self.deleted)
+    }
+
+    /// Whether it is in an access collection (02 §6.4).
+    pub(crate) fn is_access_change(&self) -> bool {
+        is_access_collection(&Text::from(self.collection.as_str()))
+    }
+
+    /// Joins its pieces into the wire format.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        join(&self.envelope, self.proof.as_deref(), self.body.as_deref())
     }
 
     /// Its contribution to its collection's sums.
@@ -298,6 +309,54 @@ impl Batch {
     }
 }
 
+/// Metadata of a validly signed version that cannot be judged yet (02 §9.5).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitingRow {
+    /// The version's id.
+    pub id: ContentId,
+    /// The account it was written for.
+    pub root: Did,
+    /// For the join of a new account, the key of the invite it uses.
+    pub invite: Option<Did>,
+    /// Its `seq`; `None` for an access change.
+    pub record_seq: Option<u64>,
+    /// Approximate size of its canonical JSON, in bytes.
+    pub bytes: usize,
+    /// Ids in its `prev`, `genesis` and `seen` that were not stored when it was last judged.
+    /// Empty if it only waits for the access history to name `root` or `invite`.
+    pub missing: Vec<ContentId>,
+    /// One of `missing` of which a copy was refused, and the reason.
+    pub refused: Option<(ContentId, Box<str>)>,
+}
+
+impl WaitingRow {
+    /// The ids that `rows` wait for and that are not among `rows`, sorted. Some may have been
+    /// stored since.
+    pub fn outside_dependencies(rows: &[WaitingRow]) -> Vec<ContentId> {
+        let mut ids: BTreeSet<_> = rows.iter().flat_map(|row| &row.missing).collect();
+        for row in rows {
+            ids.remove(&row.id);
+        }
+        ids.into_iter().copied().collect()
+    }
+}
+
+/// One commit's changes to the waiting versions. Each id occurs at most once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WaitingWrites {
+    /// Rows to insert or replace, with the version's canonical JSON. `None` keeps the stored JSON.
+    pub put: Vec<(WaitingRow, Option<Vec<u8>>)>,
+    /// Rows to delete if they exist.
+    pub delete: Vec<ContentId>,
+}
+
+impl WaitingWrites {
+    /// Whether there is nothing to write.
+    pub fn is_empty(&self) -> bool {
+        self.put.is_empty() && self.delete.is_empty()
+    }
+}
+
 /// A version as the store returns it, in the pieces described at [`VersionRow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredVersion {
@@ -310,6 +369,11 @@ pub struct StoredVersion {
 }
 
 impl StoredVersion {
+    /// Joins its pieces into the wire format.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        join(&self.envelope, self.proof.as_deref(), self.body.as_deref())
+    }
+
     /// Its size, as [`VersionRow::stored_bytes`] counts it.
     pub fn stored_bytes(&self) -> usize {
         let len = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);

@@ -84,7 +84,7 @@ impl Validator {
     /// itself (08 §10.1).
     ///
     /// # Errors
-    /// As [`Validator::validate`], and [`Refusal::NotForAccount`].
+    /// As [`Validator::validate`], and [`VersionError::NotForAccount`].
     pub fn validate_in_carry_space(
         &mut self,
         version: Value,

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileRef, chunk_count};
 use minca_sync::files::{FetchProgress, FileFetch};
-use minca_sync::message::{FileBytes, Part as FilePart, PartSelection, RequestId};
+use minca_sync::message::{FileBytes, Part as FilePart, PartSelection, RequestId, WantFile};
 
-use super::source::FileKey;
-use crate::event::{JobId, Millis, PeerId};
+use crate::event::{FileEffect, JobId, Millis, PeerId};
 use crate::rows::{FILE_PART_BYTES, PendingFile, part_bytes};
 
 /// Chunks per part. A part is buffered in memory and uploaded in one request.
@@ -31,10 +30,14 @@ const MAX_SOURCES: usize = 4;
 /// Maximum peers probed per file.
 const MAX_PROBES: usize = 16;
 
+/// A pending file's sort key; the store lists the greatest first. It includes the size, because a
+/// peer that has a file lacks it under a wrong size.
+pub(super) type FileKey = (u64, FileRef);
+
 /// A file being fetched.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    pub(super) named: FileRef,
+    named: FileRef,
     wanted_since: u64,
     list: ListState,
     parts: Vec<PartState>,
@@ -45,7 +48,7 @@ pub(super) struct Fetch {
     /// `CompleteUpload` is in flight.
     is_completing: bool,
     /// Bytes of this file included in the usage that the store last reported.
-    pub(super) counted_bytes: u64,
+    counted_bytes: u64,
 }
 
 /// The state of the chunk list, against which chunks are verified.
@@ -112,13 +115,6 @@ pub(super) enum Progress {
     Corrupt,
 }
 
-/// A part that is ready to upload.
-pub(super) struct CompletePart {
-    pub(super) reservation: JobId,
-    pub(super) list: Arc<ChunkList>,
-    pub(super) pieces: Vec<Vec<u8>>,
-}
-
 impl Fetch {
     /// `None` if the file's size is invalid.
     pub(super) fn new(file: &PendingFile) -> Option<Fetch> {
@@ -143,6 +139,10 @@ impl Fetch {
             is_completing: false,
             counted_bytes: file.named.size_with_list() - file.remaining_bytes(),
         })
+    }
+
+    pub(super) fn file(&self) -> FileRef {
+        self.named
     }
 
     pub(super) fn key(&self) -> FileKey {
@@ -218,9 +218,9 @@ impl Fetch {
         Some(Step::Reserve(part, bytes.min(size)))
     }
 
-    /// The chunks that have been outstanding at a single peer for [`HEDGE_DELAY`], or the time at
-    /// which some will have been.
-    pub(super) fn overdue_chunks(&self, now: Millis) -> Option<Result<PartSelection, Millis>> {
+    /// The chunks that have been outstanding longest at a single peer, and when to request them from
+    /// a second one.
+    pub(super) fn next_hedge(&self) -> Option<(Millis, PartSelection)> {
         let is_outstanding =
             |index: &u32| self.is_missing(*index) && self.request_count(*index) == 1;
         let outstanding = self.requests.iter().filter_map(|request| {
@@ -232,10 +232,7 @@ impl Fetch {
             Some((request.sent_at + HEDGE_DELAY, first..=last))
         });
         let (due, chunks) = outstanding.min_by_key(|(due, _)| *due)?;
-        Some(match due <= now {
-            true => Ok(PartSelection::Chunks(chunks)),
-            false => Err(due),
-        })
+        Some((due, PartSelection::Chunks(chunks)))
     }
 
     /// Whether the chunk is missing from a part that is being filled.
@@ -277,20 +274,24 @@ impl Fetch {
     pub(super) fn record_request(
         &mut self,
         peer: PeerId,
-        parts: PartSelection,
-        transfer: FileFetch,
         id: RequestId,
+        parts: PartSelection,
         now: Millis,
     ) {
         if parts == PartSelection::List && matches!(self.list, ListState::Known(_)) {
             self.probes += 1;
         }
+        let want = WantFile {
+            id,
+            file: self.named.id,
+            selection: parts.clone(),
+        };
         self.requests.push(Request {
             peer,
             id,
             sent_at: now,
             parts,
-            transfer,
+            transfer: FileFetch::new(want, self.named.size),
             is_corrupt: false,
         });
     }
@@ -425,8 +426,8 @@ impl Fetch {
         })
     }
 
-    /// Takes the data of a complete part and marks it as uploading.
-    pub(super) fn start_upload(&mut self, part: u32) -> Option<CompletePart> {
+    /// Marks a complete part as uploading, and returns the effect that carries its data.
+    pub(super) fn start_upload(&mut self, part: u32) -> Option<FileEffect> {
         let ListState::Known(list) = &self.list else {
             return None;
         };
@@ -440,8 +441,10 @@ impl Fetch {
             } => {
                 *slot = PartState::Uploading(reservation);
                 let pieces = chunks.into_values().flatten().collect();
-                Some(CompletePart {
-                    reservation,
+                Some(FileEffect::UploadPart {
+                    job: reservation,
+                    file: self.named,
+                    part,
                     list,
                     pieces,
                 })
@@ -479,8 +482,17 @@ impl Fetch {
         self.is_completing = false;
     }
 
-    /// Bytes already in the bucket, which the store counts as usage.
-    pub(super) fn stored_bytes(&self) -> u64 {
+    /// Records that the store has just reported a usage that includes the uploaded parts.
+    pub(super) fn mark_counted(&mut self) {
+        self.counted_bytes = self.stored_bytes();
+    }
+
+    /// Bytes uploaded since the store last reported its usage.
+    pub(super) fn uncounted_bytes(&self) -> u64 {
+        self.stored_bytes().saturating_sub(self.counted_bytes)
+    }
+
+    fn stored_bytes(&self) -> u64 {
         let parts = (0..).zip(&self.parts);
         let stored = parts.filter(|(_, part)| matches!(part, PartState::Stored));
         stored.map(|(part, _)| part_bytes(&self.named, part)).sum()

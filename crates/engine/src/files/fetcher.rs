@@ -1,535 +1,658 @@
 //! Schedules the fetching of a space's files (05 §16.6).
 //!
-//! The store lists pending files in pages, newest first. Each file is requested from one peer at a
-//! time, starting with the sender of the version that names it. A file that no connected peer has
-//! is skipped, and retried when a peer connects or after a backoff.
+//! Pending files are started in the order of the [`Listing`], as far as sources, memory and quota
+//! allow. Handlers only update the state and mark it as dirty; [`Fetcher::poll`] then starts
+//! whatever has become possible.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use minca_record::files::{FileId, FileRef};
-use minca_sync::message::RequestId;
+use limits::Backoff;
+use minca_record::files::{ChunkList, FileRef};
+use minca_sync::message::{FileBytes, FileDone, PartSelection, write_want_file};
 
-use super::fetch::Fetch;
-use super::source::{FileKey, FileSource};
-use crate::event::{JobId, Millis, PeerId};
-use crate::rows::{PendingFile, PendingFiles};
-
-/// Senders of file-naming versions to remember as preferred sources.
-const MAX_SENDERS: usize = 256;
+use super::fetch::{Fetch, Progress, Step};
+use super::listing::Listing;
+use super::rescan::{Deferred, RescanTimer};
+use super::sources::Sources;
+use crate::config::EngineConfig;
+use crate::connection::Connections;
+use crate::event::{
+    Effect, FileEffect, JobId, Metric, Millis, PeerId, StoreFailure, UploadOutcome,
+};
+use crate::ingest::{Commit, IngestFilter};
+use crate::outbox::Outbox;
+use crate::reads::StoreReads;
+use crate::rows::PendingFiles;
 
 /// The active fetches of a space, and their possible sources.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Fetcher {
-    pub(super) files: Vec<Fetch>,
-    /// Listed files that have not been started.
-    queue: VecDeque<PendingFile>,
+    config: Arc<EngineConfig>,
+    fetches: Vec<Fetch>,
+    sources: Sources,
     listing: Listing,
-    /// Files stored while a page was being read. The page may still list them.
-    stored_during_read: Vec<FileRef>,
-    /// The number of times the listing was repeated for skipped files.
-    scans: u64,
-    /// This scan skipped files because their possible sources were busy.
-    has_skipped: bool,
-    /// Boxed, because a B-tree node has eleven slots and most spaces have one peer.
-    pub(super) sources: BTreeMap<PeerId, Box<FileSource>>,
-    pub(super) senders: VecDeque<(FileId, PeerId)>,
+    rescan: RescanTimer,
+    upload_backoff: Backoff,
     /// Bytes of stored files and parts, as the store last reported.
     stored_bytes: u64,
     /// The limit on `stored_bytes` that follows from the subscribers' quotas.
     max_bytes: Option<u64>,
-    /// The state changed, so further progress may be possible.
-    pub(crate) is_dirty: bool,
-    /// Some pending files could not be fetched.
-    has_deferred: bool,
-    /// Some pending files exceed the quota.
-    is_over_quota: bool,
-    /// When all pending files are requested again.
-    rescan_at: Option<Millis>,
-    rescan_delay: Millis,
-    /// New files became pending after `rescan_at` was set.
-    has_new_files: bool,
-    /// When newly connected peers are asked for the deferred files.
-    new_peer_scan_at: Option<Millis>,
     /// When a hedged request is next due.
-    pub(super) hedge_at: Option<Millis>,
+    hedge_at: Option<Millis>,
+    /// The state changed, so further progress may be possible.
+    is_dirty: bool,
     /// `WatchBudget` is in flight.
     is_watching_budget: bool,
 }
 
-/// Peers that connect within this window share one scan.
-const NEW_PEER_DEBOUNCE: Millis = 1_000;
-
-/// Maximum rescan interval while over quota, since other spaces may free some.
-const QUOTA_POLL_INTERVAL: Millis = 10 * 60 * 1_000;
-
-/// Delay before a rescan after bodies were dropped, which frequent edits do constantly.
-const QUOTA_FREED_DEBOUNCE: Millis = 10 * 1_000;
-
-/// Progress through the store's list of pending files.
-#[derive(Debug, Default)]
-enum Listing {
-    #[default]
-    Done,
-    /// The next page starts after this file.
-    More(Option<PendingFile>),
-    /// A page is being read. The flag is set if the scan must restart afterwards.
-    Reading(JobId, bool),
-}
-
 impl Fetcher {
+    pub(crate) fn new(config: Arc<EngineConfig>) -> Fetcher {
+        Fetcher {
+            fetches: Vec::new(),
+            sources: Sources::default(),
+            listing: Listing::default(),
+            rescan: RescanTimer::new(&config),
+            upload_backoff: Backoff::new(config.upload_retry_initial, config.upload_retry_max),
+            stored_bytes: 0,
+            max_bytes: None,
+            hedge_at: None,
+            is_dirty: false,
+            is_watching_budget: false,
+            config,
+        }
+    }
+
+    /// Memory use in bytes, excluding parts, which the upload budget covers.
+    pub(crate) fn memory(&self) -> usize {
+        self.fetches.iter().map(Fetch::memory).sum()
+    }
+
+    pub(crate) fn is_uploading(&self) -> bool {
+        self.fetches.iter().any(Fetch::is_uploading)
+    }
+
+    /// Makes the next [`Fetcher::poll`] look for work.
+    pub(crate) fn wake(&mut self) {
+        self.is_dirty = true;
+    }
+
     /// Restarts the scan and considers every source again.
     pub(crate) fn rescan(&mut self) {
-        for source in self.sources.values_mut() {
-            source.last_busy_scan = self.scans;
-        }
+        self.sources.reconsider_idle();
         self.restart_scan();
     }
 
-    /// Restarts the scan from the newest file.
     fn restart_scan(&mut self) {
-        self.queue.clear();
-        self.has_skipped = false;
+        self.listing.restart();
         self.is_dirty = true;
-        self.listing = match self.listing {
-            Listing::Reading(job, _) => Listing::Reading(job, true),
-            _ => Listing::More(None),
-        };
     }
 
-    /// Abandons the scan. Returns whether pending files may remain.
-    pub(super) fn abandon_scan(&mut self) -> bool {
-        let listing = std::mem::take(&mut self.listing);
-        !matches!(listing, Listing::Done)
-    }
-
-    /// The cursor of the next page, if one should be read.
-    pub(super) fn next_page(&mut self) -> Option<Option<PendingFile>> {
-        if !self.queue.is_empty() {
-            return None;
-        }
-        if self.has_skipped && matches!(self.listing, Listing::Done) {
-            self.scans += 1;
-            self.restart_scan();
-        }
-        match &self.listing {
-            Listing::More(after) => Some(after.clone()),
-            _ => None,
+    /// Adds a peer with read access, unless it is a source already.
+    pub(crate) fn add_source(&mut self, peer: PeerId, now: Millis) {
+        if self.sources.add(peer) {
+            self.rescan.on_new_peer(now);
+            self.is_dirty = true;
         }
     }
 
-    /// Whether a source has fewer than `max` requests. A source that stayed idle for a whole scan
-    /// has none of the files, and does not count.
-    pub(super) fn has_free_source(&self, max: usize) -> bool {
-        self.sources.values().any(|source| {
-            source.cooldown_until.is_none()
-                && source.has_free_slot(max, true)
-                && self.scans <= source.last_busy_scan + 1
-        })
-    }
-
-    /// Records that a file was skipped because its possible sources are busy.
-    pub(super) fn skip_file(&mut self) {
-        self.has_skipped = true;
-    }
-
-    /// The index of a fetch with nothing in flight, preferably one without buffered chunks.
-    pub(super) fn idle_fetch(&self) -> Option<usize> {
-        let files = self.files.iter().enumerate();
-        let idle = files.filter(|(_, fetch)| !fetch.is_busy());
-        let idle = idle.min_by_key(|(_, fetch)| fetch.has_chunks());
-        idle.map(|(index, _)| index)
-    }
-
-    pub(super) fn start_page_read(&mut self, job: JobId) {
-        self.listing = Listing::Reading(job, false);
-        self.stored_during_read.clear();
-    }
-
-    /// Applies a page of pending files. A page of `max` files may have a successor.
-    pub(super) fn finish_page_read(
-        &mut self,
-        job: JobId,
-        page: Option<PendingFiles>,
-        quota: Option<u64>,
-        max: usize,
-    ) {
-        let Listing::Reading(reading, is_stale) = self.listing else {
-            return;
-        };
-        if reading != job {
-            return;
-        }
-        self.is_dirty = true;
-        let Some(page) = page.filter(|_| !is_stale) else {
-            self.listing = Listing::More(None);
-            return;
-        };
-        self.stored_bytes = page.stored_bytes;
-        self.max_bytes = quota.map(|quota| page.stored_bytes.saturating_add(quota));
-        for fetch in &mut self.files {
-            fetch.counted_bytes = fetch.stored_bytes();
-        }
-        let last = page.files.last().cloned();
-        self.listing = match page.files.len() < max {
-            true => Listing::Done,
-            false => Listing::More(last),
-        };
-        let files = page.files.into_iter();
-        let is_wanted = |file: &PendingFile| !self.stored_during_read.contains(&file.named);
-        self.queue.extend(files.filter(is_wanted));
-    }
-
-    /// The next listed file that is not already being fetched.
-    pub(super) fn next_file(&mut self) -> Option<PendingFile> {
-        while let Some(file) = self.queue.pop_front() {
-            if self.files.iter().all(|fetch| fetch.named != file.named) {
-                return Some(file);
+    /// Removes a peer that disconnected or lost read access.
+    pub(crate) fn remove_source(&mut self, peer: PeerId) {
+        if self.sources.remove(peer) {
+            // Its files may now be requested from other peers.
+            if !self.listing.is_complete() {
+                self.rescan();
             }
+            self.cancel_requests(peer);
         }
-        None
     }
 
-    /// Whether `additional` bytes would exceed `max` or the subscribers' quota.
-    ///
-    /// Only fetches that have made progress count, so an unavailable file blocks no other. A file
-    /// that `is_started` passed the subscribers' quota earlier and is exempt from it.
-    pub(super) fn exceeds_quota(
-        &self,
-        additional: u64,
-        max: Option<u64>,
-        is_started: bool,
-    ) -> bool {
-        let fetched = self.files.iter().filter(|fetch| fetch.has_progress());
-        let fetched = fetched.map(Fetch::remaining_bytes);
-        let bytes = fetched.fold(self.stored_bytes, u64::saturating_add);
-        let bytes = bytes.saturating_add(additional);
-        let quota = self.max_bytes.filter(|_| !is_started);
-        max.is_some_and(|max| bytes > max) || quota.is_some_and(|quota| bytes > quota)
+    fn cancel_requests(&mut self, peer: PeerId) {
+        self.fetches
+            .iter_mut()
+            .for_each(|it| it.cancel_requests(peer));
+        self.is_dirty = true;
     }
 
-    /// Removes a fetch. Its uploaded parts count as usage until the store next reports it.
-    pub(super) fn take_fetch(&mut self, index: usize) -> Fetch {
-        let fetch = self.files.swap_remove(index);
-        let additional = fetch.stored_bytes().saturating_sub(fetch.counted_bytes);
-        self.stored_bytes = self.stored_bytes.saturating_add(additional);
-        fetch
-    }
-
-    /// Records that a file is stored, so that stale pages cannot start it again.
-    pub(super) fn mark_stored(&mut self, index: usize) {
-        let Some(named) = self.files.get(index).map(|fetch| fetch.named) else {
+    /// Schedules the files named by the versions that were just committed.
+    pub(crate) fn on_commit(&mut self, commit: &Commit, now: Millis) {
+        let batch = commit.batch();
+        if !batch.drop_bodies.is_empty() {
+            self.rescan.on_quota_freed(now);
+        }
+        if batch.files.is_empty() && batch.released.is_empty() {
             return;
-        };
-        self.queue.retain(|file| file.named != named);
-        if matches!(self.listing, Listing::Reading(..)) {
-            self.stored_during_read.push(named);
         }
-    }
-
-    /// Records that a pending file cannot be fetched now.
-    pub(super) fn defer(&mut self) {
-        if !self.has_deferred {
-            self.has_deferred = true;
-            self.rescan_at = None;
+        let mut are_senders_connected = batch.released.is_empty();
+        for named in &batch.files {
+            let mut is_connected = false;
+            for candidate in commit.stored().iter().filter(|it| it.id() == named.version) {
+                is_connected |= self
+                    .sources
+                    .record_sender(candidate.sender.peer, &named.files);
+            }
+            are_senders_connected &= is_connected;
         }
-    }
-
-    pub(super) fn defer_over_quota(&mut self) {
-        self.is_over_quota = true;
-        self.defer();
-    }
-
-    /// Schedules a rescan if dropped bodies may have freed needed quota.
-    pub(super) fn on_quota_freed(&mut self, now: Millis) {
-        if self.is_over_quota {
-            let due = now + QUOTA_FREED_DEBOUNCE;
-            self.rescan_at = Some(self.rescan_at.map_or(due, |rescan_at| rescan_at.min(due)));
-        }
-    }
-
-    /// Restarts the scan for newly named files. If their senders are connected, other peers are
-    /// asked only when a sender lacks its file.
-    pub(super) fn on_new_files(&mut self, are_senders_connected: bool) {
-        self.rescan_delay = 0;
-        self.has_new_files = true;
+        self.rescan.on_new_files();
+        // If the senders are connected, other peers are asked only when a sender lacks its file.
         match are_senders_connected {
             true => self.restart_scan(),
             false => self.rescan(),
         }
     }
 
-    /// Schedules the next rescan, with backoff while files are deferred. Rescans continue otherwise
-    /// too, because a stored file may turn out to be damaged. An earlier deadline is kept.
-    pub(super) fn schedule_rescan(&mut self, now: Millis, initial: Millis, max: Millis) {
-        if self.rescan_at.is_some() && !std::mem::take(&mut self.has_new_files) {
-            return;
-        }
-        let max = match self.is_over_quota {
-            true => max.min(QUOTA_POLL_INTERVAL),
-            false => max,
-        };
-        self.rescan_delay = match self.has_deferred {
-            true => (self.rescan_delay * 2).clamp(initial, max),
-            false => 0,
-        };
-        let after = if self.has_deferred {
-            self.rescan_delay
-        } else {
-            max
-        };
-        let due = now + after;
-        self.rescan_at = Some(self.rescan_at.map_or(due, |rescan_at| rescan_at.min(due)));
-    }
-
-    /// When the next timer fires.
-    pub(crate) fn next_wake(
-        &self,
-        response_timeout: Millis,
-        chunk_timeout: Millis,
-    ) -> Option<Millis> {
-        if self.sources.is_empty() {
-            return None;
-        }
-        let sources = self.sources.values();
-        sources
-            .flat_map(|source| {
-                let deadline = source.deadline(response_timeout, chunk_timeout);
-                [deadline, source.cooldown_until]
-            })
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        let timers = [
+            self.sources.next_wake(&self.config),
+            self.rescan.next_wake(),
+            self.hedge_at,
+        ];
+        let timers = timers.into_iter().filter(|_| !self.sources.is_empty());
+        timers
+            .chain([self.upload_backoff.retry_at()])
             .flatten()
-            .chain(self.rescan_at)
-            .chain(self.new_peer_scan_at)
-            .chain(self.hedge_at)
             .min()
     }
 
-    /// Runs the timers that are due.
-    pub(super) fn run_timers(&mut self, now: Millis) {
-        if self
-            .rescan_at
-            .take_if(|rescan_at| *rescan_at <= now)
-            .is_some()
-        {
-            for source in self.sources.values_mut() {
-                source.start_round();
-            }
-            (self.has_deferred, self.is_over_quota) = (false, false);
+    /// Times out slow sources and starts due rescans. `has_input` is whether a peer's inbox has messages.
+    pub(crate) fn tick(
+        &mut self,
+        has_input: impl Fn(PeerId) -> bool,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        for peer in self.sources.expire(&self.config, has_input, now) {
+            out.record(Metric::File("timeout"));
+            self.cancel_requests(peer);
             self.rescan();
         }
-        self.is_dirty |= self.hedge_at.take_if(|due| *due <= now).is_some();
-        let mut is_due = self.new_peer_scan_at.take_if(|due| *due <= now).is_some();
-        for source in self.sources.values_mut() {
-            let cooled_down = source.cooldown_until.take_if(|until| *until <= now);
-            is_due |= cooled_down.is_some();
+        self.is_dirty |= self.upload_backoff.expire(now);
+        self.is_dirty |= self.hedge_at.take_if(|at| *at <= now).is_some();
+        if self.rescan.take_rescan(now) {
+            self.sources.start_round();
+            self.rescan();
         }
-        if is_due {
+        let has_new_peers = self.rescan.take_new_peers(now);
+        if self.sources.end_cooldowns(now) || has_new_peers {
             self.rescan();
         }
     }
 
-    pub(crate) fn add_source(&mut self, peer: PeerId, now: Millis) {
-        if self.sources.contains_key(&peer) {
+    /// Requests missing chunks and uploads complete parts, if anything changed.
+    pub(crate) fn poll(
+        &mut self,
+        filter: &IngestFilter,
+        reads: &StoreReads,
+        peers: &mut impl Connections,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        if !self.is_dirty || !self.upload_backoff.is_ready() {
             return;
         }
-        self.sources
-            .insert(peer, Box::new(FileSource::new(self.scans)));
-        self.is_dirty = true;
-        if self.has_deferred && self.new_peer_scan_at.is_none() {
-            self.new_peer_scan_at = Some(now + NEW_PEER_DEBOUNCE);
-        }
-    }
-
-    /// Removes a peer that disconnected or lost read access.
-    pub(crate) fn remove_source(&mut self, peer: PeerId) {
-        if self.sources.remove(&peer).is_some() {
-            // Its files may now be requested from other peers.
-            if self.has_skipped || !self.queue.is_empty() || !matches!(self.listing, Listing::Done)
-            {
-                self.rescan();
+        self.is_dirty = false;
+        self.hedge_at = None;
+        if let Some(limit) = filter.file_block() {
+            if self.listing.abandon() {
+                out.record_limit(limit);
             }
-            self.is_dirty = true;
-            self.senders.retain(|(_, sender)| *sender != peer);
-            for fetch in &mut self.files {
-                fetch.cancel_requests(peer);
-            }
+            return;
         }
-    }
-
-    /// Records that `peer` sent a version naming `files`. Returns whether it is a source.
-    pub(super) fn record_sender(&mut self, peer: PeerId, files: &[FileRef]) -> bool {
-        for file in files {
-            if self.senders.len() == MAX_SENDERS {
-                self.senders.pop_front();
-            }
-            self.senders.push_back((file.id, peer));
+        // Parts that are already started go first.
+        for index in 0..self.fetches.len() {
+            self.advance(index, false, peers, now, out);
         }
-        let source = self.sources.get_mut(&peer);
-        source
-            .map(|source| source.last_busy_scan = self.scans)
-            .is_some()
-    }
-
-    /// Records a `want-file` sent to `peer`.
-    pub(super) fn record_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        if let Some(source) = self.sources.get_mut(&peer) {
-            if source.requests.is_empty() {
-                (source.last_activity, source.last_progress) = (now, now);
-            }
-            source.last_busy_scan = self.scans;
-            source.requests.push(id);
-        }
-    }
-
-    /// Restarts a peer's response timeout, even if its data is no longer wanted.
-    pub(super) fn record_activity(&mut self, peer: PeerId, now: Millis) {
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.last_activity = now;
-        }
-    }
-
-    /// Records a verified chunk or list. Only progress on the oldest request restarts the chunk
-    /// timeout.
-    pub(super) fn record_progress(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        self.is_dirty = true;
-        let source = self.sources.get_mut(&peer);
-        if let Some(source) = source.filter(|source| source.requests.first() == Some(&id)) {
-            source.last_progress = now;
-        }
-    }
-
-    /// Reserves one of a peer's request slots for a part that awaits budget.
-    pub(super) fn reserve_slot(&mut self, peer: PeerId) {
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.last_busy_scan = self.scans;
-            source.reserved_slots += 1;
-        }
-    }
-
-    pub(super) fn release_slot(&mut self, peer: PeerId) {
-        self.is_dirty = true;
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.last_busy_scan = self.scans;
-            source.reserved_slots = source.reserved_slots.saturating_sub(1);
-        }
-    }
-
-    /// Ends a request. The chunk timeout of the next one starts now.
-    pub(super) fn finish_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        self.record_progress(peer, id, now);
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.last_busy_scan = self.scans;
-            source.requests.retain(|request| *request != id);
-        }
-    }
-
-    /// Records that a peer lacks a file, so that it is not asked again in this round.
-    pub(super) fn mark_missing(&mut self, peer: PeerId, file: FileKey) {
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.mark_missing(file);
-        }
-    }
-
-    /// Cancels the requests of sources that timed out, and returns how many sources did.
-    ///
-    /// Each gets a `cooldown`. If the host has not yet handled all of the peer's input, the
-    /// cooldown is only `response_timeout` (04 §7.2).
-    pub(super) fn expire_sources(
-        &mut self,
-        now: Millis,
-        response_timeout: Millis,
-        chunk_timeout: Millis,
-        cooldown: Millis,
-        has_queued_input: impl Fn(&PeerId) -> bool,
-    ) -> usize {
-        let mut timeouts = 0;
-        for (peer, source) in &mut self.sources {
-            let index = source.deadline(response_timeout, chunk_timeout);
-            if index.is_some_and(|index| index <= now) {
-                source.requests.clear();
-                let cooldown = if has_queued_input(peer) {
-                    response_timeout
-                } else {
-                    cooldown
-                };
-                source.cooldown_until = Some(now + cooldown);
-                for fetch in &mut self.files {
-                    fetch.cancel_requests(*peer);
+        let mut index = 0;
+        while index < self.fetches.len() || self.start_file(filter, now, out) {
+            // Starting a file may have removed an idle fetch.
+            index = index.min(self.fetches.len() - 1);
+            self.advance(index, true, peers, now, out);
+            let fetch = &self.fetches[index];
+            if !fetch.is_busy() && !self.sources.may_have(fetch) {
+                self.rescan.defer(Deferred::Unavailable);
+                // Keep a partial part for the next source, until its budget is needed elsewhere.
+                if !fetch.has_chunks() {
+                    out.record(Metric::File("no_source"));
+                    self.remove(index, now, out);
+                    continue;
                 }
-                timeouts += 1;
+            }
+            index += 1;
+        }
+        if !self.is_watching_budget && self.has_spare_part(now) {
+            self.is_watching_budget = true;
+            out.push_file(FileEffect::WatchBudget);
+        }
+        if self.can_start_file(now) && reads.is_ready() {
+            self.read_page(out);
+        }
+        self.rescan.schedule(now);
+    }
+
+    fn read_page(&mut self, out: &mut Outbox) {
+        if self.listing.needs_repeat() {
+            self.sources.next_scan();
+            self.restart_scan();
+        }
+        if let Some((job, after)) = self.listing.start_read(|| out.next_job()) {
+            let max = self.config.files_per_read;
+            out.push_file(FileEffect::ListPending { job, after, max });
+        }
+    }
+
+    /// Whether another file may be started. Idle fetches make way for it.
+    fn can_start_file(&self, now: Millis) -> bool {
+        (self.fetches.len() < self.config.max_concurrent_files || self.idle_fetch().is_some())
+            && (!self.is_buffer_full() || self.has_spare_part(now))
+            && self.sources.has_free(self.config.file_requests_per_peer)
+    }
+
+    /// The index of a fetch with nothing in flight, preferably one without buffered chunks.
+    fn idle_fetch(&self) -> Option<usize> {
+        let idle = self
+            .fetches
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !it.is_busy());
+        idle.min_by_key(|(_, it)| it.has_chunks())
+            .map(|(index, _)| index)
+    }
+
+    fn is_buffer_full(&self) -> bool {
+        let parts: usize = self.fetches.iter().map(Fetch::buffered_parts).sum();
+        parts >= self.config.max_buffered_parts
+    }
+
+    fn has_spare_part(&self, now: Millis) -> bool {
+        self.fetches.iter().any(|fetch| fetch.has_spare_part(now))
+    }
+
+    /// Appends a fetch for the next listed file that can start, and returns whether there was one.
+    fn start_file(&mut self, filter: &IngestFilter, now: Millis, out: &mut Outbox) -> bool {
+        if !self.can_start_file(now) {
+            return false;
+        }
+        while let Some(file) = self.listing.pop() {
+            if self.fetches.iter().any(|fetch| fetch.file() == file.named) {
+                continue;
+            }
+            let is_started = !file.stored_parts.is_empty();
+            if let Some(limit) = filter.new_file_block().filter(|_| !is_started) {
+                self.rescan.defer(Deferred::Unavailable);
+                out.record_limit(limit);
+                continue;
+            }
+            if self.exceeds_quota(file.remaining_bytes(), is_started) {
+                self.defer_over_quota(out);
+                continue;
+            }
+            let Some(fetch) = Fetch::new(&file) else {
+                continue;
+            };
+            let source = self
+                .sources
+                .select(&fetch, self.config.file_requests_per_peer, true);
+            if source.is_none() && self.sources.may_have(&fetch) {
+                self.listing.mark_skipped();
+                continue;
+            }
+            if self.fetches.len() >= self.config.max_concurrent_files
+                && let Some(idle) = self.idle_fetch()
+            {
+                self.listing.mark_skipped();
+                self.remove(idle, now, out);
+            }
+            self.fetches.push(fetch);
+            return true;
+        }
+        false
+    }
+
+    /// Whether `additional` bytes would exceed the space's or the subscribers' quota.
+    ///
+    /// Only fetches that have made progress count, so an unavailable file blocks no other. A file
+    /// that `is_started` passed the subscribers' quota earlier and is exempt from it.
+    fn exceeds_quota(&self, additional: u64, is_started: bool) -> bool {
+        let active = self.fetches.iter().filter(|fetch| fetch.has_progress());
+        let pending = active.map(Fetch::remaining_bytes).chain([additional]);
+        let bytes = pending.fold(self.stored_bytes, u64::saturating_add);
+        let quotas = [
+            self.config.file_quota,
+            self.max_bytes.filter(|_| !is_started),
+        ];
+        quotas.into_iter().flatten().any(|quota| bytes > quota)
+    }
+
+    fn defer_over_quota(&mut self, out: &mut Outbox) {
+        self.rescan.defer(Deferred::OverQuota);
+        out.record(Metric::File("over_quota"));
+    }
+
+    /// Advances one fetch. Unless `may_start`, only parts that already hold budget are advanced.
+    fn advance(
+        &mut self,
+        index: usize,
+        may_start: bool,
+        peers: &mut impl Connections,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        loop {
+            let fetch = &mut self.fetches[index];
+            let (file, step) = (fetch.file(), fetch.next_step(self.config.parts_per_file));
+            let needs_budget = matches!(step, Some(Step::Reserve(..)));
+            let source =
+                self.sources
+                    .select(fetch, self.config.file_requests_per_peer, needs_budget);
+            match (step, source) {
+                (Some(Step::ReadList), _) => {
+                    let job = out.next_job();
+                    fetch.start_list_read(job);
+                    out.push_file(FileEffect::ReadChunkList { job, file });
+                }
+                (Some(Step::Upload(part)), _) => match fetch.start_upload(part) {
+                    Some(upload) => out.push_file(upload),
+                    None => return,
+                },
+                (Some(Step::Complete), _) => match fetch.start_completion() {
+                    Some(list) => out.push_file(FileEffect::CompleteUpload { file, list }),
+                    None => return,
+                },
+                (Some(Step::Request(parts)), Some(peer))
+                    if may_start || parts != PartSelection::List =>
+                {
+                    self.request(index, peer, parts, peers, now, out);
+                }
+                _ if !may_start => return,
+                (Some(Step::Reserve(part, bytes)), Some(peer)) => {
+                    if !self.is_buffer_full() {
+                        let job = out.next_job();
+                        self.sources.reserve_slot(peer);
+                        self.fetches[index].start_reservation(part, job, peer);
+                        out.push_file(FileEffect::ReserveBudget { job, bytes });
+                    } else if !self.evict_spare_part(now, out) {
+                        return;
+                    }
+                }
+                _ => return self.use_idle_sources(index, peers, now, out),
             }
         }
-        if timeouts > 0 {
-            self.rescan();
+    }
+
+    /// Probes for a further source, and hedges overdue chunks so that a slow peer cannot stall a part.
+    fn use_idle_sources(
+        &mut self,
+        index: usize,
+        peers: &mut impl Connections,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        if self.fetches[index].can_probe()
+            && let Some(peer) = self.sources.select_probe(&self.fetches[index])
+        {
+            self.request(index, peer, PartSelection::List, peers, now, out);
         }
-        timeouts
+        while let Some((due, chunks)) = self.fetches[index].next_hedge()
+            && let Some(peer) = self.sources.select_hedge(&self.fetches[index])
+        {
+            if due > now {
+                self.hedge_at = Some(self.hedge_at.map_or(due, |at| at.min(due)));
+                return;
+            }
+            self.request(index, peer, chunks, peers, now, out);
+        }
     }
 
-    /// Parts that hold or await upload budget.
-    pub(super) fn buffered_parts(&self) -> usize {
-        self.files.iter().map(Fetch::buffered_parts).sum()
+    fn request(
+        &mut self,
+        index: usize,
+        peer: PeerId,
+        parts: PartSelection,
+        peers: &mut impl Connections,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        let (id, fetch) = (out.next_request(), &mut self.fetches[index]);
+        if let Some(connection) = peers.connection(peer) {
+            connection.send(
+                |buffer| write_want_file(buffer, id, &fetch.file().id, &parts),
+                out,
+            );
+        }
+        fetch.record_request(peer, id, parts, now);
+        self.sources.record_request(peer, id, now);
     }
 
-    /// Starts watching for budget contention if a part is spare. Returns whether it started.
-    pub(super) fn start_budget_watch(&mut self, now: Millis) -> bool {
-        let mut files = self.files.iter();
-        let is_new = !self.is_watching_budget && files.any(|fetch| fetch.has_spare_part(now));
-        self.is_watching_budget |= is_new;
-        is_new
+    /// Releases the budget of one idle or slow part, and returns whether there was one.
+    fn evict_spare_part(&mut self, now: Millis, out: &mut Outbox) -> bool {
+        let job = self
+            .fetches
+            .iter_mut()
+            .find_map(|it| it.evict_spare_part(now));
+        if let Some(job) = job {
+            out.push_file(FileEffect::ReleaseBudget { job });
+        }
+        job.is_some()
     }
 
-    /// Ends the watch. Evicted parts may then be started again.
-    pub(super) fn end_budget_watch(&mut self) {
+    /// Drops a fetch. Its uploaded parts count as usage until the store next reports it.
+    fn remove(&mut self, index: usize, now: Millis, out: &mut Outbox) {
+        let fetch = self.fetches.swap_remove(index);
+        self.stored_bytes = self.stored_bytes.saturating_add(fetch.uncounted_bytes());
+        for job in fetch.reservations() {
+            out.push_file(FileEffect::ReleaseBudget { job });
+        }
+        for (peer, id) in fetch.requests() {
+            self.sources.finish_request(peer, id, now);
+        }
+        for peer in fetch.reserved_peers() {
+            self.sources.release_slot(peer);
+        }
+        self.is_dirty = true;
+    }
+
+    /// Handles a `file` message. Unsolicited data is dropped.
+    pub(crate) fn on_bytes(
+        &mut self,
+        peer: PeerId,
+        message: FileBytes,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        let id = message.id;
+        self.sources.record_activity(peer, now);
+        let Some(index) = self.fetches.iter().position(|it| it.has_request(peer, id)) else {
+            return;
+        };
+        let had_progress = self.fetches[index].has_progress();
+        match self.fetches[index].receive(peer, message) {
+            Progress::Partial => {}
+            // A file counts against the quota only once a source is known, so check again.
+            Progress::Verified if !had_progress && self.exceeds_quota(0, false) => {
+                self.defer_over_quota(out);
+                self.remove(index, now, out);
+            }
+            Progress::Verified => {
+                self.sources.record_progress(peer, id, now);
+                self.is_dirty = true;
+            }
+            Progress::Corrupt => out.record(Metric::File("corrupt")),
+        }
+    }
+
+    /// Handles the end of a reply to `want-file`.
+    pub(crate) fn on_done(&mut self, peer: PeerId, message: &FileDone, now: Millis) {
+        self.sources.record_activity(peer, now);
+        for fetch in &mut self.fetches {
+            if let Some(made_progress) = fetch.finish_request(peer, message.id) {
+                self.sources.finish_request(peer, message.id, now);
+                if !made_progress {
+                    self.sources.mark_missing(peer, fetch.key());
+                }
+                self.is_dirty = true;
+                return;
+            }
+        }
+    }
+
+    /// Applies the result of [`FileEffect::ListPending`]; `page` is `None` if it failed.
+    pub(crate) fn on_page(&mut self, job: JobId, page: Option<PendingFiles>, quota: Option<u64>) {
+        if !self.listing.is_reading(job) {
+            return;
+        }
+        self.is_dirty = true;
+        if let Some(stored_bytes) = self.listing.finish_read(page, self.config.files_per_read) {
+            self.stored_bytes = stored_bytes;
+            self.max_bytes = quota.map(|remaining| stored_bytes.saturating_add(remaining));
+            self.fetches.iter_mut().for_each(Fetch::mark_counted);
+        }
+    }
+
+    pub(crate) fn on_chunk_list(&mut self, job: JobId, list: Option<ChunkList>) {
+        let mut fetches = self.fetches.iter_mut();
+        self.is_dirty |= fetches.any(|fetch| fetch.finish_list_read(job, list.clone()));
+    }
+
+    pub(crate) fn on_budget_reserved(&mut self, job: JobId, now: Millis, out: &mut Outbox) {
+        let mut fetches = self.fetches.iter_mut();
+        let Some(peer) = fetches.find_map(|fetch| fetch.finish_reservation(job, now)) else {
+            return out.push_file(FileEffect::ReleaseBudget { job });
+        };
+        self.sources.release_slot(peer);
+        self.is_dirty = true;
+    }
+
+    /// Releases the budget of idle or slow parts, because other spaces are waiting for it.
+    pub(crate) fn on_budget_contended(&mut self, now: Millis, out: &mut Outbox) {
         self.is_watching_budget = false;
         self.is_dirty = true;
+        // While uploads fail, the budget is of no use to others, and no more chunks are requested.
+        while self.upload_backoff.is_ready() && self.evict_spare_part(now, out) {}
     }
 
-    /// Memory use in bytes, excluding parts, which the upload budget covers.
-    pub(crate) fn memory(&self) -> usize {
-        self.files.iter().map(Fetch::memory).sum()
+    pub(crate) fn on_part_uploaded(
+        &mut self,
+        job: JobId,
+        outcome: Result<UploadOutcome, StoreFailure>,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        let is_stored = outcome == Ok(UploadOutcome::Stored);
+        let mut fetches = self.fetches.iter_mut();
+        if let Some(index) = fetches.position(|fetch| fetch.finish_upload(job, is_stored)) {
+            let is_last = self.fetches[index].is_single_part();
+            self.apply_outcome(index, outcome, is_last, now, out);
+        }
     }
 
-    pub(crate) fn is_uploading(&self) -> bool {
-        self.files.iter().any(Fetch::is_uploading)
+    pub(crate) fn on_upload_completed(
+        &mut self,
+        file: FileRef,
+        outcome: Result<UploadOutcome, StoreFailure>,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        if let Some(index) = self.fetches.iter().position(|it| it.file() == file) {
+            self.fetches[index].end_completion();
+            self.apply_outcome(index, outcome, true, now, out);
+        }
+    }
+
+    /// Applies the outcome of an upload. `is_last` is whether it completes the file.
+    fn apply_outcome(
+        &mut self,
+        index: usize,
+        outcome: Result<UploadOutcome, StoreFailure>,
+        is_last: bool,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        self.is_dirty = true;
+        match outcome {
+            Ok(UploadOutcome::Stored) => {
+                self.upload_backoff.reset();
+                if is_last {
+                    self.listing.mark_stored(self.fetches[index].file());
+                    out.record(Metric::File("stored"));
+                    self.remove(index, now, out);
+                }
+            }
+            // No version names the file any more, or its real size is different.
+            Ok(UploadOutcome::NotWanted) => self.remove(index, now, out),
+            Ok(UploadOutcome::Expired) => {
+                self.remove(index, now, out);
+                self.rescan();
+            }
+            Err(StoreFailure::NotOwner) => out.push(Effect::Abandon),
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => {
+                out.record(Metric::File("upload_failed"));
+                self.upload_backoff.record_failure(now);
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use minca_record::files::FileId;
+    use minca_sync::message::Message;
+
     use super::*;
+    use crate::fixtures::{Bench, PEER, effects};
+    use crate::rows::{IngestPolicy, PendingFile};
 
-    fn pending(file: u8) -> PendingFile {
-        let id = FileId::from_bytes([file; 32]);
-        PendingFile {
-            named: FileRef { id, size: 1 },
-            wanted_since: file.into(),
-            stored_parts: Vec::new(),
-        }
-    }
-
-    fn page(files: &[u8]) -> Option<PendingFiles> {
-        Some(PendingFiles {
-            files: files.iter().map(|file| pending(*file)).collect(),
-            stored_bytes: 0,
-        })
+    fn poll(fetcher: &mut Fetcher, bench: &mut Bench) {
+        let filter = IngestFilter::new(IngestPolicy::default());
+        fetcher.poll(
+            &filter,
+            &bench.reads,
+            &mut bench.connection,
+            0,
+            &mut bench.out,
+        );
     }
 
     #[test]
-    fn a_file_stored_during_a_page_read_is_not_fetched_again() {
-        let mut fetcher = Fetcher {
-            files: [2, 3]
-                .map(|file| Fetch::new(&pending(file)).unwrap())
-                .into(),
-            ..Fetcher::default()
+    fn budget_is_reserved_before_a_request_and_released_when_the_source_leaves() {
+        let mut bench = Bench::new(&EngineConfig::default());
+        let mut fetcher = Fetcher::new(Arc::default());
+        fetcher.add_source(PEER, 0);
+        fetcher.rescan();
+        poll(&mut fetcher, &mut bench);
+        let [Effect::File(FileEffect::ListPending { job, .. })] = effects(&mut bench.out)[..]
+        else {
+            panic!("expected ListPending");
         };
-        fetcher.start_page_read(JobId(1));
-        fetcher.mark_stored(0);
-        fetcher.take_fetch(0);
-        // The page predates the upload.
-        fetcher.finish_page_read(JobId(1), page(&[3, 2, 1]), None, 3);
-        // The next file is stored while it is queued from that page.
-        fetcher.mark_stored(0);
-        fetcher.take_fetch(0);
-        assert_eq!(fetcher.next_file(), Some(pending(1)));
-        assert_eq!(fetcher.next_file(), None);
+
+        let id = FileId::from_bytes([1; 32]);
+        let files = vec![PendingFile {
+            named: FileRef { id, size: 10 },
+            wanted_since: 0,
+            stored_parts: Vec::new(),
+        }];
+        fetcher.on_page(
+            job,
+            Some(PendingFiles {
+                files,
+                stored_bytes: 0,
+            }),
+            None,
+        );
+        poll(&mut fetcher, &mut bench);
+        let [Effect::File(FileEffect::ReserveBudget { job, bytes: 10 })] =
+            effects(&mut bench.out)[..]
+        else {
+            panic!("expected only ReserveBudget");
+        };
+
+        fetcher.on_budget_reserved(job, 0, &mut bench.out);
+        poll(&mut fetcher, &mut bench);
+        assert!(matches!(&bench.sent()[..], [Message::WantFile(want)] if want.file == id));
+
+        fetcher.remove_source(PEER);
+        poll(&mut fetcher, &mut bench);
+        let last = effects(&mut bench.out).pop();
+        assert!(
+            matches!(last, Some(Effect::File(FileEffect::ReleaseBudget { job: it })) if it == job)
+        );
     }
 }

@@ -1,20 +1,23 @@
-//! Fetches files from peers into the bucket, and serves them from there (05 §16.6).
+//! Fetches files from peers into the bucket ([`Fetcher`]), and serves them from there
+//! ([`Downloads`]); see 05 §16.6.
 //!
-//! The store tracks which files are named and how much of each is uploaded. Memory holds only data
-//! in transit: inbound parts of 20 chunks, covered by the driver's upload budget, and a few
-//! outbound frames per peer.
+//! Invariants:
+//!
+//! - The store is the record of which files are pending and which parts are uploaded. Everything
+//!   here can be lost in a crash at the cost of fetching the buffered parts again.
+//! - A chunk is requested only after upload budget is reserved for its part, and is verified before
+//!   it is buffered. Every reservation ends in an upload or is released.
+//! - No file or peer can block the others. An unavailable file is skipped and retried later, a slow
+//!   peer times out or is hedged, and a stalled part gives up its budget on request.
+//! - File frames are sent only while the socket is nearly drained, so they do not delay sync.
 
-mod driving;
-mod event;
+mod downloads;
 mod fetch;
 mod fetcher;
-mod selection;
-mod serving;
-mod source;
-mod withheld;
+mod listing;
+mod rescan;
+mod sources;
 
-pub use event::{FileEffect, FileEvent, FileRead, UploadOutcome};
+pub(crate) use downloads::Downloads;
+pub use downloads::file_frames;
 pub(crate) use fetcher::Fetcher;
-pub(crate) use serving::Downloads;
-pub use serving::{FileFrame, file_frames};
-pub(crate) use withheld::WithheldScan;

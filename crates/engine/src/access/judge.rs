@@ -1,0 +1,503 @@
+//! Decides how a version stands (02 §9.4), from the space's access history and collection
+//! definitions.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
+
+use minca_access::history::{
+    Admission, Body, History, Judgement, Record, RecordInvocation, Status, Step, Verdict,
+};
+use minca_access::{Event, EventError, Kind, parse_stored_event};
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::definition::{Definition, DefinitionStatus};
+use minca_record::did::{Did, DidCache};
+use minca_record::json::{self, Text};
+use minca_record::rules::{BodyAccess, FirstVersion, check_final, check_rules};
+use minca_record::topics::TagKey;
+use minca_record::version::{VerifiedVersion, Version};
+
+use crate::rows::{StoredVersion, WaitingRow};
+use crate::validator::{ValidatedVersion, parse_definition};
+
+// Withdrawal reason (02 §9.4 B 5): the line of the author's key forked.
+const LINE_FORKED: &str = "line-forked";
+/// Withdrawal reason: the author's key was revoked.
+const KEY_REVOKED: &str = "key-revoked";
+/// Withdrawal reason: the author was removed, was unassigned or stepped down.
+const AUTHOR_REDUCED: &str = "author-reduced";
+/// Withdrawal reason: the access change, or one that the version relies on, was struck.
+const CHANGE_STRUCK: &str = "change-struck";
+/// Withdrawal reason: the author of the access change lacked permission.
+const CHANGE_REFUSED: &str = "change-refused";
+
+/// Fixed memory per access change, in bytes.
+const EVENT_MEMORY: usize = 2 << 10;
+/// Additional memory per byte of an access change.
+const MEMORY_PER_BYTE: usize = 1;
+
+/// A version to judge, with its context.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JudgeInput<'a> {
+    /// The version, which passed 02 §9 steps 1–7.
+    pub(crate) validated: &'a ValidatedVersion,
+    /// The root of the first version its chain names; its own for `seq` 0 (02 §4.1).
+    pub(crate) creator: &'a Did,
+    /// That first version, or `None` if it has not been read.
+    pub(crate) first: Option<FirstVersion<'a>>,
+}
+
+/// The answer of 02 §9.4, with the protocol's reason where there is one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It counts.
+    Stands,
+    /// It is stored and forwarded but does not count, for this reason.
+    Withdrawn(&'static str),
+    /// An access change, which is stored either way. [`Judge::withdrawal_reason`] gives its outcome
+    /// after the replay.
+    Change,
+    /// A stub that only its body can settle: stored as its record's history.
+    Unsettled,
+    /// Its writer saw access changes that are unknown here.
+    SeenMissing,
+    /// The history does not name its root yet.
+    RootNotNamed,
+    /// It must not be stored.
+    Refused(&'static str),
+    /// Retry once the replay has caught up.
+    Replaying,
+    /// Retry with the body of the first version.
+    NeedsFirstBody,
+}
+
+/// A stored access version cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a stored access version is corrupt")]
+pub struct CorruptAccessError;
+
+/// Evaluates permissions against the known access history of a space.
+///
+/// Judging runs ahead of the commit, so events count as soon as they are placed. When a commit
+/// fails, the history is rebuilt from the committed events.
+pub struct Judge {
+    constitution: Constitution,
+    sight: BodyAccess,
+    history: History,
+    committed: BTreeMap<ContentId, Arc<Event>>,
+    /// The parsed definitions, by version id.
+    definitions: HashMap<ContentId, DefinitionStatus>,
+    /// Collections that any definition gave `fixed` fields. A stale entry only costs a needless
+    /// read.
+    fixed: HashSet<Box<str>>,
+    /// The read keys of all key changes in the history, applied or not.
+    known_read_keys: HashSet<Text>,
+    /// The ids of all fork proofs in the history, applied or not.
+    forks: HashSet<ContentId>,
+    /// Total size of the committed access versions.
+    stored_bytes: usize,
+}
+
+impl fmt::Debug for Judge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Judge")
+            .field("events", &self.history.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Judge {
+    /// Replays a space's stored access versions. This is slow, so call it on a blocking thread.
+    ///
+    /// # Errors
+    /// A stored version cannot be decoded.
+    pub fn open(
+        constitution: Constitution,
+        access: &[StoredVersion],
+    ) -> Result<Judge, CorruptAccessError> {
+        let mut judge = Judge {
+            sight: match constitution.is_private() {
+                true => BodyAccess::Blind,
+                false => BodyAccess::Public(TagKey::for_public_space(constitution.id())),
+            },
+            history: History::new(&constitution),
+            constitution,
+            committed: BTreeMap::new(),
+            definitions: HashMap::new(),
+            fixed: HashSet::new(),
+            known_read_keys: HashSet::new(),
+            forks: HashSet::new(),
+            stored_bytes: 0,
+        };
+        let mut dids = DidCache::default();
+        for stored in access {
+            let checked = decode_stored(stored, &mut dids).ok_or(CorruptAccessError)?;
+            // A version without an event would have been refused.
+            let event =
+                parse_stored_event(&checked, judge.space()).map_err(|_| CorruptAccessError)?;
+            let definition = parse_definition(&checked.version);
+            let event = Arc::new(event);
+            judge.add(&event, definition.as_ref());
+            judge.insert_committed(event, &checked.version);
+        }
+        while !judge.history.advance(u64::MAX) {}
+        Ok(judge)
+    }
+
+    fn space(&self) -> ContentId {
+        self.constitution.id()
+    }
+
+    fn add(&mut self, event: &Arc<Event>, definition: Option<&DefinitionStatus>) {
+        self.history.add(Arc::clone(event));
+        match &event.kind {
+            Kind::Key { read_key, .. } => {
+                self.known_read_keys.insert(read_key.clone());
+            }
+            Kind::Fork { .. } => {
+                self.forks.insert(event.id);
+            }
+            _ => {}
+        }
+        if let Some(status) = definition {
+            if let Some(definition) = status.definition()
+                && definition.rules.fixed.is_some()
+            {
+                self.fixed.insert(definition.name.clone());
+            }
+            self.definitions.insert(event.id, status.clone());
+        }
+    }
+
+    /// Whether the history names an account (03 §3.4): a founder, or any account that was ever
+    /// assigned a role.
+    pub(crate) fn names(&self, account: &Did) -> bool {
+        self.history.is_named(account)
+    }
+
+    /// Whether an account is currently a member, and therefore a reader.
+    pub(crate) fn is_member(&mut self, account: &Did) -> bool {
+        self.history.is_member(account)
+    }
+
+    /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).
+    pub(crate) fn is_former_member(&mut self, account: &Did) -> bool {
+        self.history.is_former_member(account)
+    }
+
+    /// Whether the space's key must be changed because a former reader has it.
+    pub(crate) fn key_is_due(&mut self) -> bool {
+        self.history.is_key_due()
+    }
+
+    /// Whether the history names a waiting version's root, or the invite it joins by.
+    pub(crate) fn names_author(&self, row: &WaitingRow) -> bool {
+        self.names(&row.root)
+            || row
+                .invite
+                .is_some_and(|key| self.history.is_known_invite(&key))
+    }
+
+    /// The ids in `seen` that are neither in the history nor the constitution's.
+    pub(crate) fn unknown_changes(&self, seen: &[ContentId]) -> impl Iterator<Item = ContentId> {
+        let is_unknown =
+            |id: &ContentId| *id != self.constitution.id() && !self.history.contains(id);
+        seen.iter().copied().filter(is_unknown)
+    }
+
+    /// Advances the replay by about `steps` steps. Returns whether it has caught up.
+    pub(crate) fn advance(&mut self, steps: u64) -> bool {
+        self.history.advance(steps)
+    }
+
+    /// Whether the replay has caught up.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.history.is_settled()
+    }
+
+    /// Total steps spent on replaying and judging.
+    pub(crate) fn spent(&self) -> u64 {
+        self.history.steps_spent()
+    }
+
+    /// Whether judging a version of this collection may need the body of its first version.
+    pub(crate) fn may_want_first(&self, collection: &str) -> bool {
+        self.fixed.contains(collection)
+    }
+
+    /// Adds a stored version's access event, if it has one.
+    pub(crate) fn observe(&mut self, validated: &ValidatedVersion) {
+        if let Some(Ok(event)) = &validated.event {
+            self.add(event, validated.definition.as_ref());
+        }
+    }
+
+    /// Marks a version's access event as committed, if it has one.
+    pub(crate) fn mark_committed(&mut self, validated: &ValidatedVersion) {
+        if let Some(Ok(event)) = &validated.event {
+            self.observe(validated);
+            self.insert_committed(Arc::clone(event), &validated.checked.version);
+        }
+    }
+
+    fn insert_committed(&mut self, event: Arc<Event>, version: &Version) {
+        let body = version.body_canonical().map_or(0, <[u8]>::len);
+        if self.committed.insert(event.id, event).is_none() {
+            self.stored_bytes += version.signed_part().len() + body;
+        }
+    }
+
+    /// Approximate memory use in bytes, including cached views of the history.
+    pub(crate) fn memory(&self) -> usize {
+        let events = self.committed.len() * EVENT_MEMORY + self.stored_bytes * MEMORY_PER_BYTE;
+        events + self.history.cache_bytes()
+    }
+
+    /// Whether the history contains uncommitted events.
+    pub(crate) fn has_uncommitted(&self) -> bool {
+        // Every committed event is in the history.
+        self.history.len() > self.committed.len()
+    }
+
+    /// Rebuilds the history from the committed events.
+    pub(crate) fn roll_back(&mut self) {
+        if !self.has_uncommitted() {
+            return;
+        }
+        self.history = History::new(&self.constitution);
+        self.known_read_keys.clear();
+        self.forks.clear();
+        for event in std::mem::take(&mut self.committed).into_values() {
+            self.add(&event, None);
+            self.committed.insert(event.id, event);
+        }
+    }
+
+    /// Why a replayed access change does not count, or `None` if it does.
+    pub(crate) fn withdrawal_reason(&mut self, change: &ContentId) -> Option<&'static str> {
+        match self.history.status(change) {
+            Some(Status::Applied) => None,
+            Some(Status::Refused(_)) => Some(CHANGE_REFUSED),
+            _ => Some(CHANGE_STRUCK),
+        }
+    }
+
+    /// Whether a read key is or was one of the space's.
+    fn is_known_read_key(&self, read_key: &Did) -> bool {
+        self.constitution.read_key() == Some(read_key)
+            || self
+                .known_read_keys
+                .contains(&Text::from(read_key.to_string()))
+    }
+
+    /// The read key that peers must prove, given the `known` one they prove now.
+    ///
+    /// If the history does not contain `known`, the operator configured a newer key, and it is
+    /// kept.
+    pub(crate) fn read_key(&mut self, known: &Did) -> Did {
+        let known_text = Text::from(known.to_string());
+        let is_known = self.is_known_read_key(known);
+        let current = self.history.read_keys().pop();
+        let current = current.filter(|current| is_known && *current != known_text);
+        current
+            .and_then(|current| Did::parse(current.as_str()?).ok())
+            .unwrap_or(*known)
+    }
+
+    /// Whether the root was not a member in the history that its writer saw. Only disarming a
+    /// stepdown can change that later.
+    pub(crate) fn was_not_a_member(&mut self, checked: &VerifiedVersion) -> bool {
+        self.history.is_settled()
+            && self
+                .history
+                .was_member(&checked.root, checked.version.seen())
+                == Some(false)
+    }
+
+    /// Judges a version that passed 02 §9 steps 1–7. An admitted access change is added to the
+    /// history.
+    pub(crate) fn judge(&mut self, input: &JudgeInput<'_>) -> Standing {
+        match &input.validated.event {
+            Some(event) => self.judge_access(input, event.as_ref()),
+            None => self.judge_record(input),
+        }
+    }
+
+    /// 02 §9.4 A.
+    fn judge_access(
+        &mut self,
+        input: &JudgeInput<'_>,
+        event: Result<&Arc<Event>, &EventError>,
+    ) -> Standing {
+        if !input.validated.checked.version.retain() {
+            return Standing::Refused("access-not-retained");
+        }
+        let Ok(event) = event else {
+            return Standing::Refused("no-event");
+        };
+        match self.history.admit(event) {
+            Admission::Admitted => {}
+            Admission::SeenMissing(_) => return Standing::SeenMissing,
+            Admission::RootNotNamed => return Standing::RootNotNamed,
+        }
+        self.add(event, input.validated.definition.as_ref());
+        Standing::Change
+    }
+
+    /// 02 §9.4 B.
+    fn judge_record(&mut self, input: &JudgeInput<'_>) -> Standing {
+        if !self.is_settled() {
+            return Standing::Replaying;
+        }
+        let judgement = self.judgement(&input.validated.checked, input.creator);
+        if !judgement.missing.is_empty() {
+            return Standing::SeenMissing;
+        }
+        let version = &input.validated.checked.version;
+        let status = self.definition_status(version);
+        if let Err(refusal) = status.check(version) {
+            return Standing::Refused(refusal.reason());
+        }
+        let standing = match self.to_standing(&judgement) {
+            standing @ (Standing::Stands | Standing::Withdrawn(_)) => standing,
+            other => return other,
+        };
+        match self.check_definition(input, status.definition()) {
+            Ok(()) => standing,
+            Err(other) => other,
+        }
+    }
+
+    /// The history's judgement of a version outside the access collections.
+    fn judgement(&mut self, checked: &VerifiedVersion, creator: &Did) -> Judgement {
+        let VerifiedVersion {
+            version,
+            author,
+            root,
+        } = checked;
+        let by_creator = root == creator;
+        let body = Body::without_keys(version, self.constitution.is_private());
+        let invocation =
+            RecordInvocation::new(version.collection(), version.deleted(), by_creator, body);
+        self.history.standing(
+            &Record {
+                root,
+                author,
+                seen: version.seen(),
+                collection: version.collection(),
+                log_position: version.log().n,
+                invocation: &invocation,
+            },
+            None,
+        )
+    }
+
+    /// Decodes a stored `sys.*` version that is not an access change, and returns whether it stands
+    /// under the current history (03 §5.1). `None` if it cannot be decoded.
+    pub fn judge_stored(&mut self, stored: &StoredVersion) -> Option<(VerifiedVersion, bool)> {
+        let checked = decode_stored(stored, &mut DidCache::default())?;
+        let stands = self.judgement(&checked, &checked.root).verdict == Verdict::Stands;
+        Some((checked, stands))
+    }
+
+    /// The protocol's reason why the current history would reject a stored version, if it would.
+    /// `creator` is the root of the record's first version.
+    ///
+    /// Only conditions that no later change can affect are checked. Rules are not, because a strike
+    /// can change which definition was in force.
+    pub fn rejection_reason(
+        &mut self,
+        validated: &ValidatedVersion,
+        creator: &Did,
+    ) -> Option<&'static str> {
+        let checked = &validated.checked;
+        let Some(event) = &validated.event else {
+            let judgement = self.judgement(checked, creator);
+            let seen = checked.version.seen();
+            return match judgement.verdict {
+                // The version may have been allowed before the stepdown was disarmed.
+                Verdict::Refused if self.history.includes_disarmed_stepdown(seen) => None,
+                Verdict::Refused => Some("not-allowed"),
+                Verdict::NotYet if !judgement.missing.is_empty() => Some("seen-missing"),
+                Verdict::NotYet | Verdict::Stands | Verdict::Withdrawn => None,
+            };
+        };
+        let Ok(event) = event else {
+            return Some("no-event");
+        };
+        match self.history.admit(event) {
+            Admission::Admitted => None,
+            Admission::SeenMissing(_) => Some("seen-missing"),
+            Admission::RootNotNamed => Some("root-not-named"),
+        }
+    }
+
+    fn to_standing(&self, judgement: &Judgement) -> Standing {
+        match judgement.verdict {
+            Verdict::Stands => Standing::Stands,
+            Verdict::Withdrawn => Standing::Withdrawn(match judgement.step {
+                Step::Judge(2)
+                    if judgement
+                        .withdrawn_by
+                        .is_some_and(|by| self.forks.contains(&by)) =>
+                {
+                    LINE_FORKED
+                }
+                Step::Judge(2) => KEY_REVOKED,
+                Step::Judge(4) => AUTHOR_REDUCED,
+                _ => CHANGE_STRUCK,
+            }),
+            Verdict::Refused => Standing::Refused("not-allowed"),
+            Verdict::NotYet => Standing::Unsettled,
+        }
+    }
+
+    /// The definition of a version's collection as of `at(seen)`.
+    fn definition_status(&mut self, version: &Version) -> DefinitionStatus {
+        let ids = self
+            .history
+            .definition_candidates(version.collection(), version.seen());
+        DefinitionStatus::resolve(
+            ids.iter()
+                .filter_map(|id| self.definitions.get(id).cloned()),
+        )
+    }
+
+    /// Steps 4 and 6–9: the rules of the definition in force.
+    fn check_definition(
+        &self,
+        input: &JudgeInput<'_>,
+        definition: Option<&Definition>,
+    ) -> Result<(), Standing> {
+        let VerifiedVersion { version, root, .. } = &input.validated.checked;
+        let Some(definition) = definition else {
+            return Ok(());
+        };
+        let refused = |refusal: minca_record::rules::RuleError| Standing::Refused(refusal.reason());
+        check_final(Some(definition), version).map_err(refused)?;
+        let needs_first = definition.rules.fixed.is_some() && version.seq() > 0;
+        let first = match input.first {
+            Some(first) => first,
+            None if needs_first && !version.deleted() => return Err(Standing::NeedsFirstBody),
+            None => FirstVersion::default(),
+        };
+        check_rules(
+            &self.sight,
+            Some(definition),
+            version,
+            &root.to_string(),
+            first,
+        )
+        .map_err(refused)
+    }
+}
+
+/// Decodes a stored version without checking its signatures again.
+pub(crate) fn decode_stored(
+    stored: &StoredVersion,
+    dids: &mut DidCache,
+) -> Option<VerifiedVersion> {
+    let value = json::from_slice(&stored.encode(), json::MAX_MESSAGE_DEPTH).ok()?;
+    VerifiedVersion::from_stored(Version::from_json(value).ok()?, dids)
+}

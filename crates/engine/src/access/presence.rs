@@ -1,0 +1,189 @@
+//! The identity that one peer has proved, and the read access that follows from it (04 §6.3, §6.4).
+
+use limits::RateLimiter;
+use minca_record::did::Did;
+use minca_record::json::Value;
+use minca_sync::close::Close;
+use minca_sync::peer_state::{self, PeerIdentity, PeerState, WHO_TIMEOUT_MS};
+
+use super::Judge;
+use crate::event::{Effect, Millis, PeerId};
+use crate::outbox::Outbox;
+
+/// Delay before a former member's socket is closed, for messages that are still in flight.
+const DISCONNECT_DELAY: Millis = 1_000;
+
+/// The longest delay while its versions are being committed: a member who leaves expects `stored`.
+const MAX_DISCONNECT_DELAY: Millis = 10_000;
+
+/// The result of the peer's latest `who`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Who {
+    Awaited,
+    /// None arrived before the deadline.
+    Overdue,
+    /// It proved no account.
+    Anonymous,
+    Account(Did),
+}
+
+/// A [`PeerState`] with its timers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Open,
+    Held,
+    /// Closed at `close_at`, which moves up to `deadline` while the peer's versions are committed.
+    Silent {
+        close_at: Millis,
+        deadline: Millis,
+    },
+    Gone,
+}
+
+/// The inputs and result of one peer's access check.
+#[derive(Debug)]
+pub(crate) struct Presence {
+    id: PeerId,
+    session: Did,
+    /// The read key that it proved in the handshake; `None` in a public space.
+    read_key: Option<Did>,
+    admitted_at: Millis,
+    who: Who,
+    who_rate: RateLimiter,
+    is_checking_who: bool,
+    state: State,
+}
+
+impl Presence {
+    pub(super) fn new(
+        id: PeerId,
+        session: Did,
+        read_key: Option<Did>,
+        whos_per_minute: u64,
+        now: Millis,
+    ) -> Presence {
+        Presence {
+            id,
+            session,
+            read_key,
+            admitted_at: now,
+            who: Who::Awaited,
+            who_rate: RateLimiter::per_minute(whos_per_minute),
+            is_checking_who: false,
+            state: read_key.map_or(State::Open, |_| State::Held),
+        }
+    }
+
+    pub(crate) fn session(&self) -> Did {
+        self.session
+    }
+
+    /// Whether the peer may be sent the space's data.
+    pub(crate) fn is_open(&self) -> bool {
+        self.state == State::Open
+    }
+
+    /// While a `who` is being checked, the peer's next message must wait for the result.
+    pub(crate) fn is_checking_who(&self) -> bool {
+        self.is_checking_who
+    }
+
+    /// The peer's account, or else its session key, if the history names it (03 §3.4).
+    pub(crate) fn named_account(&self, judge: &Judge) -> Option<Did> {
+        let mut accounts = self.account().into_iter().chain([self.session]);
+        accounts.find(|account| judge.names(account))
+    }
+
+    /// Starts checking a `who`, unless it exceeds the rate limit.
+    pub(crate) fn on_who(&mut self, payload: Value, now: Millis, out: &mut Outbox) {
+        if !self.who_rate.try_acquire(now) {
+            return out.record_limit("who_rate");
+        }
+        self.is_checking_who = true;
+        out.push(Effect::CheckWho {
+            peer: self.id,
+            session: self.session,
+            payload,
+        });
+    }
+
+    /// Applies the result of a `who`. The latest one counts (04 §6.4).
+    pub(crate) fn on_who_checked(&mut self, account: Option<Did>, out: &mut Outbox) {
+        self.is_checking_who = false;
+        self.who = account.map_or(Who::Anonymous, Who::Account);
+        if account.is_none() {
+            out.record_limit("invalid_who");
+        }
+    }
+
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        match self.state {
+            State::Held if self.who == Who::Awaited => Some(self.admitted_at + WHO_TIMEOUT_MS),
+            State::Silent { close_at, .. } => Some(close_at),
+            _ => None,
+        }
+    }
+
+    /// Times out a missing `who`, or disconnects a former member. Returns whether the peer needs an
+    /// access check.
+    pub(crate) fn tick(&mut self, is_ingesting: bool, now: Millis, out: &mut Outbox) -> bool {
+        if self.next_wake().is_none_or(|at| at > now) {
+            return false;
+        }
+        let State::Silent { close_at, deadline } = &mut self.state else {
+            self.who = Who::Overdue;
+            out.record_limit("who_timeout");
+            return true;
+        };
+        if is_ingesting && now < *deadline {
+            *close_at = now + DISCONNECT_DELAY;
+        } else {
+            self.state = State::Gone;
+            let (peer, code) = (self.id, Close::Normal.code());
+            out.push(Effect::Close { peer, code });
+        }
+        false
+    }
+
+    /// The input for [`peer_state::peer_state`], in which `barred_as` overrides the peer's `who`.
+    pub(super) fn describe(&self, barred_as: Option<Did>) -> Option<peer_state::Peer> {
+        let who = match barred_as.or(self.account()) {
+            Some(account) => Some(PeerIdentity::Account(account)),
+            None => (self.who == Who::Anonymous).then_some(PeerIdentity::Anonymous),
+        };
+        Some(peer_state::Peer {
+            session: self.session,
+            read_key: self.read_key?,
+            admitted_at_ms: self.admitted_at,
+            who,
+        })
+    }
+
+    pub(super) fn state(&self) -> PeerState {
+        match self.state {
+            State::Open => PeerState::Open,
+            State::Held => PeerState::Held,
+            State::Silent { .. } => PeerState::Silent,
+            State::Gone => PeerState::Gone,
+        }
+    }
+
+    pub(super) fn set_state(&mut self, state: PeerState, now: Millis) {
+        self.state = match state {
+            PeerState::Open => State::Open,
+            PeerState::Held => State::Held,
+            PeerState::Silent => State::Silent {
+                close_at: now + DISCONNECT_DELAY,
+                deadline: now + MAX_DISCONNECT_DELAY,
+            },
+            PeerState::Gone => State::Gone,
+        };
+    }
+
+    fn account(&self) -> Option<Did> {
+        match self.who {
+            Who::Account(account) => Some(account),
+            _ => None,
+        }
+    }
+}

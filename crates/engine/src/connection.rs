@@ -1,0 +1,208 @@
+//! One peer's connection, and the handle through which components act on its behalf.
+//!
+//! Every message to a peer passes through here. That makes this the one place that tracks the send
+//! backlog and withholds a space's data from peers without read access.
+
+use bytes::Bytes;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use minca_sync::envelope::{write_sync, write_who};
+
+use crate::access::{Judge, Presence};
+use crate::event::{Effect, Millis, PeerId, Principal};
+use crate::limits::{CpuLimiter, Requester, Throttled};
+use crate::outbox::Outbox;
+
+/// Encodes a sync message from `host` in its envelope (04 §9).
+pub(crate) fn encode(host: &Did, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    Bytes::from(write_sync(host, write))
+}
+
+/// Looks up connections, for components that choose which peer to send to.
+pub(crate) trait Connections {
+    fn connection(&mut self, id: PeerId) -> Option<&mut Connection>;
+}
+
+/// The identity and send side of a connected peer.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    id: PeerId,
+    host: Did,
+    /// Opaque id of the client address.
+    address: u64,
+    presence: Presence,
+    /// Bytes sent that the socket has not accepted yet.
+    backlog: usize,
+    malformed_messages: u32,
+}
+
+impl Connection {
+    pub(crate) fn new(id: PeerId, host: Did, address: u64, presence: Presence) -> Connection {
+        Connection {
+            id,
+            host,
+            address,
+            presence,
+            backlog: 0,
+            malformed_messages: 0,
+        }
+    }
+
+    pub(crate) fn presence(&self) -> &Presence {
+        &self.presence
+    }
+
+    pub(crate) fn presence_mut(&mut self) -> &mut Presence {
+        &mut self.presence
+    }
+
+    /// Whether the peer may be sent the space's data.
+    pub(crate) fn is_open(&self) -> bool {
+        self.presence.is_open()
+    }
+
+    pub(crate) fn backlog(&self) -> usize {
+        self.backlog
+    }
+
+    /// The account or address that the peer's work is charged to.
+    pub(crate) fn requester(&self, judge: &Judge) -> Requester {
+        let account = self.presence.named_account(judge);
+        Requester {
+            principal: account.map_or(Principal::Address(self.address), Principal::Account),
+            address: self.address,
+        }
+    }
+
+    pub(crate) fn io<'a>(
+        &'a mut self,
+        judge: &Judge,
+        cpu: &'a mut CpuLimiter,
+        out: &'a mut Outbox,
+        now: Millis,
+    ) -> PeerIo<'a> {
+        PeerIo {
+            requester: self.requester(judge),
+            connection: self,
+            cpu,
+            out,
+            now,
+        }
+    }
+
+    pub(crate) fn on_credit(&mut self, bytes: usize) {
+        self.backlog = self.backlog.saturating_sub(bytes);
+    }
+
+    /// Closes the connection after more than `max` malformed messages (04 §7.2).
+    pub(crate) fn on_malformed(&mut self, max: u32, out: &mut Outbox) {
+        out.record_limit("malformed");
+        self.malformed_messages += 1;
+        if self.malformed_messages > max {
+            let (peer, code) = (self.id, Close::Malformed.code());
+            out.push(Effect::Close { peer, code });
+        }
+    }
+
+    /// Sends the host's empty `who`, which opens every conversation (04 §9.1).
+    pub(crate) fn introduce(&mut self, out: &mut Outbox) {
+        self.send_unchecked(write_who(&self.host, None).into(), out);
+    }
+
+    /// Sends a sync message if the peer has read access.
+    pub(crate) fn send(&mut self, write: impl FnOnce(&mut Vec<u8>), out: &mut Outbox) {
+        if self.is_open() {
+            self.send_unchecked(encode(&self.host, write), out);
+        }
+    }
+
+    /// Sends an encoded message. The caller must have checked that the peer may receive it.
+    pub(crate) fn send_unchecked(&mut self, message: Bytes, out: &mut Outbox) {
+        self.backlog += message.len();
+        let peer = self.id;
+        out.push(Effect::Send { peer, message });
+    }
+}
+
+/// Sends to one peer and charges its CPU budget, at the time of the current event.
+pub(crate) struct PeerIo<'a> {
+    connection: &'a mut Connection,
+    requester: Requester,
+    cpu: &'a mut CpuLimiter,
+    out: &'a mut Outbox,
+    now: Millis,
+}
+
+impl PeerIo<'_> {
+    pub(crate) fn id(&self) -> PeerId {
+        self.connection.id
+    }
+
+    /// The DID of the peer's session key.
+    pub(crate) fn did(&self) -> Did {
+        self.connection.presence.session()
+    }
+
+    pub(crate) fn principal(&self) -> Principal {
+        self.requester.principal
+    }
+
+    /// Whether the host initiates sessions with the peer: its DID sorts first (05 §6.2).
+    pub(crate) fn host_initiates(&self) -> bool {
+        self.connection.host < self.did()
+    }
+
+    pub(crate) fn backlog(&self) -> usize {
+        self.connection.backlog
+    }
+
+    pub(crate) fn now(&self) -> Millis {
+        self.now
+    }
+
+    pub(crate) fn out(&mut self) -> &mut Outbox {
+        self.out
+    }
+
+    /// Schedules the peer to be polled.
+    pub(crate) fn wake(&mut self) {
+        self.out.wake(self.connection.id);
+    }
+
+    /// Sends a sync message if the peer has read access.
+    pub(crate) fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.connection.send(write, self.out);
+    }
+
+    pub(crate) fn encode(&self, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        encode(&self.connection.host, write)
+    }
+
+    /// Like [`PeerIo::send`], but ahead of the ordinary messages queued for the socket.
+    pub(crate) fn send_priority(&mut self, message: Bytes) {
+        if self.connection.is_open() {
+            self.connection.backlog += message.len();
+            let peer = self.id();
+            self.out.push(Effect::SendPriority { peer, message });
+        }
+    }
+
+    pub(crate) fn charge(&mut self, micros: u64) {
+        self.cpu.charge(self.requester, micros);
+    }
+
+    /// When the peer has CPU budget again. May be in the past.
+    pub(crate) fn budget_at(&self) -> Millis {
+        self.cpu.free_at(&self.requester)
+    }
+
+    /// See [`CpuLimiter::admit`].
+    pub(crate) fn admit(&mut self, is_change: bool, is_queued: bool) -> Result<(), Throttled> {
+        self.cpu.admit(&self.requester, is_change, is_queued)
+    }
+
+    /// Queues the peer until its principal has CPU budget again.
+    pub(crate) fn await_budget(&mut self) {
+        self.cpu.enqueue(self.requester, self.connection.id);
+    }
+}

@@ -1,0 +1,262 @@
+//! Routes each peer's connection events, messages and timers to the components.
+
+use std::sync::Arc;
+
+use minca_record::did::Did;
+use minca_record::json::Value;
+use minca_sync::message::Message;
+
+use super::Engine;
+use crate::connection::Connection;
+use crate::event::{Effect, Lane, Millis, PeerId, PeerMessage, Principal};
+use crate::ingest::Sender;
+use crate::peers::has_versions;
+use crate::reconcile::PeerSync;
+
+impl Engine {
+    pub(super) fn on_joined(&mut self, id: PeerId, did: Did, address: u64, now: Millis) {
+        let presence = self.access.admit(id, did, &self.config, now);
+        let mut connection = Connection::new(id, self.host, address, presence);
+        let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
+        connection.introduce(&mut self.out);
+        if connection.is_open() {
+            let io = &mut connection.io(&self.judge, &mut self.cpu, &mut self.out, now);
+            sync.send_hello(false, io, &mut self.sets, &self.ingest);
+            io.wake();
+        }
+        self.peers.insert(id, connection, sync);
+    }
+
+    pub(super) fn on_left(&mut self, id: PeerId, now: Millis) {
+        self.drain_inbox(id, now);
+        let Some(mut peer) = self.peers.remove(id) else {
+            return;
+        };
+        peer.downloads.cancel(&mut self.out);
+        self.fetcher.remove_source(id);
+        self.sizes.on_disconnect(&peer.sync);
+        let requester = peer.connection.requester(&self.judge);
+        self.cpu.remove_peer(id, requester, self.peers.is_empty());
+        self.ingest.remove_peer(id);
+        self.reads.remove_peer(id);
+        self.out.cancel_wake(id);
+    }
+
+    /// Ingests the versions that a disconnecting peer had already sent: a client counts a write as
+    /// kept once it is sent, and may then exit (05 §9). Only members may exceed the CPU limit.
+    fn drain_inbox(&mut self, id: PeerId, now: Millis) {
+        while let Some(peer) = self.peers.get_mut(id)
+            && let requester = peer.connection.requester(&self.judge)
+            && (matches!(requester.principal, Principal::Account(_))
+                || self.cpu.free_at(&requester) <= now)
+            && self.ingest.has_overflow_capacity()
+            && let Some((message, bytes)) = peer.inbox.pop()
+        {
+            if has_versions(&message) {
+                self.handle_message(id, message, bytes, now);
+            }
+        }
+    }
+
+    /// Queues a message, or handles it at once if it does not depend on earlier ones.
+    pub(super) fn on_message(
+        &mut self,
+        id: PeerId,
+        message: PeerMessage,
+        bytes: usize,
+        now: Millis,
+    ) {
+        let Some(peer) = self.peers.get_mut(id) else {
+            return;
+        };
+        let out = &mut self.out;
+        match message {
+            PeerMessage::Malformed => {
+                out.push(Effect::Handled { peer: id, bytes });
+                return peer
+                    .connection
+                    .on_malformed(self.config.max_malformed_messages, out);
+            }
+            PeerMessage::Oversized => {
+                return self
+                    .sizes
+                    .on_oversized(peer.connection.presence().session());
+            }
+            PeerMessage::Live => out.record_limit("live"),
+            PeerMessage::Ignored => out.record_limit("ignored"),
+            PeerMessage::Sync(Message::WantFile(want)) => {
+                let io = &mut peer.connection.io(&self.judge, &mut self.cpu, out, now);
+                peer.downloads.on_request(want, io, &self.config);
+            }
+            PeerMessage::Sync(Message::File(message)) => {
+                self.fetcher.on_bytes(id, message, now, out)
+            }
+            PeerMessage::Sync(Message::FileDone(message)) => {
+                self.fetcher.on_done(id, &message, now)
+            }
+            PeerMessage::Sync(_) | PeerMessage::Who(_) => {
+                peer.inbox.push(message, bytes);
+                return out.wake(id);
+            }
+        }
+        out.push(Effect::Handled { peer: id, bytes });
+    }
+
+    pub(super) fn on_credit(&mut self, id: PeerId, bytes: usize) {
+        if let Some(peer) = self.peers.get_mut(id) {
+            peer.connection.on_credit(bytes);
+            peer.sync.on_credit(bytes);
+            self.out.wake(id);
+        }
+    }
+
+    pub(super) fn on_who_checked(&mut self, id: PeerId, account: Option<Did>) {
+        if let Some(peer) = self.peers.get_mut(id) {
+            peer.connection
+                .presence_mut()
+                .on_who_checked(account, &mut self.out);
+            self.access.invalidate([id]);
+            self.out.wake(id);
+        }
+    }
+
+    /// Handles a peer's queued messages, then sends it any due requests and data.
+    pub(super) fn poll_peer(&mut self, id: PeerId, now: Millis) {
+        while let Some((message, bytes)) = self.next_message(id, now) {
+            self.handle_message(id, message, bytes, now);
+        }
+        let Some(peer) = self.peers.get_mut(id).filter(|it| it.connection.is_open()) else {
+            return;
+        };
+        self.fetcher.add_source(id, now);
+        let io = &mut peer
+            .connection
+            .io(&self.judge, &mut self.cpu, &mut self.out, now);
+        peer.downloads.poll(io, &self.config);
+        peer.sync
+            .poll(io, &mut self.sets, &self.ingest, &mut self.reads);
+    }
+
+    fn next_message(&mut self, id: PeerId, now: Millis) -> Option<(PeerMessage, usize)> {
+        let peer = self.peers.get_mut(id);
+        let peer = peer.filter(|peer| !peer.inbox.is_empty() && !peer.is_blocked())?;
+        let io = &mut peer
+            .connection
+            .io(&self.judge, &mut self.cpu, &mut self.out, now);
+        let entry = peer.inbox.admit(io, &mut self.slots, &self.ingest)?;
+        if let PeerMessage::Sync(message) = &entry.0 {
+            peer.sync.note_transfer(message, &self.sets, now);
+        }
+        Some(entry)
+    }
+
+    /// Handles a message from the inbox.
+    fn handle_message(&mut self, id: PeerId, message: PeerMessage, bytes: usize, now: Millis) {
+        let Some(peer) = self.peers.get_mut(id) else {
+            return;
+        };
+        match message {
+            PeerMessage::Sync(Message::Versions(message)) => {
+                let versions = peer.sync.on_versions(message, bytes, now);
+                return self.ingest_versions(id, versions, Lane::Bulk, bytes, now);
+            }
+            PeerMessage::Sync(Message::PushUpdate(push)) => {
+                let versions = vec![Value::Object(push.version)];
+                return self.ingest_versions(id, versions, Lane::Live, bytes, now);
+            }
+            PeerMessage::Who(payload) => {
+                peer.connection
+                    .presence_mut()
+                    .on_who(payload, now, &mut self.out)
+            }
+            PeerMessage::Sync(message) if peer.connection.is_open() => {
+                let (sync, sets, ingest) = (&mut peer.sync, &mut self.sets, &self.ingest);
+                let io = &mut peer
+                    .connection
+                    .io(&self.judge, &mut self.cpu, &mut self.out, now);
+                match message {
+                    Message::Hello(hello) => {
+                        sync.on_hello(hello, !peer.inbox.is_empty(), io, sets, ingest)
+                    }
+                    Message::Reconcile(request) => {
+                        sync.on_reconcile(request, io, sets, ingest, &mut self.sizes)
+                    }
+                    Message::Reconciled(reply) => sync.on_reconciled(reply, io, sets, ingest),
+                    Message::Want(want) => sync.on_want(want, io, &mut self.reads),
+                    // A host writes nothing itself, so it needs no acknowledgements.
+                    Message::Stored(_) => {}
+                    // Handled above or on arrival.
+                    Message::Versions(_)
+                    | Message::PushUpdate(_)
+                    | Message::WantFile(_)
+                    | Message::File(_)
+                    | Message::FileDone(_) => {}
+                }
+            }
+            // A peer without read access may only push versions.
+            _ => {}
+        }
+        self.out.push(Effect::Handled { peer: id, bytes });
+    }
+
+    fn ingest_versions(
+        &mut self,
+        id: PeerId,
+        versions: Vec<Value>,
+        lane: Lane,
+        bytes: usize,
+        now: Millis,
+    ) {
+        let Some(peer) = self.peers.get_mut(id) else {
+            return;
+        };
+        let (reads, out) = (&mut self.reads, &mut self.out);
+        let versions =
+            self.ingest
+                .apply_policy(versions, reads, out, |id, collection, is_discarded| {
+                    peer.sync.record_outcome(id, collection, is_discarded);
+                });
+        let sender = Sender {
+            peer: id,
+            did: peer.connection.presence().session(),
+            requester: peer.connection.requester(&self.judge),
+        };
+        let micros = self.ingest.submit(sender, versions, lane, bytes, now, out);
+        self.cpu.charge(sender.requester, micros);
+    }
+
+    /// Continues the peers that were blocked on items which have since been loaded.
+    pub(super) fn resume_reconciling(&mut self, now: Millis) {
+        self.sets.resume(|sets, id, collection| {
+            if let Some(peer) = self.peers.get_mut(id) {
+                let io = &mut peer
+                    .connection
+                    .io(&self.judge, &mut self.cpu, &mut self.out, now);
+                peer.sync.resume(collection, io, sets, &self.ingest);
+            }
+        });
+    }
+
+    pub(super) fn tick_peers(&mut self, now: Millis) {
+        for (id, peer) in self.peers.iter_mut() {
+            let (has_input, is_open) = (!peer.inbox.is_empty(), peer.connection.is_open());
+            let io = &mut peer
+                .connection
+                .io(&self.judge, &mut self.cpu, &mut self.out, now);
+            peer.inbox.tick(io);
+            peer.sync.tick(has_input, io, &self.ingest);
+            if peer.downloads.next_wake().is_some_and(|at| at <= now) {
+                io.wake();
+            }
+            if is_open {
+                peer.sync
+                    .tick_hellos(has_input, io, &mut self.sets, &self.ingest);
+                continue;
+            }
+            let presence = peer.connection.presence_mut();
+            if presence.tick(self.ingest.is_ingesting_from(id), now, &mut self.out) {
+                self.access.invalidate([id]);
+            }
+        }
+    }
+}

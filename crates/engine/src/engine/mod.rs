@@ -1,0 +1,330 @@
+//! The [`Engine`]: owns the components, routes each event to one of them, and then runs whatever
+//! that unblocked. The crate documentation walks through this loop.
+
+mod commits;
+mod messages;
+mod results;
+
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::shallow::Sums;
+
+use crate::access::{Judge, ReadAccess};
+use crate::config::EngineConfig;
+use crate::event::{Effect, Event, Millis, PeerId, Principal};
+use crate::files::Fetcher;
+use crate::ingest::{Capacity, Ingest, Stall};
+use crate::limits::CpuLimiter;
+use crate::memory::{self, MemoryEstimate};
+use crate::outbox::Outbox;
+use crate::peers::{IngestSlots, Peers};
+use crate::reads::StoreReads;
+use crate::reconcile::{ItemSets, MessageSizes};
+use crate::rows::{IngestPolicy, WaitingRow};
+
+/// The state machine of one open space. See the [crate documentation](crate).
+#[derive(Debug)]
+pub struct Engine {
+    config: Arc<EngineConfig>,
+    host: Did,
+    judge: Judge,
+    access: ReadAccess,
+    ingest: Ingest,
+    sets: ItemSets,
+    sizes: MessageSizes,
+    fetcher: Fetcher,
+    peers: Peers,
+    slots: IngestSlots,
+    cpu: CpuLimiter,
+    reads: StoreReads,
+    out: Outbox,
+    /// Replaying or judging was interrupted to yield the thread.
+    has_yielded: bool,
+    /// Caches [`Peers::next_wake`].
+    peers_wake: Option<Millis>,
+}
+
+impl Engine {
+    /// Opens a space from its stored state.
+    ///
+    /// `host` is the host's DID, `sums` has every stored collection, and `read_key` is the stored
+    /// read key of a private space.
+    pub fn new(
+        host: Did,
+        sums: Vec<(String, Sums)>,
+        judge: Judge,
+        read_key: Option<Did>,
+        policy: IngestPolicy,
+        config: impl Into<Arc<EngineConfig>>,
+    ) -> Engine {
+        let config = config.into();
+        Engine {
+            host,
+            judge,
+            access: ReadAccess::new(read_key),
+            ingest: Ingest::new(host, policy, read_key.is_some(), Arc::clone(&config)),
+            sets: ItemSets::new(sums, Arc::clone(&config)),
+            sizes: MessageSizes::new(&config),
+            fetcher: Fetcher::new(Arc::clone(&config)),
+            peers: Peers::new(host, Arc::clone(&config)),
+            slots: IngestSlots::default(),
+            cpu: CpuLimiter::per_minute(config.cpu_micros_per_minute),
+            reads: StoreReads::new(&config),
+            out: Outbox::default(),
+            has_yielded: false,
+            peers_wake: None,
+            config,
+        }
+    }
+
+    /// Loads the waiting versions of a space that was just opened. Call before the first event.
+    pub fn load_waiting(&mut self, rows: Vec<WaitingRow>) {
+        self.ingest
+            .load_waiting(rows, &self.judge, &mut self.reads, &mut self.out);
+    }
+
+    /// Tells the engine that the store has pending files or withheld versions.
+    pub fn fetch_pending_files(&mut self) {
+        self.fetcher.rescan();
+        self.ingest.rescan_withheld();
+    }
+
+    /// Enters restore mode, until [`Event::RestoreComplete`].
+    ///
+    /// Peers are still served and their writes are ingested. The host does not request versions or
+    /// files that the bucket is about to supply, except access changes and missing dependencies.
+    pub fn begin_restore(&mut self) {
+        self.ingest.set_restoring(true);
+    }
+
+    /// Handles one event and appends the resulting effects to `effects`, in order.
+    pub fn handle(&mut self, now: Millis, event: Event, effects: &mut Vec<Effect>) {
+        let is_credit = matches!(event, Event::Credit { .. });
+        self.cpu.set_time(now);
+        self.dispatch(event, now);
+        self.make_progress(now);
+        self.cpu.report(&mut self.out);
+        // Every peer returns credit after each push. If that caused nothing, the timers are
+        // unchanged and the scan over all peers can be skipped.
+        if self.out.flush(effects) || !is_credit {
+            self.peers_wake = self.peers.next_wake();
+        } else {
+            debug_assert_eq!(self.peers_wake, self.peers.next_wake());
+        }
+    }
+
+    fn dispatch(&mut self, event: Event, now: Millis) {
+        match event {
+            Event::PeerJoined { peer, did, address } => self.on_joined(peer, did, address, now),
+            Event::PeerLeft { peer } => self.on_left(peer, now),
+            Event::Message {
+                peer,
+                message,
+                bytes,
+            } => self.on_message(peer, message, bytes, now),
+            Event::Credit { peer, bytes } => self.on_credit(peer, bytes),
+            Event::WhoChecked { peer, account } => self.on_who_checked(peer, account),
+            Event::Verified {
+                job,
+                outcomes,
+                notes_checked,
+            } => {
+                self.ingest
+                    .on_verified(job, outcomes, notes_checked, &mut self.cpu, &mut self.out);
+            }
+            Event::RowsRead { job, rows } => self.on_rows_read(job, rows, now),
+            Event::RunsRead { job, runs } => self.on_runs_read(job, runs, now),
+            Event::ItemsRead { job, items } => self.on_items_read(job, items, now),
+            Event::VersionsRead { job, versions } => self.on_versions_read(job, versions, now),
+            Event::UsageRead { job, bytes } => self.on_usage_read(job, bytes, now),
+            Event::Committed { job, outcome } => self.on_committed(job, outcome, now),
+            Event::File(event) => self.on_file_event(event, now),
+            Event::Restore { versions, bytes } => {
+                self.ingest.restore(versions, bytes, now, &mut self.out)
+            }
+            Event::RestoreComplete => {
+                self.ingest.set_restoring(false);
+                self.fetcher.rescan();
+                self.peers.hello_by(now);
+            }
+            Event::ReleaseMemory => {
+                self.sets.release_memory(now);
+                self.ingest.release_memory();
+            }
+            Event::MemoryPressure(is_high) => {
+                self.sets.set_memory_pressure(is_high);
+                self.ingest.set_memory_pressure(is_high);
+            }
+            Event::ThrottleAddress { address, until } => self.cpu.throttle_address(address, until),
+            Event::Tick => self.tick(now),
+        }
+    }
+
+    /// Runs all work that the event unblocked.
+    fn make_progress(&mut self, now: Millis) {
+        self.has_yielded = false;
+        self.apply_access_changes(now);
+        self.resume_reconciling(now);
+        loop {
+            while let Some(peer) = self.next_to_poll() {
+                self.poll_peer(peer, now);
+                self.slots.release();
+            }
+            if !self.has_yielded {
+                self.has_yielded = !self.judge_candidates(now);
+            }
+            if !self.start_commit(now) && !self.out.has_woken() && !self.can_grant_slot() {
+                break;
+            }
+        }
+        let (reads, out) = (&mut self.reads, &mut self.out);
+        self.ingest.report_restored(out);
+        self.sets.poll(self.ingest.pipeline(), reads, out);
+        // A restore finds most files in the bucket.
+        if !self.ingest.is_restoring() {
+            self.fetcher
+                .poll(self.ingest.filter(), reads, &mut self.peers, now, out);
+        }
+        self.ingest.poll_withheld(&self.judge, reads, now, out);
+    }
+
+    /// A peer that was woken, else one whose CPU budget refilled, else the next to get an ingest slot.
+    fn next_to_poll(&mut self) -> Option<PeerId> {
+        if let Some(id) = self.out.next_woken() {
+            return Some(id);
+        }
+        if let Some(id) = self.cpu.dequeue() {
+            if let Some(peer) = self.peers.get_mut(id) {
+                peer.inbox.on_budget(id, &mut self.out);
+            }
+            return Some(id);
+        }
+        if !self.can_grant_slot() {
+            return None;
+        }
+        self.slots
+            .grant(|id| self.peers.get(id).map_or(0, |peer| peer.inbox.next_bytes()))
+    }
+
+    fn can_grant_slot(&self) -> bool {
+        self.slots.has_queued() && self.ingest.capacity() == Capacity::Free
+    }
+
+    fn tick(&mut self, now: Millis) {
+        self.ingest.tick(now);
+        if let Some(postponed) = self.reads.tick(now) {
+            for lookup in postponed {
+                let principal = lookup
+                    .peer()
+                    .map_or(Principal::HOST, |id| self.principal(id));
+                self.reads.start(lookup, principal, &mut self.out);
+            }
+            self.fetcher.wake();
+        }
+        self.fetcher
+            .tick(|id| self.peers.has_input(id), now, &mut self.out);
+        self.sets.tick(now);
+        self.tick_peers(now);
+    }
+
+    fn principal(&self, id: PeerId) -> Principal {
+        let peer = self.peers.get(id);
+        peer.map_or(Principal::HOST, |peer| {
+            peer.connection.requester(&self.judge).principal
+        })
+    }
+
+    /// When [`Event::Tick`] is next due. Returns 0 if the engine yielded with work left.
+    pub fn next_wake(&self) -> Option<Millis> {
+        let timers = [
+            self.has_yielded.then_some(0),
+            self.peers_wake,
+            self.cpu.next_wake(),
+            self.reads.next_wake(),
+            self.ingest.next_wake(&self.reads),
+            self.sets.next_wake(),
+            self.fetcher.next_wake(),
+        ];
+        timers.into_iter().flatten().min()
+    }
+
+    /// Whether the space can be closed: it has no peers and no work in flight.
+    pub fn is_idle(&self) -> bool {
+        self.peers.is_empty()
+            && !self.ingest.is_busy()
+            && self.ingest.waiting().is_idle()
+            && !self.fetcher.is_uploading()
+    }
+
+    /// Whether received versions are still being validated or committed.
+    pub fn is_ingesting(&self) -> bool {
+        self.ingest.is_busy()
+    }
+
+    /// Whether a message from this peer, connected or not, is still queued or being ingested.
+    pub fn has_pending_messages(&self, peer: PeerId) -> bool {
+        self.peers.has_input(peer) || self.ingest.is_ingesting_from(peer)
+    }
+
+    /// The number of connected peers.
+    pub fn peer_count(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// Whether the space's history names an account (03 §3.4).
+    pub fn names_account(&self, account: &Did) -> bool {
+        self.judge.names(account)
+    }
+
+    /// Whether the space's history names the peer's account or key (03 §3.4).
+    pub fn is_named(&self, peer: PeerId) -> bool {
+        matches!(self.principal(peer), Principal::Account(_))
+    }
+
+    /// Whether a session must be refused: it was identified as a former member's, and the key that
+    /// it holds has not been changed yet (04 §6.3).
+    pub fn is_session_barred(&mut self, session: &Did) -> bool {
+        self.judge.is_settled()
+            && self
+                .access
+                .barred_account(session, &mut self.judge)
+                .is_some()
+    }
+
+    /// Whether the refusal cache contains a version restored from the bucket.
+    pub fn was_refused(&self, id: &ContentId) -> bool {
+        self.ingest.was_refused(self.host, *id)
+    }
+
+    /// The number of waiting versions, and the bytes they are charged as.
+    pub fn waiting_usage(&self) -> (usize, usize) {
+        (self.ingest.waiting().len(), self.ingest.waiting().cost())
+    }
+
+    /// Whether versions of accounts that the access history names are stuck, and why.
+    pub fn stall(&self) -> Option<Stall> {
+        self.ingest.waiting().stall()
+    }
+
+    /// The number of ids tracked for all peers in sessions, wants and offers.
+    pub fn tracked_ids(&self) -> usize {
+        self.peers.tracked_ids()
+    }
+
+    /// Approximate size of the item cache in bytes.
+    pub fn item_cache_bytes(&self) -> usize {
+        self.sets.cache_bytes()
+    }
+
+    /// Estimates the space's memory use, in time linear in the number of peers.
+    pub fn memory(&self) -> MemoryEstimate {
+        let (ingest, sets) = (self.ingest.memory(), self.sets.memory());
+        let pinned = self.judge.memory() + self.fetcher.memory() + self.peers.memory();
+        MemoryEstimate {
+            bytes: memory::ENGINE + pinned + ingest.bytes + sets.bytes,
+            reclaimable: ingest.reclaimable + sets.reclaimable,
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Routes the results of store reads and file operations to the components that started them.
+
+use minca_sync::item::Item;
+use minca_sync::run::Run;
+
+use super::Engine;
+use crate::event::{FileEvent, JobId, Millis, StoreFailure};
+use crate::reads::{Lookup, Read};
+use crate::rows::{RowSet, StoredVersion};
+
+type StoreResult<T> = Result<T, StoreFailure>;
+
+impl Engine {
+    /// Takes a read with its value, which is `None` if it failed. A failed lookup is not returned
+    /// but postponed, unless its peer has left.
+    fn finish_read<T>(
+        &mut self,
+        job: JobId,
+        result: StoreResult<T>,
+        now: Millis,
+    ) -> Option<(Read, Option<T>)> {
+        match (
+            self.reads.finish(job)?,
+            self.reads.check(result, now, &mut self.out),
+        ) {
+            (Read::Lookup(lookup), None) => {
+                if lookup.peer().is_none_or(|id| self.peers.get(id).is_some()) {
+                    self.reads.postpone(lookup);
+                }
+                None
+            }
+            finished => Some(finished),
+        }
+    }
+
+    pub(super) fn on_rows_read(&mut self, job: JobId, rows: StoreResult<RowSet>, now: Millis) {
+        match self.finish_read(job, rows, now) {
+            Some((Read::Round, rows)) => self.ingest.on_round_read(job, rows),
+            Some((Read::Lookup(Lookup::Dependencies(_)), Some(rows))) => {
+                self.ingest.on_dependencies_read(rows);
+            }
+            Some((Read::Lookup(Lookup::Retry(ids)), Some(rows))) => {
+                self.ingest.on_retry_read(&ids, &rows, now, &mut self.out);
+            }
+            Some((Read::Lookup(Lookup::Grouping(id, ids)), Some(rows))) => {
+                if let Some(peer) = self.peers.get_mut(id) {
+                    let io =
+                        &mut peer
+                            .connection
+                            .io(&self.judge, &mut self.cpu, &mut self.out, now);
+                    peer.sync.on_grouping_read(ids, &rows, io);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_runs_read(
+        &mut self,
+        job: JobId,
+        runs: StoreResult<Vec<Vec<Run>>>,
+        now: Millis,
+    ) {
+        if let Some((Read::Runs(collections, depth), runs)) = self.finish_read(job, runs, now) {
+            let charge = |id, micros| self.peers.charge(id, micros, &self.judge, &mut self.cpu);
+            self.sets.on_runs_read(collections, depth, runs, charge);
+        }
+    }
+
+    pub(super) fn on_items_read(
+        &mut self,
+        job: JobId,
+        items: StoreResult<Vec<Vec<Item>>>,
+        now: Millis,
+    ) {
+        if let Some((Read::Items(collection, depth), items)) = self.finish_read(job, items, now) {
+            let charge = |id, micros| self.peers.charge(id, micros, &self.judge, &mut self.cpu);
+            let (key, pipeline) = ((collection, depth), self.ingest.pipeline());
+            self.sets.on_items_read(job, key, items, pipeline, charge);
+        }
+    }
+
+    pub(super) fn on_versions_read(
+        &mut self,
+        job: JobId,
+        versions: StoreResult<Vec<StoredVersion>>,
+        now: Millis,
+    ) {
+        match self.finish_read(job, versions, now) {
+            Some((Read::Lookup(Lookup::Want(id, want)), Some(versions))) => {
+                // The read is charged even if the peer has left.
+                let encoded: Vec<_> = versions.iter().map(StoredVersion::encode).collect();
+                let bytes = encoded.iter().map(Vec::len).sum();
+                let micros = self.config.costs.serving(encoded.len(), bytes);
+                self.peers.charge(id, micros, &self.judge, &mut self.cpu);
+                if let Some(peer) = self.peers.get_mut(id) {
+                    let io =
+                        &mut peer
+                            .connection
+                            .io(&self.judge, &mut self.cpu, &mut self.out, now);
+                    peer.sync
+                        .on_want_read(want.id, &versions, &encoded, io, &self.ingest);
+                }
+            }
+            Some((Read::Lookup(Lookup::Offer(id, ids)), Some(versions))) => {
+                if let Some(peer) = self.peers.get_mut(id) {
+                    let io =
+                        &mut peer
+                            .connection
+                            .io(&self.judge, &mut self.cpu, &mut self.out, now);
+                    peer.sync.on_offer_read(ids, &versions, io);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_usage_read(&mut self, job: JobId, bytes: StoreResult<u64>, now: Millis) {
+        if let Some((_, Some(bytes))) = self.finish_read(job, bytes, now)
+            && self.ingest.on_usage_read(bytes)
+        {
+            self.peers
+                .iter_mut()
+                .for_each(|(_, peer)| peer.sync.on_quota_freed(now));
+        }
+    }
+
+    pub(super) fn on_file_event(&mut self, event: FileEvent, now: Millis) {
+        let (fetcher, reads, out) = (&mut self.fetcher, &mut self.reads, &mut self.out);
+        match event {
+            FileEvent::PendingListed {
+                job,
+                files,
+                remaining_quota,
+            } => {
+                fetcher.on_page(job, reads.check(files, now, out), remaining_quota);
+            }
+            FileEvent::WithheldRead { job, versions } => {
+                self.ingest.on_withheld_read(job, versions, reads, now, out)
+            }
+            FileEvent::ChunkListRead { job, list } => fetcher.on_chunk_list(job, list),
+            FileEvent::BudgetReserved { job } => fetcher.on_budget_reserved(job, now, out),
+            FileEvent::BudgetContended => fetcher.on_budget_contended(now, out),
+            FileEvent::PartUploaded { job, outcome } => {
+                fetcher.on_part_uploaded(job, outcome, now, out)
+            }
+            FileEvent::UploadCompleted { file, outcome } => {
+                fetcher.on_upload_completed(file, outcome, now, out)
+            }
+            FileEvent::Read { peer, job, read } => {
+                if let Some(peer) = self.peers.get_mut(peer) {
+                    let io = &mut peer.connection.io(&self.judge, &mut self.cpu, out, now);
+                    peer.downloads.on_read(job, read, io, &self.config);
+                }
+            }
+        }
+    }
+}

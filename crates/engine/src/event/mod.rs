@@ -1,0 +1,287 @@
+//! The engine's interface to its driver: events in, effects out.
+
+mod files;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::Value;
+use minca_record::version::VersionError;
+use minca_sync::item::Item;
+use minca_sync::message::Message;
+use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
+
+pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome};
+
+use crate::rows::{Batch, RowQuery, RowSet, StoredVersion};
+use crate::validator::ValidatedVersion;
+
+pub use limits::Millis;
+
+/// Identifies one connection. The driver assigns the ids and never reuses one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct PeerId(pub u64);
+
+impl PeerId {
+    /// The source of versions restored from the bucket. It is not a connection and is never sent
+    /// anything.
+    pub const BUCKET: PeerId = PeerId(u64::MAX);
+
+    /// The source of waiting versions that are read from the store for another attempt.
+    pub(crate) const WAITING: PeerId = PeerId(u64::MAX - 1);
+}
+
+/// The owner of a CPU budget and of a share in fair queues.
+///
+/// Extra devices give an account no extra share. Anonymous peers behind one address split that
+/// address's share, and members' devices use none of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Principal {
+    /// All devices of an account that the space's history names.
+    Account(Did),
+    /// All other peers from one address, by its id in
+    /// [`Event::PeerJoined`].
+    Address(u64),
+}
+
+impl Principal {
+    /// The host's own work.
+    pub const HOST: Principal = Principal::Address(0);
+}
+
+/// Correlates an effect with the event that reports its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct JobId(pub u64);
+
+/// An input to [`Engine::handle`](crate::Engine::handle).
+#[derive(Debug)]
+pub enum Event {
+    /// A peer was authenticated and admitted (04 §5.3 step 9). `address` is an opaque id shared by
+    /// all connections from one client address.
+    PeerJoined {
+        peer: PeerId,
+        did: Did,
+        address: u64,
+    },
+    /// A peer disconnected. Its state is dropped (05 §6.1).
+    PeerLeft { peer: PeerId },
+    /// A peer sent a message of `bytes` bytes, which [`Effect::Handled`] returns as credit.
+    Message {
+        peer: PeerId,
+        message: PeerMessage,
+        bytes: usize,
+    },
+    /// Versions restored from the bucket, to be ingested like a peer's. [`Effect::Handled`] for
+    /// [`PeerId::BUCKET`] follows once each is stored, waiting or refused.
+    Restore { versions: Vec<Value>, bytes: usize },
+    /// Ends the restore that [`Engine::begin_restore`](crate::Engine::begin_restore) started.
+    RestoreComplete,
+    /// The result of [`Effect::CheckWho`]: the account that the note proves, if it is valid.
+    WhoChecked { peer: PeerId, account: Option<Did> },
+    /// The peer's socket accepted `bytes` bytes of the messages sent to it.
+    Credit { peer: PeerId, bytes: usize },
+    /// The result of [`Effect::Verify`]: one outcome per version, in order, and the value of
+    /// [`Validator::take_notes_checked`](crate::Validator::take_notes_checked).
+    Verified {
+        job: JobId,
+        outcomes: Vec<Result<ValidatedVersion, VersionError>>,
+        notes_checked: u64,
+    },
+    /// The result of [`Effect::ReadRows`].
+    RowsRead {
+        job: JobId,
+        rows: Result<RowSet, StoreFailure>,
+    },
+    /// The result of [`Effect::ReadRuns`]: one list per collection, in request order.
+    RunsRead {
+        job: JobId,
+        runs: Result<Vec<Vec<Run>>, StoreFailure>,
+    },
+    /// The result of [`Effect::ReadItems`]: one list per span, in request order.
+    ItemsRead {
+        job: JobId,
+        items: Result<Vec<Vec<Item>>, StoreFailure>,
+    },
+    /// The result of [`Effect::ReadVersions`].
+    VersionsRead {
+        job: JobId,
+        versions: Result<Vec<StoredVersion>, StoreFailure>,
+    },
+    /// The result of [`Effect::ReadUsage`].
+    UsageRead {
+        job: JobId,
+        bytes: Result<u64, StoreFailure>,
+    },
+    /// The result of [`Effect::Commit`].
+    Committed {
+        job: JobId,
+        outcome: Result<(), StoreFailure>,
+    },
+    /// The result of a [`FileEffect`].
+    File(FileEvent),
+    /// Asks the engine to free its reclaimable memory.
+    ReleaseMemory,
+    /// Memory pressure started or ended. Under pressure, the engine ingests one message at a time
+    /// and caches no idle items.
+    MemoryPressure(bool),
+    /// An address exceeded its CPU budget across all spaces and must wait until `until`.
+    ThrottleAddress { address: u64, until: Millis },
+    /// The time returned by [`Engine::next_wake`](crate::Engine::next_wake) has been reached.
+    Tick,
+}
+
+/// A peer's message without its envelope (04 §9).
+#[derive(Debug)]
+pub enum PeerMessage {
+    /// A sync message that passed its checks (05 §4).
+    Sync(Message),
+    /// `who`, with its payload (04 §6.4).
+    Who(Value),
+    /// A live message, which a host drops (04 §9.2).
+    Live,
+    /// A well-formed message that is irrelevant to a host.
+    Ignored,
+    /// A malformed message, which is dropped and counted (04 §7.2).
+    Malformed,
+    /// A message over the size limit. The socket is being closed.
+    Oversized,
+}
+
+/// Why a store operation failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreFailure {
+    /// A transient failure; retry later. A commit may have succeeded nevertheless.
+    Unavailable,
+    /// The batch contradicts the stored rows. Nothing was written.
+    Conflict,
+    /// This process no longer owns the space, or the space is no longer hosted.
+    NotOwner,
+}
+
+/// An action for the driver to perform.
+#[derive(Debug)]
+pub enum Effect {
+    /// Validate versions (02 §9 steps 1–6) on another thread, fairly queued. `micros` is the
+    /// estimated cost. If `in_carry_space`, use
+    /// [`Validator::validate_in_carry_space`](crate::Validator::validate_in_carry_space).
+    Verify {
+        job: JobId,
+        principal: Principal,
+        peer: PeerId,
+        lane: Lane,
+        in_carry_space: bool,
+        versions: Vec<Value>,
+        micros: u64,
+    },
+    /// Reports estimated CPU time spent on an address. The driver may respond with
+    /// [`Event::ThrottleAddress`].
+    CpuUsed { address: u64, micros: u64 },
+    /// Check on another thread that the note in a `who` is currently valid for `session` (04 §6.4).
+    CheckWho {
+        peer: PeerId,
+        session: Did,
+        payload: Value,
+    },
+    /// Read version and record rows.
+    ReadRows { job: JobId, query: RowQuery },
+    /// Read the runs of these collections from one snapshot.
+    ReadRuns {
+        job: JobId,
+        collections: Vec<String>,
+        depth: Depth,
+    },
+    /// Read the items of a collection within these spans.
+    ReadItems {
+        job: JobId,
+        collection: String,
+        depth: Depth,
+        spans: Vec<Span>,
+    },
+    /// Read versions for a peer in request order, fairly queued. Stop at `max_bytes`, but return at
+    /// least one if any is stored.
+    ReadVersions {
+        job: JobId,
+        principal: Principal,
+        peer: PeerId,
+        ids: Vec<ContentId>,
+        max_bytes: usize,
+    },
+    /// Read the total size of the stored versions, as [`VersionRow::stored_bytes`] counts it.
+    ///
+    /// [`VersionRow::stored_bytes`]: crate::rows::VersionRow::stored_bytes
+    ReadUsage { job: JobId },
+    /// Write the batch atomically.
+    Commit { job: JobId, batch: Arc<Batch> },
+    /// Perform a file operation.
+    File(FileEffect),
+    /// Send a complete data message to a peer.
+    Send { peer: PeerId, message: Bytes },
+    /// Like [`Effect::Send`], but ahead of any ordinary messages still queued for the socket.
+    SendPriority { peer: PeerId, message: Bytes },
+    /// The engine has finished with `bytes` bytes of the peer's messages.
+    Handled { peer: PeerId, bytes: usize },
+    /// The peer's messages started or stopped waiting for a rate limit.
+    Throttled { peer: PeerId, is_throttled: bool },
+    /// Close the peer's socket with this code (04 §4).
+    Close { peer: PeerId, code: u16 },
+    /// Record a metric.
+    Metric(Metric),
+    /// Readers of this private space must prove this key from now on (04 §6.3).
+    ReadKeyChanged(Did),
+    /// This process lost the space: close every connection and drop the engine.
+    Abandon,
+}
+
+/// The priority class of validation work. Each lane has a guaranteed share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Lane {
+    /// Only versions that claim to be access changes or deletes.
+    Change,
+    /// A write pushed as it happened.
+    Live,
+    /// Everything else.
+    Bulk,
+}
+
+/// A metric sample. It never identifies a space, peer or version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Metric {
+    /// A version was judged.
+    Judged(Verdict),
+    /// A version was refused for this reason (02 §9).
+    Refused(&'static str),
+    /// A version waits for this reason.
+    Later(&'static str),
+    /// A version was stored as withdrawn, for this reason.
+    Withdrawn(&'static str),
+    /// Milliseconds from a message's arrival to its `stored`.
+    AckLatency(Millis),
+    /// A peer hit the limit with this label.
+    Limited(&'static str),
+    /// The outcome of fetching a file.
+    File(&'static str),
+    /// A commit failed, and its versions are judged again.
+    CommitFailed,
+    /// An accepted version conflicted with the store repeatedly and was dropped.
+    Unplaceable,
+}
+
+/// The result of judging a version: one of the four answers of 02 §9.5, or a case that needs none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Stored, and counts.
+    Stands,
+    /// Stored, but does not count.
+    Withdrawn,
+    /// A stub stored as its record's history, which only its body can settle.
+    Unsettled,
+    /// Waits for a dependency.
+    Later,
+    /// Not stored.
+    Refused,
+    /// Already stored.
+    Duplicate,
+}

@@ -1,0 +1,343 @@
+//! Replies to `want-file` (05 §16.6).
+//!
+//! The reference client abandons a request after 5 s without a frame or 30 s in total, and ignores
+//! a peer for ten minutes if a request got no frame at all. So requests bypass the peer's inbox,
+//! replies are short and interleaved, and a request that is waiting for anything (the bucket, a
+//! rate limit, other replies, a backlog of versions) gets empty `file` frames as keepalives.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use limits::RateLimiter;
+use minca_record::did::Did;
+use minca_record::files::CHUNK_SIZE;
+use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
+
+use crate::config::EngineConfig;
+use crate::connection::{PeerIo, encode};
+use crate::event::{FileEffect, FileFrame, FileRead, JobId, Millis};
+use crate::limits::{CPU_LIMIT, REQUEST_LIMIT};
+use crate::outbox::Outbox;
+
+/// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
+/// slow link.
+const MAX_ACTIVE: usize = 4;
+
+/// Idle time after which a request gets a keepalive. The rest of the client's 5 s is left for a
+/// large message that is already being written to the socket.
+const KEEPALIVE_AFTER: Millis = 1_000;
+
+/// A reply starts no chunk this long after its request, and gives up on one that stalls this long.
+const REPLY_TIMEOUT: Millis = 20_000;
+
+/// Granularity of the two timers above.
+const SWEEP_INTERVAL: Millis = 500;
+
+/// Encodes `bytes`, which start at byte `offset` of `part`, as messages from `host`.
+pub fn file_frames(
+    host: &Did,
+    want: &WantFile,
+    part: Part,
+    mut offset: u64,
+    bytes: &[u8],
+) -> Vec<FileFrame> {
+    let frames = bytes.chunks(MAX_FILE_BYTES).map(|piece| {
+        let message = encode(host, |buffer| {
+            write_file_bytes(buffer, want.id, &want.file, part, offset, piece);
+        });
+        offset += piece.len() as u64;
+        let next = match part {
+            Part::Chunk(index) if offset == CHUNK_SIZE => (Part::Chunk(index + 1), 0),
+            _ => (part, offset),
+        };
+        FileFrame { message, next }
+    });
+    frames.collect()
+}
+
+/// The state of one reply.
+#[derive(Debug)]
+struct Reply {
+    want: WantFile,
+    job: JobId,
+    requested_at: Millis,
+    expires_at: Millis,
+    last_frame_at: Millis,
+    /// Part and byte offset that the peer expects next.
+    next: (Part, u64),
+    reader: Reader,
+    /// Read and not sent yet.
+    ready: VecDeque<FileFrame>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Reader {
+    Idle,
+    Reading,
+    /// All stored data has been read. These parts will not be sent.
+    Done(Vec<Part>),
+}
+
+impl Reply {
+    fn next_frame(&mut self, now: Millis) -> Option<Bytes> {
+        let frame = self.ready.pop_front()?;
+        self.next = frame.next;
+        self.last_frame_at = now;
+        let is_between_chunks = self.next.1 == 0;
+        let since = if is_between_chunks {
+            self.requested_at
+        } else {
+            now
+        };
+        self.expires_at = since + REPLY_TIMEOUT;
+        Some(frame.message)
+    }
+
+    fn is_over(&self, now: Millis) -> bool {
+        let is_complete = self.ready.is_empty() && matches!(self.reader, Reader::Done(_));
+        is_complete || self.expires_at <= now
+    }
+
+    fn finish(self, io: &mut PeerIo<'_>) {
+        let missing = match self.reader {
+            Reader::Done(missing) if self.ready.is_empty() => missing,
+            _ => {
+                io.out().record_limit("file_reply_timeout");
+                let requested = self.want.selection.parts();
+                requested.filter(|part| *part >= self.next.0).collect()
+            }
+        };
+        send_done(&self.want, &missing, io);
+    }
+}
+
+/// Every message of a reply is sent with priority, which keeps them in order among themselves.
+fn send_done(want: &WantFile, missing: &[Part], io: &mut PeerIo<'_>) {
+    io.send_priority(io.encode(|buffer| write_file_done(buffer, want.id, &want.file, missing)));
+}
+
+/// A peer's open file requests.
+#[derive(Debug)]
+pub(crate) struct Downloads {
+    /// Not started yet, oldest first.
+    queued: VecDeque<Reply>,
+    /// Being streamed, in round-robin order.
+    active: VecDeque<Reply>,
+    rate: RateLimiter,
+    /// A rate limit delays the next reply until then.
+    throttled_until: Option<Millis>,
+    sweep_at: Option<Millis>,
+}
+
+impl Downloads {
+    pub(crate) fn new(config: &EngineConfig) -> Downloads {
+        Downloads {
+            queued: VecDeque::new(),
+            active: VecDeque::new(),
+            rate: RateLimiter::per_minute(config.file_wants_per_minute),
+            throttled_until: None,
+            sweep_at: None,
+        }
+    }
+
+    /// When [`Downloads::poll`] is next due.
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        self.throttled_until.into_iter().chain(self.sweep_at).min()
+    }
+
+    /// Approximate heap memory in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let ready = self.active.iter().flat_map(|reply| &reply.ready);
+        let slots = self.queued.capacity() + self.active.capacity();
+        ready.map(|frame| frame.message.len()).sum::<usize>() + slots * size_of::<Reply>()
+    }
+
+    fn len(&self) -> usize {
+        self.queued.len() + self.active.len()
+    }
+
+    /// Queues a request, or reports everything as missing if the peer has too many open.
+    pub(crate) fn on_request(
+        &mut self,
+        want: WantFile,
+        io: &mut PeerIo<'_>,
+        config: &EngineConfig,
+    ) {
+        let (job, now) = (io.out().next_job(), io.now());
+        let Some(first) = want.selection.parts().next() else {
+            return;
+        };
+        if self.len() >= config.max_open_file_requests {
+            io.out().record_limit("file_requests");
+            return send_done(&want, &want.selection.parts().collect::<Vec<_>>(), io);
+        }
+        self.queued.push_back(Reply {
+            want,
+            job,
+            requested_at: now,
+            expires_at: now + REPLY_TIMEOUT,
+            last_frame_at: now,
+            next: (first, 0),
+            reader: Reader::Idle,
+            ready: VecDeque::new(),
+        });
+        io.wake();
+    }
+
+    /// Applies the result of a read, unless the reply has already ended.
+    pub(crate) fn on_read(
+        &mut self,
+        job: JobId,
+        read: FileRead,
+        io: &mut PeerIo<'_>,
+        config: &EngineConfig,
+    ) {
+        let Some(reply) = self.active.iter_mut().find(|reply| reply.job == job) else {
+            return;
+        };
+        reply.reader = read.missing.map_or(Reader::Idle, |mut missing| {
+            let (requested, capped) = (reply.want.selection.parts(), reply.want.selection.capped());
+            missing.extend(requested.filter(|part| !capped.includes(*part)));
+            Reader::Done(missing)
+        });
+        let bytes = read.messages.iter().map(|frame| frame.message.len()).sum();
+        reply.ready.extend(read.messages);
+        io.charge(config.costs.file_frames(bytes));
+        io.wake();
+    }
+
+    /// Advances the replies as far as the socket and the rate limits allow.
+    pub(crate) fn poll(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
+        let (next_wake, now) = (self.next_wake(), io.now());
+        self.send_frames(io, config.file_backlog_bytes);
+        self.finish_replies(io);
+        self.start_replies(io);
+        self.read_ahead(io);
+        if self.sweep_at.is_some_and(|at| at <= now) {
+            self.send_keepalives(io);
+        }
+        self.sweep_at = (self.len() > 0).then(|| (now + 1).next_multiple_of(SWEEP_INTERVAL));
+        if self.next_wake() != next_wake {
+            io.out().timer_changed();
+        }
+    }
+
+    /// Drops all requests, because the peer disconnected or lost read access.
+    pub(crate) fn cancel(&mut self, out: &mut Outbox) {
+        for reply in std::mem::take(&mut self.active) {
+            out.push_file(FileEffect::Close { job: reply.job });
+        }
+        self.queued = VecDeque::new();
+        (self.throttled_until, self.sweep_at) = (None, None);
+    }
+
+    /// Sends data only while the socket is nearly drained, so that files never delay sync.
+    fn send_frames(&mut self, io: &mut PeerIo<'_>, max_backlog: usize) {
+        let now = io.now();
+        let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
+        while io.backlog() < max_backlog
+            && let Some(index) = self.active.iter().position(can_send)
+            && let Some(mut reply) = self.active.remove(index)
+        {
+            if let Some(message) = reply.next_frame(now) {
+                io.send_priority(message);
+            }
+            self.active.push_back(reply);
+        }
+    }
+
+    fn finish_replies(&mut self, io: &mut PeerIo<'_>) {
+        let now = io.now();
+        while let Some(index) = self.active.iter().position(|reply| reply.is_over(now))
+            && let Some(reply) = self.active.remove(index)
+        {
+            io.out().push_file(FileEffect::Close { job: reply.job });
+            reply.finish(io);
+        }
+        while let Some(reply) = self.queued.pop_front_if(|reply| reply.is_over(now)) {
+            reply.finish(io);
+        }
+    }
+
+    fn start_replies(&mut self, io: &mut PeerIo<'_>) {
+        let was_throttled = self.throttled_until.take().is_some();
+        while self.active.len() < MAX_ACTIVE
+            && let Some(mut reply) = self.queued.pop_front()
+        {
+            let by_rate = (self.rate.free_at(), REQUEST_LIMIT);
+            let (free_at, limit) = by_rate.max((io.budget_at(), CPU_LIMIT));
+            if free_at > io.now() {
+                self.queued.push_front(reply);
+                self.throttled_until = Some(free_at);
+                if !was_throttled {
+                    io.out().record_limit(limit);
+                }
+                return;
+            }
+            self.rate.charge(1, io.now());
+            let open = FileEffect::Open {
+                principal: io.principal(),
+                peer: io.id(),
+                job: reply.job,
+                want: WantFile {
+                    selection: reply.want.selection.capped(),
+                    ..reply.want
+                },
+            };
+            io.out().push_file(open);
+            reply.reader = Reader::Reading;
+            self.active.push_back(reply);
+        }
+    }
+
+    fn read_ahead(&mut self, io: &mut PeerIo<'_>) {
+        for reply in &mut self.active {
+            if reply.ready.is_empty() && reply.reader == Reader::Idle {
+                reply.reader = Reader::Reading;
+                let (peer, job) = (io.id(), reply.job);
+                io.out().push_file(FileEffect::Read { peer, job });
+            }
+        }
+    }
+
+    fn send_keepalives(&mut self, io: &mut PeerIo<'_>) {
+        for reply in self.active.iter_mut().chain(&mut self.queued) {
+            if reply.last_frame_at + KEEPALIVE_AFTER <= io.now() {
+                reply.last_frame_at = io.now();
+                let (want, (part, offset)) = (&reply.want, reply.next);
+                io.send_priority(io.encode(|buffer| {
+                    write_file_bytes(buffer, want.id, &want.file, part, offset, &[]);
+                }));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_record::files::FileId;
+    use minca_sync::message::{Message, PartSelection, RequestId};
+
+    use super::*;
+    use crate::fixtures::Bench;
+
+    #[test]
+    fn a_stalled_reply_gets_keepalives_and_then_ends() {
+        let config = &EngineConfig::default();
+        let (mut bench, mut downloads) = (Bench::new(config), Downloads::new(config));
+        let want = WantFile {
+            id: RequestId::from(1),
+            file: FileId::from_bytes([1; 32]),
+            selection: PartSelection::Chunks(0..=0),
+        };
+        downloads.on_request(want, &mut bench.io(0), config);
+        downloads.poll(&mut bench.io(0), config);
+        while let Some(at) = downloads.next_wake() {
+            downloads.poll(&mut bench.io(at), config);
+        }
+        let mut sent = bench.sent();
+        assert!(matches!(sent.pop(), Some(Message::FileDone(_))));
+        assert!(sent.iter().all(|it| matches!(it, Message::File(_))));
+        assert_eq!(sent.len() as u64, REPLY_TIMEOUT / KEEPALIVE_AFTER - 1);
+    }
+}

@@ -1,0 +1,120 @@
+//! Decides what happens to a validated version (02 §9 steps 7 and 8).
+//!
+//! A version is judged against the rows read for it, with the overlay on top, so it sees the
+//! versions that were accepted just before it.
+
+use minca_record::content_id::ContentId;
+use minca_record::rules::FirstVersion;
+use minca_record::version::{Version, check_chain_links};
+
+use super::candidates::Candidate;
+use super::overlay::View;
+use super::round::Round;
+use crate::access::{Judge, JudgeInput, Standing};
+use crate::event::Verdict;
+use crate::rows::VersionMeta;
+
+/// What to do with a candidate.
+pub(super) enum Decision {
+    /// Already stored in this form; only acknowledge it.
+    Duplicate,
+    /// Place it. The verdict of an access change is not known until the replay has run.
+    Store(Option<Verdict>),
+    /// Place it as withdrawn, for this reason.
+    Withdrawn(&'static str),
+    /// Add it to the waiting set, for this reason. The ids are its absent `prev` and `genesis`.
+    Later(Vec<ContentId>, &'static str),
+    Refused(&'static str),
+    /// Judge it again once the replay has caught up.
+    AwaitReplay,
+    /// Judge it again with the body of its record's first version.
+    NeedsFirstBody,
+    /// Fetch its previously withheld files.
+    Released,
+    /// Keep withholding its files.
+    Withheld,
+}
+
+pub(super) fn decide(
+    candidate: &Candidate,
+    view: &View<'_>,
+    round: &Round,
+    judge: &mut Judge,
+) -> Decision {
+    let decision = decide_as_new(candidate, view, round, judge);
+    if !candidate.is_withheld() {
+        return decision;
+    }
+    match decision {
+        Decision::AwaitReplay | Decision::NeedsFirstBody => decision,
+        Decision::Store(Some(Verdict::Stands | Verdict::Unsettled)) => Decision::Released,
+        _ => Decision::Withheld,
+    }
+}
+
+/// Decides as for a new arrival. A withheld version is treated as new while it is stored whole.
+fn decide_as_new(
+    candidate: &Candidate,
+    view: &View<'_>,
+    round: &Round,
+    judge: &mut Judge,
+) -> Decision {
+    let (checked, version) = (&candidate.validated.checked, candidate.version());
+    let is_duplicate = |stored: &VersionMeta| match candidate.is_withheld() {
+        true => !stored.whole,
+        false => !would_complete(version, stored, view),
+    };
+    if view.version(&version.id()).is_some_and(is_duplicate) {
+        return Decision::Duplicate;
+    }
+    let position = |id| view.version(&id).map(VersionMeta::chain_position);
+    let prev = version.prev().and_then(position);
+    let genesis = version.genesis().and_then(position);
+    let chain = match check_chain_links(version, prev.as_ref(), genesis.as_ref()) {
+        Ok(chain) => chain,
+        Err(error) => return Decision::Refused(error.reason()),
+    };
+    if let Some(reason) = chain.reason() {
+        if !candidate.is_access_change() && judge.was_not_a_member(checked) {
+            return Decision::Refused("not-allowed");
+        }
+        let links = [version.prev(), version.genesis()].into_iter().flatten();
+        let missing = links.filter(|id| view.version(id).is_none()).collect();
+        return Decision::Later(missing, reason);
+    }
+    let first = version.genesis().and_then(|id| view.version(&id));
+    let creator = first.map_or(checked.root, |first| first.root);
+    let first = first.map(|first| FirstVersion {
+        retain: first.retain,
+        body: match view.placed_first(&first.id) {
+            Some(placed) => placed.body(),
+            None => round.first_body(&first.id),
+        },
+    });
+    let standing = judge.judge(&JudgeInput {
+        validated: &candidate.validated,
+        creator: &creator,
+        first: candidate.has_first.then(|| first.unwrap_or_default()),
+    });
+    match standing {
+        Standing::Stands => Decision::Store(Some(Verdict::Stands)),
+        Standing::Withdrawn(reason) => Decision::Withdrawn(reason),
+        Standing::Unsettled => Decision::Store(Some(Verdict::Unsettled)),
+        Standing::Change => Decision::Store(None),
+        Standing::SeenMissing => Decision::Later(Vec::new(), "seen-missing"),
+        Standing::RootNotNamed => Decision::Later(Vec::new(), "root-not-named"),
+        Standing::Refused(reason) => Decision::Refused(reason),
+        Standing::Replaying => Decision::AwaitReplay,
+        Standing::NeedsFirstBody => Decision::NeedsFirstBody,
+    }
+}
+
+/// Whether this copy supplies a body to keep: a stub is stored, and it is current or retained
+/// (05 §10.1).
+fn would_complete(version: &Version, stored: &VersionMeta, view: &View<'_>) -> bool {
+    let is_current = || {
+        view.record(version.key())
+            .is_some_and(|row| row.current == stored.id)
+    };
+    !stored.whole && !version.is_stub() && (stored.retain || is_current())
+}

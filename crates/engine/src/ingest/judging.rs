@@ -1,0 +1,219 @@
+//! Runs rounds of candidates through the gatekeeper and applies its decisions.
+//!
+//! Replaying and judging run on the engine's thread, so both stop after `replay_steps` steps.
+
+use minca_access::Kind;
+use minca_record::content_id::ContentId;
+use minca_record::files::file_refs;
+
+use super::Ingest;
+use super::candidates::Candidate;
+use super::gatekeeper::{Decision, decide};
+use super::round::Round;
+use crate::access::Judge;
+use crate::event::{Effect, JobId, Metric, Millis, PeerId, Verdict};
+use crate::limits::CpuLimiter;
+use crate::outbox::Outbox;
+use crate::reads::{Read, StoreReads};
+use crate::rows::{RowSet, WaitingRow};
+
+/// The result of [`Ingest::judge_next`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Advance the replay and call again.
+    Continue,
+    /// The step budget is used up. Call again after other events have been handled.
+    Yield,
+    /// Nothing can be judged until an effect completes.
+    Blocked,
+}
+
+/// Receives the sender of a version that must wait, and the dependencies to request from it.
+/// Returns whether the sender is still connected and has read access.
+type OnDeferred<'a> = dyn FnMut(PeerId, Vec<ContentId>) -> bool + 'a;
+
+impl Ingest {
+    /// Advances the replay and charges the senders of its changes. Returns whether it caught up.
+    pub(crate) fn replay(&mut self, judge: &mut Judge, cpu: &mut CpuLimiter) -> bool {
+        let spent_before = judge.spent();
+        let is_done = judge.advance(self.config.replay_steps);
+        let micros = self.config.costs.steps(judge.spent() - spent_before);
+        let total: u64 = self.unreplayed.values().sum();
+        for (requester, changes) in &self.unreplayed {
+            cpu.charge(*requester, micros * changes / total);
+        }
+        if is_done {
+            self.unreplayed.clear();
+        }
+        is_done
+    }
+
+    /// Judges the current round if its rows have been read, and otherwise starts the next.
+    pub(crate) fn judge_next(
+        &mut self,
+        judge: &mut Judge,
+        cpu: &mut CpuLimiter,
+        reads: &mut StoreReads,
+        now: Millis,
+        out: &mut Outbox,
+        on_deferred: &mut OnDeferred<'_>,
+    ) -> Progress {
+        if let Some(round) = self.pipeline.take_round() {
+            return self.judge_round(round, judge, cpu, out, on_deferred);
+        }
+        if !reads.is_ready() || !self.commits.is_ready() {
+            return Progress::Blocked;
+        }
+        let group_size = self.commits.group_size(&self.config, now);
+        let max_bodies = self.config.first_bodies_per_read;
+        let may_need_first = |collection: &str| judge.may_want_first(collection);
+        let round = self
+            .pipeline
+            .plan_round(group_size, max_bodies, may_need_first);
+        let Some((candidates, query)) = round else {
+            return Progress::Blocked;
+        };
+        if query.is_empty() {
+            self.pipeline
+                .set_round(Round::new(candidates, RowSet::default()));
+        } else {
+            let job = reads.track(Read::Round, out);
+            self.pipeline.start_read(job, candidates);
+            out.push(Effect::ReadRows { job, query });
+        }
+        Progress::Continue
+    }
+
+    /// Applies the result of a [`Read::Round`]; `None` if it failed.
+    pub(crate) fn on_round_read(&mut self, job: JobId, rows: Option<RowSet>) {
+        self.pipeline.finish_read(job, rows);
+    }
+
+    fn judge_round(
+        &mut self,
+        mut round: Round,
+        judge: &mut Judge,
+        cpu: &mut CpuLimiter,
+        out: &mut Outbox,
+        on_deferred: &mut OnDeferred<'_>,
+    ) -> Progress {
+        let step_limit = judge.spent().saturating_add(self.config.replay_steps);
+        while let Some(candidate) = round.pop() {
+            let (requester, spent_before) = (candidate.sender.requester, judge.spent());
+            let decision = decide(&candidate, &self.pipeline.view(round.rows()), &round, judge);
+            let steps = judge.spent() - spent_before;
+            cpu.charge(requester, self.config.costs.steps(steps));
+            if candidate.is_access_change() {
+                *self.unreplayed.entry(requester).or_default() += 1;
+            }
+            match decision {
+                Decision::AwaitReplay => {
+                    round.push_front(candidate);
+                    self.pipeline.set_round(round);
+                    return Progress::Continue;
+                }
+                Decision::NeedsFirstBody => {
+                    round.push_front(candidate);
+                    self.pipeline.requeue(round.into_candidates().into_iter());
+                    return Progress::Continue;
+                }
+                _ => self.apply(decision, candidate, round.rows(), judge, out, on_deferred),
+            }
+            if judge.spent() >= step_limit && !round.is_empty() {
+                self.pipeline.set_round(round);
+                return Progress::Yield;
+            }
+        }
+        Progress::Continue
+    }
+
+    fn apply(
+        &mut self,
+        decision: Decision,
+        candidate: Candidate,
+        rows: &RowSet,
+        judge: &mut Judge,
+        out: &mut Outbox,
+        on_deferred: &mut OnDeferred<'_>,
+    ) {
+        self.pipeline.settle_doubt(candidate.id(), rows);
+        let is_in_bucket = self.is_restoring && candidate.sender.peer == PeerId::BUCKET;
+        match decision {
+            Decision::Duplicate => {
+                out.record(Metric::Judged(Verdict::Duplicate));
+                // The judge is unaware of it if its commit was wrongly reported as failed.
+                judge.observe(&candidate.validated);
+            }
+            Decision::Store(verdict) => {
+                if let Some(verdict) = verdict {
+                    out.record(Metric::Judged(verdict));
+                }
+                self.pipeline.place(&candidate, rows, true, is_in_bucket);
+            }
+            Decision::Withdrawn(reason) => {
+                out.record(Metric::Judged(Verdict::Withdrawn));
+                out.record(Metric::Withdrawn(reason));
+                // A version that does not stand must not use anyone's file quota (05 §16.6).
+                self.pipeline.place(&candidate, rows, false, is_in_bucket);
+            }
+            Decision::Released => {
+                let files = file_refs(candidate.version());
+                self.pipeline.batch().release(candidate.id(), files);
+                self.withheld.judged();
+            }
+            Decision::Withheld => return self.withheld.judged(),
+            Decision::Later(missing, reason) => {
+                out.record(Metric::Judged(Verdict::Later));
+                out.record(Metric::Later(reason));
+                return self.defer(&candidate, missing, judge, out, on_deferred);
+            }
+            Decision::Refused(reason) if judge.has_uncommitted() => {
+                return self.pipeline.follow_up().refused.push((candidate, reason));
+            }
+            Decision::Refused(reason) => return self.refuse(&candidate, reason, out),
+            Decision::AwaitReplay | Decision::NeedsFirstBody => return,
+        }
+        self.pipeline.follow_up().stored.push(candidate);
+    }
+
+    /// Adds a version to the waiting set. `missing` holds its absent `prev` and `genesis`.
+    fn defer(
+        &mut self,
+        candidate: &Candidate,
+        mut missing: Vec<ContentId>,
+        judge: &Judge,
+        out: &mut Outbox,
+        on_deferred: &mut OnDeferred<'_>,
+    ) {
+        let (sender, version) = (candidate.sender, candidate.version());
+        missing.extend(judge.unknown_changes(version.seen()));
+        missing.dedup();
+        let absent = missing.iter().filter(|id| !self.waiting.contains(id));
+        if on_deferred(sender.peer, absent.copied().collect()) {
+            self.waiting_senders.insert(sender.peer);
+        }
+        let root = candidate.validated.checked.root;
+        let event = candidate.validated.event.as_ref();
+        let refusal =
+            |id: &ContentId| Some((*id, (*self.refusals.peek(&(sender.did, *id))?).into()));
+        let row = WaitingRow {
+            id: version.id(),
+            root,
+            invite: event.and_then(|event| match &event.as_ref().ok()?.kind {
+                Kind::Assign { via_invite, .. } => via_invite.filter(|_| !judge.names(&root)),
+                _ => None,
+            }),
+            record_seq: event.is_none().then(|| version.seq()),
+            bytes: candidate.bytes,
+            refused: missing.iter().find_map(refusal),
+            missing,
+        };
+        let is_named = judge.names_author(&row);
+        let evicted = self
+            .waiting
+            .insert(row, sender, is_named, || version.canonical());
+        (0..evicted).for_each(|_| out.record_limit("waiting"));
+        // Holding the message until the commit gives backpressure.
+        self.pipeline.follow_up().deferred.extend(candidate.batch);
+    }
+}

@@ -1,0 +1,76 @@
+//! Collects the output of the components while the engine handles one event.
+
+use std::collections::BTreeSet;
+
+use minca_sync::message::RequestId;
+
+use crate::event::{Effect, FileEffect, JobId, Metric, PeerId};
+
+/// The effects for the driver, and the peers that the engine must poll before it returns.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    effects: Vec<Effect>,
+    woken: BTreeSet<PeerId>,
+    has_new_timer: bool,
+    last_job: u64,
+    last_request: u32,
+}
+
+impl Outbox {
+    pub(crate) fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    pub(crate) fn push_file(&mut self, effect: FileEffect) {
+        self.push(Effect::File(effect));
+    }
+
+    pub(crate) fn record(&mut self, metric: Metric) {
+        self.push(Effect::Metric(metric));
+    }
+
+    /// Records that the limit with this metric label was hit.
+    pub(crate) fn record_limit(&mut self, limit: &'static str) {
+        self.record(Metric::Limited(limit));
+    }
+
+    pub(crate) fn next_job(&mut self) -> JobId {
+        self.last_job += 1;
+        JobId(self.last_job)
+    }
+
+    /// A request id that is unique across peers until it wraps at 2^32.
+    pub(crate) fn next_request(&mut self) -> RequestId {
+        self.last_request = self.last_request.wrapping_add(1);
+        RequestId::from(self.last_request)
+    }
+
+    /// Schedules a peer to be polled, like waking a task.
+    pub(crate) fn wake(&mut self, peer: PeerId) {
+        self.woken.insert(peer);
+    }
+
+    pub(crate) fn cancel_wake(&mut self, peer: PeerId) {
+        self.woken.remove(&peer);
+    }
+
+    pub(crate) fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
+    pub(crate) fn next_woken(&mut self) -> Option<PeerId> {
+        self.woken.pop_first()
+    }
+
+    /// Must be called when polling changes a peer's timer without producing an effect.
+    pub(crate) fn timer_changed(&mut self) {
+        self.has_new_timer = true;
+    }
+
+    /// Moves the effects to `effects`. Returns whether there were any, or a timer changed.
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) -> bool {
+        let was_active = std::mem::take(&mut self.has_new_timer) || !self.effects.is_empty();
+        effects.append(&mut self.effects);
+        was_active
+    }
+}

@@ -1,0 +1,258 @@
+//! The connected peers of a space: their inboxes, and the fan-out of committed versions.
+//!
+//! Invariants:
+//!
+//! - A peer's messages are handled in arrival order. Messages of versions are pipelined; any other
+//!   message waits until the versions before it are ingested, so a hello cannot overtake them
+//!   (05 §6.1). The exceptions are file messages, which bypass the inbox, and access changes, which
+//!   may overtake throttled requests.
+//! - Overload delays messages and never drops them. They stay in the inbox, their bytes are not
+//!   returned as credit, and so the front-end stops reading the socket (04 §7.2).
+//! - A peer with a full send backlog is sent nothing unsolicited. It gets a hello later instead.
+//! - A peer without read access receives nothing but the acknowledgements for the message in which
+//!   it changed access (04 §6.3).
+
+mod inbox;
+mod slots;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::message::{write_push_update, write_stored};
+
+pub(crate) use inbox::{Inbox, has_versions};
+pub(crate) use slots::IngestSlots;
+
+use crate::access::Judge;
+use crate::config::EngineConfig;
+use crate::connection::{Connection, Connections, encode};
+use crate::event::{Metric, Millis, PeerId};
+use crate::files::Downloads;
+use crate::ingest::{BatchId, Candidate, Commit};
+use crate::limits::{CpuLimiter, Requester};
+use crate::memory;
+use crate::outbox::Outbox;
+use crate::reconcile::PeerSync;
+
+/// Ids per `stored`. A receiver considers at most 2,000 (05 §4).
+const MAX_STORED_IDS: usize = 1_000;
+
+/// One peer's share of each component. The parts are independent and can be borrowed together.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) connection: Connection,
+    pub(crate) inbox: Inbox,
+    pub(crate) sync: PeerSync,
+    pub(crate) downloads: Downloads,
+    /// Its last message with a committed access change.
+    last_access_change: Option<BatchId>,
+}
+
+impl Peer {
+    /// Whether its next message must wait for a response or a `who` check.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.sync.is_responding() || self.connection.presence().is_checking_who()
+    }
+
+    fn next_wake(&self) -> Option<Millis> {
+        let timers = match self.connection.is_open() {
+            true => [
+                Some(self.sync.next_wake(!self.inbox.is_empty())),
+                self.downloads.next_wake(),
+            ],
+            false => [self.connection.presence().next_wake(), None],
+        };
+        timers
+            .into_iter()
+            .flatten()
+            .chain(self.inbox.next_wake())
+            .min()
+    }
+}
+
+/// The peers of one space.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    config: Arc<EngineConfig>,
+    host: Did,
+    /// Boxed, because a B-tree node has eleven slots and most spaces have one peer.
+    peers: BTreeMap<PeerId, Box<Peer>>,
+}
+
+impl Peers {
+    pub(crate) fn new(host: Did, config: Arc<EngineConfig>) -> Peers {
+        let peers = BTreeMap::new();
+        Peers {
+            config,
+            host,
+            peers,
+        }
+    }
+
+    pub(crate) fn insert(&mut self, id: PeerId, connection: Connection, sync: PeerSync) {
+        let peer = Peer {
+            connection,
+            inbox: Inbox::new(Arc::clone(&self.config)),
+            sync,
+            downloads: Downloads::new(&self.config),
+            last_access_change: None,
+        };
+        self.peers.insert(id, Box::new(peer));
+    }
+
+    pub(crate) fn remove(&mut self, id: PeerId) -> Option<Box<Peer>> {
+        self.peers.remove(&id)
+    }
+
+    pub(crate) fn get(&self, id: PeerId) -> Option<&Peer> {
+        self.peers.get(&id).map(|peer| &**peer)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: PeerId) -> Option<&mut Peer> {
+        self.peers.get_mut(&id).map(|peer| &mut **peer)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Peer)> {
+        self.peers.iter_mut().map(|(id, peer)| (*id, &mut **peer))
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = PeerId> {
+        self.peers.keys().copied()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.peers.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    /// Whether a peer has unhandled messages in its inbox.
+    pub(crate) fn has_input(&self, id: PeerId) -> bool {
+        self.get(id).is_some_and(|peer| !peer.inbox.is_empty())
+    }
+
+    /// The earliest timer of any peer.
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
+        self.peers
+            .values()
+            .filter_map(|peer| peer.next_wake())
+            .min()
+    }
+
+    pub(crate) fn tracked_ids(&self) -> usize {
+        self.peers
+            .values()
+            .map(|peer| peer.sync.tracked_ids())
+            .sum()
+    }
+
+    /// Approximate memory use in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let peers = self.peers.values();
+        let heap = peers.map(|it| it.inbox.memory() + it.sync.memory() + it.downloads.memory());
+        self.len() * memory::PEER + heap.sum::<usize>()
+    }
+
+    /// Charges a peer that may have disconnected since the work started.
+    pub(crate) fn charge(&self, id: PeerId, micros: u64, judge: &Judge, cpu: &mut CpuLimiter) {
+        let requester = match self.get(id) {
+            Some(peer) => peer.connection.requester(judge),
+            None => cpu.departed_requester(id).unwrap_or(Requester::HOST),
+        };
+        cpu.charge(requester, micros);
+    }
+
+    /// Schedules a hello to every peer for `time`, unless one is due earlier.
+    pub(crate) fn hello_by(&mut self, time: Millis) {
+        self.peers
+            .values_mut()
+            .for_each(|peer| peer.sync.hello_by(time));
+    }
+
+    /// Sends `stored` to the senders of committed versions (05 §4).
+    pub(crate) fn acknowledge(&mut self, stored: &[Candidate], now: Millis, out: &mut Outbox) {
+        for change in stored.iter().filter(|it| it.is_access_change()) {
+            if let Some(peer) = self.get_mut(change.sender.peer) {
+                peer.last_access_change = change.batch;
+            }
+        }
+        let mut by_peer: BTreeMap<PeerId, Vec<ContentId>> = BTreeMap::new();
+        // One sample per message, so that a bulk upload does not outweigh everyone's live writes.
+        let mut sampled = HashSet::new();
+        for candidate in stored.iter().filter(|it| it.sender.peer != PeerId::BUCKET) {
+            if let Some(peer) = self.get(candidate.sender.peer)
+                && (peer.connection.is_open() || candidate.batch == peer.last_access_change)
+            {
+                by_peer
+                    .entry(candidate.sender.peer)
+                    .or_default()
+                    .push(candidate.id());
+            }
+            if sampled.insert(candidate.batch) {
+                out.record(Metric::AckLatency(
+                    now.saturating_sub(candidate.received_at),
+                ));
+            }
+        }
+        for (peer, ids) in by_peer {
+            for ids in ids.chunks(MAX_STORED_IDS) {
+                let message = encode(&self.host, |buffer| write_stored(buffer, ids));
+                if let Some(connection) = self.connection(peer) {
+                    connection.send_unchecked(message, out);
+                }
+            }
+        }
+    }
+
+    /// Pushes each new version to the peers that hold its collection, except its senders. Returns
+    /// whether there was any.
+    ///
+    /// Restored versions do not count: most devices have them, and the others find them through
+    /// the hello that ends the restore.
+    pub(crate) fn forward(&mut self, commit: &Commit, now: Millis, out: &mut Outbox) -> bool {
+        let mut senders: HashMap<ContentId, HashSet<PeerId>> = HashMap::new();
+        for candidate in commit.stored() {
+            senders
+                .entry(candidate.id())
+                .or_default()
+                .insert(candidate.sender.peer);
+        }
+        let mut has_new = false;
+        for row in commit
+            .rows()
+            .filter(|row| !commit.batch().in_bucket.contains(&row.id))
+        {
+            has_new = true;
+            let (senders, mut message) = (senders.get(&row.id), None);
+            for (id, peer) in &mut self.peers {
+                let is_sender = senders.is_some_and(|senders| senders.contains(id));
+                if is_sender || !peer.connection.is_open() || !peer.sync.holds(&row.collection) {
+                    continue;
+                }
+                if peer.connection.backlog() > self.config.max_backlog_bytes {
+                    peer.sync.hello_by(now + self.config.hello_after_skip);
+                    out.record_limit("send_backlog");
+                    continue;
+                }
+                let push = || {
+                    encode(&self.host, |buffer| {
+                        write_push_update(buffer, &row.encode())
+                    })
+                };
+                peer.connection
+                    .send_unchecked(message.get_or_insert_with(push).clone(), out);
+            }
+        }
+        has_new
+    }
+}
+
+impl Connections for Peers {
+    fn connection(&mut self, id: PeerId) -> Option<&mut Connection> {
+        self.get_mut(id).map(|peer| &mut peer.connection)
+    }
+}

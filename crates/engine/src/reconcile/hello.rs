@@ -1,0 +1,325 @@
+//! Receiving, answering and scheduling hellos (05 §6.2).
+//!
+//! A client counts as synced only once it receives matching sums, so every hello is answered and
+//! every commit is announced. During a transfer the sums cannot match, and a hello only makes the
+//! peer reconcile again for versions that are already in flight. Hellos therefore wait for a pause.
+
+use limits::RateLimiter;
+use minca_sync::message::{Hello, Holds, MAX_HELLO_COLLECTIONS, Message, write_hello};
+use minca_sync::shallow::Depth;
+
+use super::{ItemSets, PeerSync};
+use crate::config::EngineConfig;
+use crate::connection::PeerIo;
+use crate::event::Millis;
+use crate::ingest::Ingest;
+
+/// Hellos sent to a new peer, at most, when the collections do not fit in one.
+const MAX_PAGES: usize = 32;
+
+/// Memory for collection names above which those from earlier hellos are dropped.
+const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
+
+/// A slow round trip: how long a peer's next request is expected after a message.
+const ROUND_TRIP: Millis = 500;
+
+/// The contents of a peer's last hello, and the schedule of the hellos to send it.
+#[derive(Debug)]
+pub(super) struct Hellos {
+    /// `None` before the peer's first hello.
+    holds: Option<Holds>,
+    /// The item sets that the peer wants to compare (05 §5.1).
+    depth: Depth,
+    rate: RateLimiter,
+    /// The peer's newest hello that exceeded the rate limit.
+    throttled: Option<Hello>,
+    /// When the first hello was sent.
+    greeted_at: Option<Millis>,
+    /// When the next hello that is not a reply is due.
+    announce_at: Millis,
+    /// When the reply to the peer's hello is due, if one is owed.
+    reply_at: Option<Millis>,
+    /// Set while an exchange is running: when to report progress if it has not ended by then.
+    level_at: Option<Millis>,
+    /// When the current transfer counts as paused, unless it continues.
+    busy_until: Millis,
+    /// When collections that a full-size hello omits may next be reconciled.
+    next_full_comparison: Millis,
+}
+
+impl Hellos {
+    pub(super) fn new(per_minute: u64, now: Millis) -> Hellos {
+        Hellos {
+            holds: None,
+            depth: Depth::Full,
+            rate: RateLimiter::per_minute(per_minute),
+            throttled: None,
+            greeted_at: None,
+            announce_at: now,
+            reply_at: None,
+            level_at: None,
+            busy_until: 0,
+            next_full_comparison: 0,
+        }
+    }
+
+    pub(super) fn depth(&self) -> Depth {
+        self.depth
+    }
+
+    /// Whether the peer holds only some of the space's collections.
+    pub(super) fn is_partial_peer(&self) -> bool {
+        matches!(self.holds, Some(Holds::Only(_)))
+    }
+
+    /// The collection names kept from the peer's hellos.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let throttled = self.throttled.iter();
+        let holds = self
+            .holds
+            .iter()
+            .chain(throttled.clone().map(|it| &it.holds));
+        let held = holds.filter_map(|holds| match holds {
+            Holds::All => None,
+            Holds::Only(names) => Some(names),
+        });
+        let summed = throttled.flat_map(|hello| hello.sums.keys());
+        held.flatten().chain(summed).map(|name| &**name)
+    }
+
+    /// Schedules the hello that ends an exchange, for `due` at the latest.
+    pub(super) fn owe_level(&mut self, due: Millis) {
+        self.level_at.get_or_insert(due);
+    }
+
+    pub(super) fn level_at(&self) -> Option<Millis> {
+        self.level_at
+    }
+
+    pub(super) fn tick_level(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
+        if self.level_at.is_some_and(|at| at <= io.now()) {
+            // Avoid filling a slow link with hellos.
+            match io.backlog() > config.offer_bytes {
+                true => self.level_at = Some(io.now() + config.level_hello_interval),
+                false => io.wake(),
+            }
+        }
+    }
+
+    pub(super) fn cancel(&mut self) {
+        self.throttled = None;
+        self.level_at = None;
+    }
+
+    fn extend_transfer(&mut self, until: Millis) {
+        self.busy_until = self.busy_until.max(until);
+    }
+}
+
+impl PeerSync {
+    /// Whether the peer holds a collection. Before its first hello it is sent everything (05 §7).
+    pub(crate) fn holds(&self, collection: &str) -> bool {
+        let holds = self.hellos.holds.as_ref();
+        holds.is_none_or(|holds| holds.includes(collection))
+    }
+
+    /// Schedules a hello for `time`, unless one is due earlier.
+    pub(crate) fn hello_by(&mut self, time: Millis) {
+        self.hellos.announce_at = self.hellos.announce_at.min(time);
+    }
+
+    /// Postpones hellos if the peer's message is part of a bulk transfer.
+    pub(crate) fn note_transfer(&mut self, message: &Message, sets: &ItemSets, now: Millis) {
+        let pause = match message {
+            Message::Versions(_) | Message::Reconcile(_) => sets.hello_delay(),
+            Message::Want(_) => sets.hello_delay().max(ROUND_TRIP),
+            _ => return,
+        };
+        self.hellos.extend_transfer(now + pause);
+    }
+
+    /// Handles a peer's hello. Over the rate limit only the newest is kept, to be handled later;
+    /// the peer's other messages do not wait for it.
+    pub(crate) fn on_hello(
+        &mut self,
+        mut hello: Hello,
+        has_input: bool,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let hellos = &mut self.hellos;
+        hellos.holds = Some(hello.holds.clone());
+        hellos.depth = hello.depth;
+        // The hello that this one replaces may still need its answer.
+        hello.reply &= hellos.throttled.take().is_none_or(|older| older.reply);
+        if io.host_initiates() || !hello.reply {
+            if hellos.rate.free_at() > io.now() {
+                hellos.throttled = Some(hello);
+                io.out().record_limit("hello_rate");
+            } else {
+                hellos
+                    .rate
+                    .charge(sets.collections().hello_weight(), io.now());
+                self.compare_sums(&hello, has_input, io, sets, ingest);
+            }
+        }
+        self.count_names();
+    }
+
+    /// Answers a hello and, as initiator, queues the collections that differ.
+    fn compare_sums(
+        &mut self,
+        hello: &Hello,
+        has_input: bool,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let now = io.now();
+        let mut differing = sets.collections().differing(hello, ingest.filter().holds());
+        if !hello.reply {
+            // The opening hellos cross, and ours already starts an initiating peer's sessions. A
+            // reply right behind it would make the peer repeat them and download everything twice.
+            let repeats_greeting = !io.host_initiates() && hello.depth == Depth::Full;
+            let greeted_at = self.hellos.greeted_at.filter(|_| repeats_greeting);
+            let earliest = greeted_at.map_or(now, |at| at + ROUND_TRIP);
+            self.hellos.reply_at.get_or_insert(earliest.max(now));
+        }
+        let reply_at = self.next_reply(has_input);
+        let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
+        if io.host_initiates() {
+            differing.retain(|name| !self.sessions.is_active(name));
+            // A full-size hello may be one page of many, and then says nothing about the rest.
+            let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
+            if is_page && now < self.hellos.next_full_comparison {
+                differing.retain(|name| hello.sums.contains_key(name.as_str()));
+                if self.name_bytes < MAX_QUEUED_NAME_BYTES {
+                    let omitted = self
+                        .sessions
+                        .queued()
+                        .filter(|it| !hello.sums.contains_key(*it));
+                    differing.extend(omitted.map(str::to_owned));
+                }
+            } else {
+                self.hellos.next_full_comparison = now + self.config.hello_interval;
+            }
+            self.sessions.replace_queue(differing);
+        }
+        if replies_now {
+            self.send_hello(true, io, sets, ingest);
+        }
+    }
+
+    /// Sends a hello with the committed sums.
+    pub(crate) fn send_hello(
+        &mut self,
+        reply: bool,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let (hellos, initiates) = (&mut self.hellos, io.host_initiates());
+        if reply {
+            hellos.reply_at = None;
+        }
+        // The initiator's reply starts no exchange, so it cannot replace an announcement.
+        if !(reply && initiates) {
+            hellos.announce_at = io.now() + self.config.hello_interval;
+        }
+        // A peer that initiates learns of collections only from hellos, so it gets all pages at first.
+        let is_first = hellos.greeted_at.is_none();
+        hellos.greeted_at.get_or_insert(io.now());
+        let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
+        let (holds, collections) = (ingest.filter().holds(), sets.collections());
+        let (total, mut rotated) = (collections.len(), 0);
+        for _ in 0..pages {
+            let page = collections.next_page(holds, hellos.depth);
+            let is_last = page.rotating == 0 || rotated + page.fingerprints.len() >= total;
+            rotated += page.rotating;
+            io.send(|buffer| write_hello(buffer, holds, page.fingerprints, reply));
+            if is_last || io.backlog() > self.config.max_backlog_bytes {
+                break;
+            }
+        }
+    }
+
+    /// Sends the hello that ends an exchange (05 §6.3 step 3). It is also sent periodically before
+    /// that, because some collections become level long before others.
+    pub(super) fn send_level_hello(
+        &mut self,
+        is_level: bool,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        if let Some(due) = self.hellos.level_at
+            && (is_level || (due <= io.now() && io.backlog() <= self.config.offer_bytes))
+        {
+            self.hellos.level_at = (!is_level).then(|| io.now() + self.config.level_hello_interval);
+            self.send_hello(true, io, sets, ingest);
+        }
+    }
+
+    /// Handles the peer's throttled hello, or sends it the hello that is due.
+    pub(crate) fn tick_hellos(
+        &mut self,
+        has_input: bool,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let now = io.now();
+        if self.next_hello_wake(has_input) > now {
+            return;
+        }
+        if ingest.is_ingesting_from(io.id()) {
+            self.hellos.extend_transfer(now + sets.hello_delay());
+        }
+        let is_allowed = self.hellos.rate.free_at() <= now;
+        if let Some(hello) = self.hellos.throttled.take_if(|_| is_allowed) {
+            self.on_hello(hello, has_input, io, sets, ingest);
+            io.wake();
+        } else if self.next_reply(has_input).is_some_and(|at| at <= now) {
+            self.send_hello(true, io, sets, ingest);
+        } else if self.next_announcement(has_input) <= now {
+            match io.backlog() > self.config.max_backlog_bytes {
+                true => self.hellos.announce_at = now + self.config.hello_after_skip,
+                false => self.send_hello(false, io, sets, ingest),
+            }
+        }
+    }
+
+    /// When a hello is next to be sent, or a throttled one handled.
+    pub(super) fn next_hello_wake(&self, has_input: bool) -> Millis {
+        let throttled = self
+            .hellos
+            .throttled
+            .iter()
+            .map(|_| self.hellos.rate.free_at());
+        let others = throttled.chain(self.next_reply(has_input));
+        others.fold(self.next_announcement(has_input), Millis::min)
+    }
+
+    fn next_announcement(&self, has_input: bool) -> Millis {
+        self.next_pause(
+            self.hellos.announce_at,
+            self.config.response_timeout,
+            has_input,
+        )
+    }
+
+    fn next_reply(&self, has_input: bool) -> Option<Millis> {
+        let due = self.hellos.reply_at?;
+        Some(self.next_pause(due, self.config.level_hello_interval, has_input))
+    }
+
+    /// The first pause in the transfer from `due` on, at most `max_delay` later.
+    fn next_pause(&self, due: Millis, max_delay: Millis, has_input: bool) -> Millis {
+        let deadline = due.saturating_add(max_delay);
+        match self.is_quiet() && !has_input {
+            true => self.hellos.busy_until.clamp(due, deadline),
+            false => deadline,
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Reconciling as the initiator (05 §6.3): starts sessions, and turns their results into wants and
+//! offers.
+
+use std::collections::BTreeSet;
+
+use minca_record::json::Text;
+use minca_record::requirement::is_access_collection;
+use minca_sync::message::{ReconcileReply, Reconciled, is_system, write_reconcile};
+use minca_sync::negentropy::{FrameLimit, Initiator};
+use minca_sync::shallow::Depth;
+
+use super::session::{Session, Step};
+use super::{ItemSets, PeerSync};
+use crate::connection::PeerIo;
+use crate::event::Millis;
+use crate::ingest::Ingest;
+
+/// The sessions with one peer, and the collections queued for one.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    active: Vec<Session>,
+    queued: BTreeSet<String>,
+}
+
+impl Sessions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.active.is_empty() && self.queued.is_empty()
+    }
+
+    pub(super) fn has_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    pub(super) fn is_active(&self, collection: &str) -> bool {
+        self.active.iter().any(|it| it.collection() == collection)
+    }
+
+    pub(super) fn queued(&self) -> impl Iterator<Item = &str> {
+        self.queued.iter().map(String::as_str)
+    }
+
+    pub(super) fn enqueue(&mut self, collection: String) {
+        self.queued.insert(collection);
+    }
+
+    pub(super) fn replace_queue(&mut self, collections: Vec<String>) {
+        self.queued = collections.into_iter().collect();
+    }
+
+    /// The start of each running reply timeout.
+    pub(super) fn awaited_since(&self) -> impl Iterator<Item = Millis> {
+        self.active.iter().filter_map(Session::awaited_since)
+    }
+
+    pub(super) fn tracked_ids(&self) -> usize {
+        self.active.iter().map(Session::tracked_ids).sum()
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.active.iter().map(Session::memory).sum()
+    }
+
+    fn take(&mut self, matches: impl Fn(&Session) -> bool) -> Option<Session> {
+        let index = self.active.iter().position(matches)?;
+        Some(self.active.swap_remove(index))
+    }
+}
+
+impl PeerSync {
+    /// Starts queued sessions. A collection waits while its previous differences are in transit,
+    /// which would be found again, and while the `sys.*` collections it depends on are incomplete.
+    pub(super) fn start_sessions(
+        &mut self,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let Sessions { active, queued } = &self.sessions;
+        let slots = self.config.sessions_per_peer.saturating_sub(active.len());
+        if queued.is_empty() || slots == 0 || self.tracked_ids() >= self.config.ids_per_peer {
+            return;
+        }
+        let (wanted, offered) = (self.wants.ids(), self.offers.ids());
+        // Outbound `sys.*` versions are already stored here, so they block nothing.
+        let is_system_pending = active.iter().any(|it| is_system(it.collection()))
+            || queued
+                .iter()
+                .any(|name| is_system(name) && !offered.includes(name))
+            || wanted.collections().any(is_system);
+        let startable = queued.iter().filter(|name| {
+            (!is_system_pending || is_system(name))
+                && !wanted.includes(name)
+                && !offered.includes(name)
+        });
+        for name in startable.take(slots).cloned().collect::<Vec<_>>() {
+            self.sessions.queued.remove(&name);
+            let session = Session::new(io.out().next_request(), (name, self.hellos.depth()));
+            self.step_session(session, io, sets, ingest);
+        }
+        self.count_names();
+    }
+
+    /// Handles the peer's reply in a session.
+    pub(crate) fn on_reconciled(
+        &mut self,
+        reconciled: Reconciled,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let Some(mut session) = self.sessions.take(|it| it.id() == reconciled.id) else {
+            return;
+        };
+        if let ReconcileReply::Message(message) = reconciled.reply {
+            io.charge(self.config.costs.round(message.len()));
+            if let Ok(reply) = Initiator::new(message, FrameLimit::SYNC) {
+                session.on_reply(reply);
+                return self.step_session(session, io, sets, ingest);
+            }
+            io.out().record_limit("reconciled_malformed");
+        }
+        self.end_session(session, io, ingest);
+    }
+
+    /// Continues the response and the session that were blocked on the items of `collection`.
+    pub(crate) fn resume(
+        &mut self,
+        collection: &str,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        self.resume_response(collection, io, sets);
+        let is_blocked =
+            |it: &Session| it.awaited_since().is_none() && it.collection() == collection;
+        if let Some(session) = self.sessions.take(is_blocked) {
+            self.step_session(session, io, sets, ingest);
+        }
+        io.wake();
+    }
+
+    /// Sends a session's next message as soon as the items it needs are loaded.
+    fn step_session(
+        &mut self,
+        mut session: Session,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+    ) {
+        let max_ids = self.config.ids_per_peer.saturating_sub(self.tracked_ids());
+        let (max_rounds, now) = (self.config.rounds_per_session, io.now());
+        let step = match sets.get(session.key(), now) {
+            Some(items) => session.step(items, max_ids, max_rounds, ingest.waiting(), now),
+            None => Step::Needs(Vec::new()),
+        };
+        match step {
+            Step::Needs(ranges) => sets.wait(session.key(), io.id(), &ranges),
+            Step::Send(message) => {
+                let (id, (collection, depth)) = (session.id(), session.key());
+                io.send(|buffer| write_reconcile(buffer, id, collection, *depth, &message));
+            }
+            Step::Done => return self.end_session(session, io, ingest),
+            Step::Overflow => {
+                io.out().record_limit("session");
+                let collection = session.collection().to_owned();
+                self.end_session(session, io, ingest);
+                // The next session starts once these ids have arrived, or else after a hello.
+                self.hello_by(now + self.config.response_timeout);
+                if self.wants.ids().includes(&collection) {
+                    self.sessions.enqueue(collection);
+                }
+                return;
+            }
+        }
+        self.sessions.active.push(session);
+    }
+
+    /// Ends a session. Offers go out newest first. Requests go out oldest first, which usually is
+    /// dependency order.
+    fn end_session(&mut self, session: Session, io: &PeerIo<'_>, ingest: &Ingest) {
+        let ((collection, depth), have, mut need) = session.into_differences();
+        // A reversed session must fetch even during a restore: the peer takes its end as confirmation.
+        let is_being_restored = ingest.is_restoring()
+            && io.host_initiates()
+            && !is_access_collection(&Text::from(collection.as_str()));
+        if is_being_restored || !ingest.filter().holds().includes(&collection) {
+            need.clear();
+        }
+        if ingest.filter().may_discard(&collection) {
+            need.retain(|id| !self.unconfirmed.includes(id));
+        }
+        for id in need {
+            // Versions that are waiting or about to be committed need no request.
+            let placed = ingest.pipeline().placed(&id);
+            let is_placed = placed.is_some_and(|placed| placed.whole || depth == Depth::Full);
+            if !is_placed && !ingest.waiting().contains(&id) && !ingest.was_refused(io.did(), id) {
+                self.wants.push(id, &collection);
+            }
+        }
+        self.offers.add(have.into_iter().rev(), &collection);
+        // After a reversed session, a hello with differing sums would restart the peer's, forever.
+        if io.host_initiates() {
+            self.hellos
+                .owe_level(io.now() + self.config.level_hello_interval);
+        }
+    }
+
+    /// Times out sessions and wants (05 §6.3). Timeouts restart while the host has unhandled input
+    /// from the peer, which may contain the reply (04 §7.2).
+    pub(super) fn expire_requests(
+        &mut self,
+        has_input: bool,
+        io: &mut PeerIo<'_>,
+        ingest: &Ingest,
+    ) {
+        let now = io.now();
+        let Some(cutoff) = now.checked_sub(self.config.response_timeout) else {
+            return;
+        };
+        if has_input || ingest.is_ingesting_from(io.id()) {
+            self.wants.restart_timeouts(now);
+            for session in &mut self.sessions.active {
+                session.restart_timeout(now);
+            }
+            return;
+        }
+        self.wants.expire(cutoff);
+        let is_expired = |it: &mut Session| it.awaited_since().is_some_and(|at| at <= cutoff);
+        let expired: Vec<_> = self.sessions.active.extract_if(.., is_expired).collect();
+        for session in expired {
+            self.end_session(session, io, ingest);
+        }
+        io.wake();
+    }
+}

@@ -1,0 +1,219 @@
+//! Finds and transfers the differences between the host and its peers (05 §6).
+//!
+//! [`ItemSets`] is the host's side of every comparison: the sums of all collections, and a cache of
+//! their items. [`PeerSync`] is the exchange with one peer:
+//!
+//! ```text
+//! hello ─▶ sums differ ─▶ session (Negentropy) ─┬▶ wants:  request what the host lacks ─┬▶ hello
+//!                                               └▶ offers: send what the peer lacks ────┘
+//! ```
+//!
+//! The side whose DID sorts first initiates (`initiator`); the other only responds (`responder`).
+//!
+//! Invariants:
+//!
+//! - Sums and items cover committed rows only. Runs are read while no commit is in flight, and
+//!   items that a read returns ahead of the sums are filtered out.
+//! - A collection is not reconciled again while its previous differences are in transit, so a slow
+//!   peer is sent nothing twice.
+//! - The ids tracked for one peer are bounded. A session that finds more ends early, and a later
+//!   one finds the rest.
+//! - The host never completes a request in a way that confirms a write it discarded
+//!   (`confirmation`).
+//! - A peer does not time out while the host has unhandled input from it (04 §7.2).
+
+mod collections;
+mod confirmation;
+mod hello;
+mod id_set;
+mod initiator;
+mod item_cache;
+mod item_sets;
+mod offers;
+mod responder;
+mod session;
+mod wants;
+
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+
+use confirmation::Unconfirmed;
+use hello::Hellos;
+use initiator::Sessions;
+pub(crate) use item_sets::ItemSets;
+use offers::Offers;
+use responder::Response;
+pub(crate) use wants::MessageSizes;
+use wants::WantQueue;
+
+use crate::config::EngineConfig;
+use crate::connection::PeerIo;
+use crate::event::Millis;
+use crate::ingest::Ingest;
+use crate::memory;
+use crate::reads::StoreReads;
+
+/// The sync state of one peer. It is dropped on disconnect (05 §6.1).
+#[derive(Debug)]
+pub(crate) struct PeerSync {
+    config: Arc<EngineConfig>,
+    hellos: Hellos,
+    sessions: Sessions,
+    wants: WantQueue,
+    offers: Offers,
+    response: Response,
+    unconfirmed: Unconfirmed,
+    /// Memory used by collection names that the peer chose. Cached, because there can be thousands.
+    name_bytes: usize,
+}
+
+impl PeerSync {
+    pub(crate) fn new(config: Arc<EngineConfig>, sizes: &MessageSizes, now: Millis) -> PeerSync {
+        PeerSync {
+            hellos: Hellos::new(config.hellos_per_minute, now),
+            sessions: Sessions::default(),
+            wants: WantQueue::new(sizes.ids_per_want()),
+            offers: Offers::default(),
+            response: Response::None,
+            unconfirmed: Unconfirmed::default(),
+            name_bytes: 0,
+            config,
+        }
+    }
+
+    /// Sends every request, offer and hello that has become possible.
+    pub(crate) fn poll(
+        &mut self,
+        io: &mut PeerIo<'_>,
+        sets: &mut ItemSets,
+        ingest: &Ingest,
+        reads: &mut StoreReads,
+    ) {
+        self.start_sessions(io, sets, ingest);
+        let is_ingesting = ingest.is_ingesting_from(io.id());
+        // Otherwise the missing dependencies may still arrive without a request.
+        if !is_ingesting && !self.sessions.has_active() {
+            let did = io.did();
+            let is_needed = |id| ingest.waiting().needs(&id) && !ingest.was_refused(did, id);
+            self.wants.queue_dependencies(is_needed);
+        }
+        self.wants.send(io, &self.config);
+        self.offers.poll(io, reads, &self.config);
+        let is_level = !is_ingesting && self.is_quiet();
+        if is_level {
+            self.unconfirmed.complete_requests(io);
+        }
+        self.send_level_hello(is_level, io, sets, ingest);
+    }
+
+    /// Runs the timers of transfers. `has_input` is whether the peer's inbox has messages.
+    pub(crate) fn tick(&mut self, has_input: bool, io: &mut PeerIo<'_>, ingest: &Ingest) {
+        self.expire_requests(has_input, io, ingest);
+        self.offers.tick(io);
+        self.hellos.tick_level(io, &self.config);
+    }
+
+    /// When [`PeerSync::tick`] or [`PeerSync::tick_hellos`] is next due.
+    pub(crate) fn next_wake(&self, has_input: bool) -> Millis {
+        let requests = self
+            .sessions
+            .awaited_since()
+            .chain(self.wants.waiting_since());
+        let timeouts = requests.map(|since| since + self.config.response_timeout);
+        let timers = timeouts.chain(self.offers.next_wake());
+        let timers = timers.chain(self.hellos.level_at());
+        timers.fold(self.next_hello_wake(has_input), Millis::min)
+    }
+
+    /// Remembers missing dependencies, to be requested once the peer is quiet (05 §8).
+    pub(crate) fn note_dependencies(&mut self, ids: Vec<ContentId>) {
+        self.wants.note_dependencies(ids);
+    }
+
+    /// Records whether a quota discarded a version that the peer sent.
+    pub(crate) fn record_outcome(&mut self, id: ContentId, collection: &str, is_discarded: bool) {
+        self.unconfirmed.record(id, collection, is_discarded);
+    }
+
+    /// Forgets the discarded versions, which the next reconciliation finds again.
+    pub(crate) fn on_quota_freed(&mut self, now: Millis) {
+        self.unconfirmed = Unconfirmed::default();
+        self.hello_by(now + self.config.hello_after_skip);
+    }
+
+    pub(crate) fn on_credit(&mut self, bytes: usize) {
+        self.offers.on_credit(bytes);
+    }
+
+    /// Cancels all transfers with a peer that lost read access.
+    pub(crate) fn cancel_transfers(&mut self) {
+        self.sessions = Sessions::default();
+        self.wants.clear();
+        self.offers = Offers::default();
+        self.hellos.cancel();
+        self.count_names();
+    }
+
+    /// The number of ids in sessions, wants and offers.
+    pub(crate) fn tracked_ids(&self) -> usize {
+        self.sessions.tracked_ids() + self.wants.ids().len() + self.offers.ids().len()
+    }
+
+    /// Approximate heap memory in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.tracked_ids() * memory::TRACKED_ID
+            + self.wants.ids().name_bytes()
+            + self.offers.ids().name_bytes()
+            + self.name_bytes
+            + self.sessions.memory()
+            + self.response.memory()
+            + self.unconfirmed.memory()
+    }
+
+    /// Whether no session, want or offer is pending (05 §6.5).
+    fn is_quiet(&self) -> bool {
+        self.sessions.is_empty() && self.wants.ids().is_empty() && self.offers.ids().is_empty()
+    }
+
+    fn count_names(&mut self) {
+        let names = self.hellos.names().chain(self.sessions.queued());
+        self.name_bytes = names.map(|name| memory::NAME + name.len()).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_sync::message::{Hello, Holds, Message};
+    use minca_sync::shallow::Depth;
+
+    use super::*;
+    use crate::fixtures::{Bench, idle_ingest};
+
+    #[test]
+    fn a_hello_over_the_rate_limit_is_answered_late() {
+        let config = Arc::new(EngineConfig {
+            hellos_per_minute: 1,
+            ..EngineConfig::default()
+        });
+        let (mut bench, ingest) = (Bench::new(&config), &idle_ingest(&config));
+        let sets = &mut ItemSets::new(Vec::new(), Arc::clone(&config));
+        let mut sync = PeerSync::new(Arc::clone(&config), &MessageSizes::new(&config), 0);
+        sync.send_hello(false, &mut bench.io(0), sets, ingest);
+        bench.sent();
+
+        for replies in [1, 0] {
+            let hello = Hello {
+                holds: Holds::All,
+                sums: Default::default(),
+                reply: false,
+                depth: Depth::Full,
+            };
+            sync.on_hello(hello, false, &mut bench.io(0), sets, ingest);
+            assert_eq!(bench.sent().len(), replies);
+        }
+        assert_eq!(sync.next_wake(false), 60_000);
+        sync.tick_hellos(false, &mut bench.io(60_000), sets, ingest);
+        assert!(matches!(&bench.sent()[..], [Message::Hello(hello)] if hello.reply));
+    }
+}

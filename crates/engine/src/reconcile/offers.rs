@@ -1,0 +1,181 @@
+//! Sends a peer the versions that a session found it lacks (05 §6.3).
+//!
+//! Versions go newest first. Those of one record share a message, so the receiver never has to wait
+//! for a first version.
+
+use std::collections::{HashMap, VecDeque};
+
+use minca_record::content_id::ContentId;
+use minca_sync::message::write_versions;
+
+use super::PeerSync;
+use super::id_set::IdSet;
+use crate::config::EngineConfig;
+use crate::connection::PeerIo;
+use crate::event::Millis;
+use crate::limits::CPU_LIMIT;
+use crate::reads::{Lookup, StoreReads};
+use crate::rows::{RowSet, StoredVersion};
+
+/// Ids per record lookup. Versions are grouped only within one lookup.
+const IDS_PER_GROUPING: usize = 4_000;
+
+/// Versions that a peer lacks and is to be sent.
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    /// All ids that have not been sent yet.
+    ids: IdSet,
+    /// Ids whose records are not known yet, newest first.
+    ungrouped: VecDeque<ContentId>,
+    /// Ids in sending order, one list per record.
+    grouped: VecDeque<Vec<ContentId>>,
+    is_reading: bool,
+    /// Backlog bytes up to the end of the last offer.
+    backlog: usize,
+    /// Reads are paused until then by the CPU limit.
+    throttled_until: Option<Millis>,
+}
+
+impl Offers {
+    pub(super) fn ids(&self) -> &IdSet {
+        &self.ids
+    }
+
+    /// Appends ids, skipping those already queued.
+    pub(super) fn add(&mut self, ids: impl Iterator<Item = ContentId>, collection: &str) {
+        self.ungrouped
+            .extend(ids.filter(|id| self.ids.insert(*id, collection)));
+    }
+
+    pub(super) fn on_credit(&mut self, bytes: usize) {
+        self.backlog = self.backlog.saturating_sub(bytes);
+    }
+
+    pub(super) fn next_wake(&self) -> Option<Millis> {
+        self.throttled_until
+    }
+
+    pub(super) fn tick(&mut self, io: &mut PeerIo<'_>) {
+        if self.throttled_until.take_if(|at| *at <= io.now()).is_some() {
+            io.wake();
+        }
+    }
+
+    /// Starts the next read. One message may be in flight even if live writes keep the backlog filled.
+    pub(super) fn poll(
+        &mut self,
+        io: &mut PeerIo<'_>,
+        reads: &mut StoreReads,
+        config: &EngineConfig,
+    ) {
+        if self.ids.is_empty() || self.throttled_until.is_some() {
+            return;
+        }
+        if io.budget_at() > io.now() {
+            self.throttled_until = Some(io.budget_at());
+            return io.out().record_limit(CPU_LIMIT);
+        }
+        let max_backlog = match self.backlog {
+            0 => config.max_backlog_bytes,
+            _ => config.offer_bytes,
+        };
+        if self.is_reading || io.backlog() > max_backlog {
+            return;
+        }
+        let lookup = if !self.grouped.is_empty() {
+            Lookup::Offer(io.id(), self.next_message(config.ids_per_request))
+        } else if !self.ungrouped.is_empty() {
+            let count = self.ungrouped.len().min(IDS_PER_GROUPING);
+            Lookup::Grouping(io.id(), self.ungrouped.drain(..count).collect())
+        } else {
+            return;
+        };
+        self.is_reading = true;
+        reads.start(lookup, io.principal(), io.out());
+    }
+
+    /// Takes up to `max` ids. A record is split only if it has more than `max` versions.
+    fn next_message(&mut self, max: usize) -> Vec<ContentId> {
+        let mut ids = Vec::new();
+        while let Some(record) = self.grouped.pop_front_if(|it| ids.len() + it.len() <= max) {
+            ids.extend(record);
+        }
+        match self.grouped.front_mut() {
+            Some(record) if ids.is_empty() => record.drain(..max).collect(),
+            _ => ids,
+        }
+    }
+}
+
+impl PeerSync {
+    /// Applies the result of a [`Lookup::Grouping`]: groups the ids by record, at the position of
+    /// each record's newest version.
+    pub(crate) fn on_grouping_read(
+        &mut self,
+        ids: Vec<ContentId>,
+        rows: &RowSet,
+        io: &mut PeerIo<'_>,
+    ) {
+        let offers = &mut self.offers;
+        let mut positions: HashMap<&str, usize> = HashMap::new();
+        for id in ids {
+            let Some(version) = rows.versions.get(&id) else {
+                offers.ids.remove(&id);
+                continue;
+            };
+            let position = *positions.entry(&version.key).or_insert_with(|| {
+                offers.grouped.push_back(Vec::new());
+                offers.grouped.len() - 1
+            });
+            offers.grouped[position].push(id);
+        }
+        offers.is_reading = false;
+        io.charge(self.config.costs.serving(rows.versions.len(), 0));
+        io.wake();
+    }
+
+    /// Sends the result of a [`Lookup::Offer`], and requeues the ids that did not fit.
+    pub(crate) fn on_offer_read(
+        &mut self,
+        mut ids: Vec<ContentId>,
+        versions: &[StoredVersion],
+        io: &mut PeerIo<'_>,
+    ) {
+        let offers = &mut self.offers;
+        offers.is_reading = false;
+        io.wake();
+        if let Some(last) = versions.last() {
+            let sent = ids
+                .iter()
+                .position(|id| *id == last.id)
+                .map_or(0, |at| at + 1);
+            if sent < ids.len() {
+                offers.grouped.push_front(ids.split_off(sent));
+            }
+            let encoded: Vec<_> = versions.iter().map(StoredVersion::encode).collect();
+            let bytes = encoded.iter().map(Vec::len).sum();
+            io.charge(self.config.costs.serving(encoded.len(), bytes));
+            io.send(|buffer| write_versions(buffer, None, encoded.iter().map(Vec::as_slice)));
+            offers.backlog = io.backlog();
+        }
+        for id in &ids {
+            offers.ids.remove(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_split_only_if_it_exceeds_a_message() {
+        let record = |versions| vec![ContentId::from_digest([0; 32]); versions];
+        let mut offers = Offers {
+            grouped: [2, 1, 2, 5].map(record).into(),
+            ..Offers::default()
+        };
+        let sizes = [(); 5].map(|()| offers.next_message(4).len());
+        assert_eq!(sizes, [3, 2, 4, 1, 0]);
+    }
+}
