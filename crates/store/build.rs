@@ -1,5 +1,8 @@
-//! Builds the crate anew when a migration is added.
-#![allow(clippy::print_stdout, reason = "how a build script speaks to cargo")]
+//! Rebuilds the crate when a migration is added.
+#![allow(
+    clippy::print_stdout,
+    reason = "build scripts instruct Cargo on stdout"
+)]
 
 fn main() {
     println!("cargo::rerun-if-changed=../../migrations");

@@ -27,15 +27,15 @@ const START_TARGET: Duration = Duration::from_secs(2);
 
 /// Inserts the rows of a hosted space. The host reads none of them until a peer connects.
 const SQLITE_INSERT: &str =
-    "INSERT INTO spaces (id, shard, carried, constitution, read_key, revision)
+    "INSERT INTO spaces (id, shard, is_hosted, constitution, read_key, revision)
     VALUES (?1, 0, 1, ?2, NULL, 1)";
 const POSTGRES_INSERT: &str = "WITH given AS MATERIALIZED (
         SELECT * FROM unnest($1::bytea[], $2::bytea[]) WITH ORDINALITY AS given (id, bytes, place)
     ), added AS (
-        INSERT INTO spaces (id, shard, carried, revision)
+        INSERT INTO spaces (id, shard, is_hosted, revision)
         SELECT id, place % 64, true, 1 FROM given RETURNING space, id
     )
-    INSERT INTO constitutions (space, bytes) SELECT space, bytes FROM added JOIN given USING (id)";
+    INSERT INTO constitutions (space, constitution) SELECT space, bytes FROM added JOIN given USING (id)";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {

@@ -211,7 +211,7 @@ async fn unowned_milliseconds(rate: u32) -> (f64, f64) {
         "SELECT extract(epoch FROM max(at) - '{killed_at}') * 1000 FROM (
             SELECT min(at) AS at FROM owners WHERE at > '{killed_at}' AND holder IS NOT NULL AND shard IN (
                 SELECT shard FROM {changes} WHERE at > '{killed_at}' AND previous NOT IN (
-                    SELECT holder FROM leases WHERE holder IS NOT NULL AND runs_out > now()))
+                    SELECT holder FROM leases WHERE holder IS NOT NULL AND expires_at > now()))
             GROUP BY shard) acquisitions"
     ));
     assert!(

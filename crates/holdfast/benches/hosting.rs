@@ -26,8 +26,8 @@ use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
 use store::{
-    AcquireOutcome, ChangedPass, Holder, Lease, NewSpace, PassTarget, Shard, SpaceRefStore,
-    SqliteStore, Store, SubscriptionStore,
+    AcquireOutcome, ChangedPass, ClusterStore, Holder, Lease, NewSpace, PassStore, PassTarget,
+    Shard, SqlStore, Store, SubscriptionStore,
 };
 
 use support::{HostProcess, argument, devices, report_duration, run_load, serve, verdict};
@@ -73,7 +73,7 @@ fn new_space(space: ContentId) -> NewSpace {
 /// Times the sweep's query when all but 100 subscriptions are paid.
 async fn sweep() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     let numbers: Vec<u64> = (0..SWEPT_SUBSCRIPTIONS).collect();
     for page in numbers.chunks(10_000) {
         let subscriptions = page.iter().map(|number| {
@@ -103,7 +103,7 @@ async fn sweep() {
 }
 
 /// Creates subscriptions, each with a carry space that contains passes.
-async fn subscribe(store: &SqliteStore, account: Did, accounts: u64, spaces_per_account: u64) {
+async fn subscribe(store: &SqlStore, account: Did, accounts: u64, spaces_per_account: u64) {
     let numbers: Vec<u64> = (0..accounts).collect();
     for page in numbers.chunks(500) {
         let subscriptions = page.iter().map(|number| {
@@ -126,7 +126,7 @@ async fn subscribe(store: &SqliteStore, account: Did, accounts: u64, spaces_per_
     store.release_lease(&lease).await.unwrap();
 }
 
-async fn acquire_lease(store: &SqliteStore) -> Lease {
+async fn acquire_lease(store: &SqlStore) -> Lease {
     let outcome = store.acquire_lease(Shard(0), Holder([1; 16]), Duration::from_secs(3_600));
     match outcome.await.unwrap() {
         AcquireOutcome::Acquired(lease) => lease,
@@ -135,7 +135,7 @@ async fn acquire_lease(store: &SqliteStore) -> Lease {
 }
 
 /// Writes one pass and the space that it references.
-async fn write_pass(store: &SqliteStore, lease: &Lease, carry: u64, number: u64) {
+async fn write_pass(store: &SqlStore, lease: &Lease, carry: u64, number: u64) {
     let space = space_id("passed", number);
     let changed = ChangedPass {
         carry_space: space_id("carry", carry),
@@ -153,7 +153,7 @@ async fn write_pass(store: &SqliteStore, lease: &Lease, carry: u64, number: u64)
 /// Compares the cost of writing a pass in an empty carry space and in one with 200 passes.
 async fn passes() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     subscribe(&store, key(0).did(), 2, 0).await;
     let lease = acquire_lease(&store).await;
     for number in 0..200 {
@@ -215,7 +215,7 @@ async fn start() {
     let folder = tempfile::tempdir().unwrap();
     let founder = Account::new(&mut SystemRandomness).unwrap();
     let space = devices::host_space(folder.path(), &founder, Visibility::Public);
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     subscribe(&store, key(0).did(), ACCOUNTS, SPACES_PER_ACCOUNT).await;
     store.close().await;
     drop(store);

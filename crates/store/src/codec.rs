@@ -1,9 +1,7 @@
 //! Conversions between model types and column values.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::rows::PendingFile;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef};
@@ -12,12 +10,7 @@ use minca_sync::run::Span;
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
-use crate::failure::corrupt;
-use crate::{DroppedFile, FileUpload, ReadPolicy, StoreError, StoredFile};
-
-/// Parsed in place of a missing read key, so that [`Store::read_policy`](crate::Store::read_policy)
-/// takes the same time for every space.
-const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+use crate::error::{StoreResult, corrupt};
 
 /// The length of an [`item_key`].
 const ITEM_KEY_BYTES: usize = 40;
@@ -38,25 +31,21 @@ pub(crate) fn to_milliseconds(time: Duration) -> i64 {
 }
 
 /// Decodes a non-negative integer.
-pub(crate) fn count(number: i64) -> Result<u64, StoreError> {
+pub(crate) fn count(number: i64) -> StoreResult<u64> {
     u64::try_from(number).map_err(|_| corrupt("a count is negative"))
 }
 
 /// Decodes a content id.
-pub(crate) fn id(bytes: &[u8]) -> Result<ContentId, StoreError> {
-    Ok(ContentId::from_digest(digest(bytes)?))
+pub(crate) fn id(bytes: &[u8]) -> StoreResult<ContentId> {
+    Ok(ContentId::from_digest(fixed_bytes(bytes)?))
 }
 
-pub(crate) fn optional_id(bytes: Option<&[u8]>) -> Result<Option<ContentId>, StoreError> {
-    bytes.map(id).transpose()
-}
-
-fn sum(items: i64, value: &[u8]) -> Result<Sum, StoreError> {
-    Ok(Sum::from_parts(digest(value)?, count(items)?))
+fn sum(items: i64, value: &[u8]) -> StoreResult<Sum> {
+    Ok(Sum::from_parts(fixed_bytes(value)?, count(items)?))
 }
 
 /// Decodes the `items`, `sum` and `shallow` columns of a collection or run.
-pub(crate) fn sums(items: i64, value: &[u8], shallow: &[u8]) -> Result<Sums, StoreError> {
+pub(crate) fn sums(items: i64, value: &[u8], shallow: &[u8]) -> StoreResult<Sums> {
     let parts = shallow.split_first_chunk();
     let (count, shallow) = parts.ok_or_else(|| corrupt("a shallow sum is too short"))?;
     Ok(Sums::new(
@@ -73,10 +62,10 @@ pub(crate) fn sum_columns(sums: &Sums) -> (i64, Vec<u8>, Vec<u8>) {
 }
 
 /// Decodes an item from the `timestamp` and `id` columns.
-pub(crate) fn item(timestamp: i64, id: &[u8]) -> Result<Item, StoreError> {
+pub(crate) fn item(timestamp: i64, id: &[u8]) -> StoreResult<Item> {
     Ok(Item {
         timestamp: count(timestamp)?,
-        id: digest(id)?,
+        id: fixed_bytes(id)?,
     })
 }
 
@@ -98,7 +87,7 @@ pub(crate) fn item_key(item: &Item) -> [u8; ITEM_KEY_BYTES] {
 }
 
 /// The inverse of [`item_key`].
-pub(crate) fn decode_item_key(key: &[u8]) -> Result<Item, StoreError> {
+pub(crate) fn decode_item_key(key: &[u8]) -> StoreResult<Item> {
     let key: &[u8; ITEM_KEY_BYTES] = key
         .try_into()
         .map_err(|_| corrupt("an item's key is not 40 bytes long"))?;
@@ -110,106 +99,23 @@ pub(crate) fn decode_item_key(key: &[u8]) -> Result<Item, StoreError> {
 }
 
 /// Decodes a DID. Validating its curve point costs a square root, so use
-/// [`DidCache`](minca_record::did::Dids) for many rows.
-pub(crate) fn did(text: &str) -> Result<Did, StoreError> {
+/// [`DidCache`](minca_record::did::DidCache) for many rows.
+pub(crate) fn did(text: &str) -> StoreResult<Did> {
     Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }
 
 /// Decodes a file's id and size.
-pub(crate) fn named_file(id: &[u8], size: i64) -> Result<FileRef, StoreError> {
+pub(crate) fn file_ref(id: &[u8], size: i64) -> StoreResult<FileRef> {
     Ok(FileRef {
-        id: FileId::from_bytes(digest(id)?),
+        id: FileId::from_bytes(fixed_bytes(id)?),
         size: count(size)?,
     })
 }
 
-/// A file's id, size and store writer.
-pub(crate) type KeptColumns = (Vec<u8>, i64, Vec<u8>);
-
-/// A kept file as it was written.
-pub(crate) fn kept_file((id, size, writer): &KeptColumns) -> Result<StoredFile, StoreError> {
-    Ok(StoredFile {
-        named: named_file(id, *size)?,
-        writer: writer_id(writer)?,
-    })
-}
-
-/// A file's id, size and store writer, and the upload by which it was put.
-pub(crate) type DroppedColumns = (Vec<u8>, i64, Vec<u8>, Option<String>);
-
-/// A file to be deleted as it was written.
-pub(crate) fn dropped_file(
-    (id, size, writer, upload): DroppedColumns,
-) -> Result<DroppedFile, StoreError> {
-    Ok(DroppedFile {
-        named: named_file(&id, size)?,
-        writer: writer_id(&writer)?,
-        upload,
-    })
-}
-
-/// The store writer and the upload of a file being put, and the index of a part with what the
-/// bucket answered for it, if there is a part.
-pub(crate) type UploadColumns = (Vec<u8>, Option<String>, Option<i64>, Option<String>);
-
-/// Where the putting of a file got to, as it was written: a row for each part, or one without.
-pub(crate) fn file_upload(rows: Vec<UploadColumns>) -> Result<Option<FileUpload>, StoreError> {
-    let mut found: Option<FileUpload> = None;
-    for (writer, upload, index, tag) in rows {
-        let writer = writer_id(&writer)?;
-        let found = found.get_or_insert_with(|| FileUpload {
-            writer,
-            upload,
-            parts: BTreeMap::new(),
-        });
-        if let (Some(index), Some(tag)) = (index, tag) {
-            found.parts.insert(part(index)?, tag);
-        }
-    }
-    Ok(found)
-}
-
-/// A space's read policy, from its row.
-pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<ReadPolicy>, StoreError> {
-    let read_key = row.as_ref().and_then(Option::as_deref);
-    let is_private = read_key.is_some();
-    let checked = did(read_key.unwrap_or(PLACEHOLDER_DID))?;
-    Ok(row.map(|_| ReadPolicy {
-        read_key: is_private.then_some(checked),
-    }))
-}
-
-/// The index of a file's part as it was written.
-pub(crate) fn part(index: i64) -> Result<u32, StoreError> {
-    u32::try_from(index).map_err(|_| corrupt("a file part index is out of range"))
-}
-
-/// Where files that are gone through from the last to the first go on: before this one, or
-/// before all, by the time in seconds, the id and the size.
-pub(crate) fn before_file(file: Option<&PendingFile>) -> (i64, Vec<u8>, i64) {
-    // Longer than any id.
-    let all = || (i64::MAX, vec![0xff; 33], i64::MAX);
-    file.map_or_else(all, |file| {
-        let id = file.named.id.as_bytes().to_vec();
-        (
-            to_integer(file.wanted_since),
-            id,
-            to_integer(file.named.size),
-        )
-    })
-}
-
-/// A store writer's id as it was written.
-pub(crate) fn writer_id(bytes: &[u8]) -> Result<[u8; 16], StoreError> {
-    bytes
-        .try_into()
-        .map_err(|_| corrupt("a store writer's id is not 16 bytes long"))
-}
-
-fn digest(bytes: &[u8]) -> Result<[u8; 32], StoreError> {
-    bytes
-        .try_into()
-        .map_err(|_| corrupt("an id or a sum is not 32 bytes long"))
+/// Decodes an id or sum of `N` bytes.
+pub(crate) fn fixed_bytes<const N: usize>(bytes: &[u8]) -> StoreResult<[u8; N]> {
+    let array = bytes.try_into();
+    array.map_err(|_| corrupt(&format!("an id or a sum is not {N} bytes long")))
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Metrics and spans for database operations and the Postgres connection pool.
 
-use std::sync::Arc;
-
+use async_trait::async_trait;
 use instrumentation::{OperationMetrics, Registry, child_span};
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
-use crate::{Call, InstrumentedStore, Middleware, Operation, StoreError, StoreResult};
+use crate::error::{StoreError, StoreResult};
+use crate::middleware::{Middleware, Next, Operation};
 
-/// The values of [`Call::group`]. A histogram per method would be over a thousand series.
+/// The values of [`Operation::group`]. A histogram per method would be over a thousand series.
 const GROUPS: &[&str] = &[
     "commit",
     "lookup",
@@ -28,7 +28,7 @@ const GROUPS: &[&str] = &[
 /// Store middleware that records every call. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct StoreMetrics {
-    /// Calls by [`Call::group`].
+    /// Calls by [`Operation::group`].
     pub operations: OperationMetrics,
 }
 
@@ -49,40 +49,20 @@ impl StoreMetrics {
         )?;
         Ok(StoreMetrics { operations })
     }
-
-    /// Wraps `store`. The result implements the same store traits.
-    pub fn instrument<S: ?Sized>(&self, store: Arc<S>) -> Arc<InstrumentedStore<StoreMetrics, S>> {
-        let around = self.clone();
-        Arc::new(InstrumentedStore {
-            store,
-            middleware: around,
-        })
-    }
 }
 
+#[async_trait]
 impl Middleware for StoreMetrics {
-    fn call<T: Send>(
-        &self,
-        step: Operation,
-        answer: impl Future<Output = StoreResult<T>> + Send,
-    ) -> impl Future<Output = StoreResult<T>> + Send {
-        let Operation { name, group, .. } = step;
-        self.around_call(Call { name, group }, answer)
-    }
-
-    fn around_call<T: Send>(
-        &self,
-        Call { name, group }: Call,
-        answer: impl Future<Output = StoreResult<T>> + Send,
-    ) -> impl Future<Output = StoreResult<T>> + Send {
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+        let Operation { name, group, .. } = operation;
         debug_assert!(GROUPS.contains(&group), "unlisted group {group}");
         let span = child_span!("database", operation = group, method = name);
-        self.operations.observe(group, span, answer, is_healthy)
+        self.operations.observe(group, span, next, is_healthy).await
     }
 }
 
-/// Whether the database worked, even if its answer is negative.
-fn is_healthy<T>(result: &StoreResult<T>) -> bool {
+/// Whether the database worked, even if it refused the operation.
+fn is_healthy(result: &StoreResult<()>) -> bool {
     use StoreError::{Deleting, Fenced, NotHosted};
     matches!(result, Ok(_) | Err(Fenced | NotHosted | Deleting))
 }

@@ -32,7 +32,7 @@ use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
 use minca_sync::shallow::Depth;
-use store::{Lease, NewSpace, SpaceBatch, SqliteStore, Store};
+use store::{Lease, NewSpace, SpaceBatch, SqlStore, Store, VersionStore};
 use testkit::signer::{key, space};
 
 const ITEMS: u64 = 1_000_000;
@@ -60,7 +60,7 @@ async fn measure() {
     let folder = tempfile::tempdir().unwrap();
     let large = large_space();
     let wide = space(&[&key(2)], &[]);
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     let lease = host::acquire_lease(&store).await;
     fill(
         &store,
@@ -238,7 +238,7 @@ async fn fill(
 
 /// A host that opens one space.
 struct Host {
-    store: SqliteStore,
+    store: SqlStore,
     space: ContentId,
     engine: Engine,
     elapsed: Duration,
@@ -252,7 +252,7 @@ struct Host {
 
 impl Host {
     async fn open(folder: &Path, constitution: &Constitution) -> Host {
-        let store = SqliteStore::open(folder).await.unwrap();
+        let store = SqlStore::open_sqlite(folder).await.unwrap();
         let space = constitution.id();
         let started = Instant::now();
         let opened = store.open_space(&space).await.unwrap().unwrap();

@@ -19,7 +19,7 @@ use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Holds, write_hello, write_versions};
 use store::postgres::{PostgresOptions, migrate};
-use store::{Lease, PostgresStore, SqliteStore, Store};
+use store::{Lease, SqlStore, Store};
 use testkit::postgres_server::Server;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
@@ -59,11 +59,11 @@ const CASES: [Case; 3] = [
 async fn main() {
     for case in CASES {
         let folder = tempfile::tempdir().unwrap();
-        let sqlite = SqliteStore::open(folder.path()).await.unwrap();
+        let sqlite = SqlStore::open_sqlite(folder.path()).await.unwrap();
         let server = Server::start();
         let options = PostgresOptions::new(&server.url(), 2, HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
-        let postgres = PostgresStore::open(&options).await.unwrap();
+        let postgres = SqlStore::open_postgres(&options).await.unwrap();
 
         let space = space(&[&key(1)], &[]);
         let messages = messages(&case, &space);

@@ -20,7 +20,7 @@ use minca_sync::envelope::write_sync;
 use minca_sync::message::{RequestId, write_versions, write_want};
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
-use store::{SqliteStore, Store};
+use store::{SqlStore, VersionStore};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 /// Versions per `want`.
@@ -30,7 +30,7 @@ const ROUNDS: u32 = 200;
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     let space = space(&[&key(1)], &[]);
     let lease = host::host_space(&store, &space).await;
     let mut signer = VersionSigner::new(key(1), &space);

@@ -26,7 +26,7 @@ use minca_record::record_key::derive_owner_part;
 use minca_record::version::{Version, VersionParts};
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{Lease, NewSpace, PostgresStore, SegmentRow, SpaceBatch, SqliteStore, Store};
+use store::{Lease, NewSpace, SegmentRow, SpaceBatch, SqlStore, Store};
 use testkit::postgres_server::Server;
 use testkit::signer::{Draft, VersionSigner, key, space};
 
@@ -58,7 +58,7 @@ async fn main() {
     let mut ratios = Vec::new();
     for (name, single) in [("batches", false), ("single pushes", true)] {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqliteStore::open(folder.path()).await.unwrap();
+        let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
         let empty = folder_bytes(folder.path());
         let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;
@@ -72,7 +72,7 @@ async fn main() {
         let server = Server::with_default_wal();
         let options = PostgresOptions::new(&server.url(), 4, HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
-        let store = PostgresStore::open(&options).await.unwrap();
+        let store = SqlStore::open_postgres(&options).await.unwrap();
         let empty = database_bytes(&server).await;
         let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;

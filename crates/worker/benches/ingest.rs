@@ -22,7 +22,7 @@ use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresStore, SqliteStore, Store};
+use store::{SqlStore, Store};
 use testkit::postgres_server::Server;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
@@ -105,7 +105,7 @@ async fn measure() {
     );
 
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
     let measured = ingest(&store, &space, &changes, &messages, || Duration::ZERO).await;
     println!(
         "SQLite: {:.1?} CPU per version including the database, {:.2}x a signature check ({:.1?}); {:.0} versions/s",
@@ -118,7 +118,7 @@ async fn measure() {
     let server = Server::with_default_wal();
     let options = PostgresOptions::new(&server.url(), 4, HOUR).unwrap();
     migrate(&options, Some(1)).await.unwrap();
-    let store = PostgresStore::open(&options).await.unwrap();
+    let store = SqlStore::open_postgres(&options).await.unwrap();
     let server_cpu = || server_cpu(server.pid());
     let measured = ingest(&store, &space, &changes, &messages, server_cpu).await;
     println!(

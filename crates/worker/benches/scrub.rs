@@ -23,7 +23,7 @@ use minca_record::constitution::Constitution;
 use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
-use store::{SqliteStore, Store};
+use store::{SqlStore, Store};
 use testkit::signer::{Draft, VersionSigner, key, space};
 
 const MESSAGES: usize = 50;
@@ -45,7 +45,7 @@ async fn main() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(&folder.path().join("data"))
+    let store = SqlStore::open_sqlite(&folder.path().join("data"))
         .await
         .unwrap();
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;

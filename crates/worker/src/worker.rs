@@ -7,8 +7,7 @@ use clock::unix_seconds;
 use link::{LinkSender, ToFront, WorkerEnd};
 use minca_record::did::Did;
 use store::{
-    Holder, InstrumentedStore, LeaderLease, RetentionClock, Shard, Store, StoreError, WorkerInfo,
-    WorkerLoad,
+    Holder, LeaderLease, RetentionClock, Shard, Store, StoreError, WorkerInfo, WorkerLoad,
 };
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -118,10 +117,8 @@ impl Worker {
     ) -> Result<Worker, StartError> {
         let bucket = bucket.with_deletion_log(metrics.deletions.clone());
         let monitor = Arc::new(StoreMonitor::new(config.lease));
-        let store: Arc<dyn Store> = Arc::new(InstrumentedStore {
-            store: stores.spaces.clone(),
-            middleware: MonitorMiddleware(monitor.clone()),
-        });
+        let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
+        let store = stores.spaces.with_middleware(middleware);
         metrics.total_shards.set(store.shards().into());
         let retention = Arc::new(RetentionClock::new(store.clone() as _, unix_seconds));
         // Before any deadline is set.

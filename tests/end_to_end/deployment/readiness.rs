@@ -69,7 +69,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
         disk.display()
     ));
     server.run_sql(
-        "ALTER TABLE spaces SET TABLESPACE small; ALTER TABLE host_facts SET TABLESPACE small",
+        "ALTER TABLE spaces SET TABLESPACE small; ALTER TABLE host_properties SET TABLESPACE small",
     );
     let flags = ["--store-url", &server.url(), "--lease-ttl", "5s"];
     let mut kit = Kit::start_with(&flags).await;

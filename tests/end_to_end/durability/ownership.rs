@@ -121,7 +121,7 @@ async fn an_interrupted_first_start_can_be_repeated_on_postgres() {
     // The states that a crash leaves after and before the owner record is written.
     for has_record in [true, false] {
         std::fs::remove_file(data.path().join("store-kind")).unwrap();
-        sqlx::query("DELETE FROM host_facts WHERE name = 'host-did'")
+        sqlx::query("DELETE FROM host_properties WHERE name = 'host-did'")
             .execute(&mut database)
             .await
             .unwrap();

@@ -8,7 +8,7 @@ use member::replica::Replica;
 use member::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
-use store::{SqliteReader, Store};
+use store::{FileStore, SqliteReader, Store};
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{

@@ -144,10 +144,7 @@ async fn a_forward_jump_deletes_nothing_until_it_has_lasted() {
         let _host = machine.serve(days);
         assert_eq!(machine.sweep().await, 1);
     }
-    assert_eq!(
-        machine.query("SELECT min(number) FROM audited_calls").await,
-        1
-    );
+    assert_eq!(machine.query("SELECT min(number) FROM audit_log").await, 1);
 
     machine.rebuild_database();
     let host = machine.serve(400);

@@ -89,14 +89,14 @@ fn as_address(suspended: &SuspensionTarget) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use store::{ClusterStore, SpaceRefStore, SqliteStore};
+    use store::{ClusterStore, SqlStore, SuspensionStore};
 
     use super::*;
 
     #[tokio::test]
     async fn polling_finds_changes_and_an_outage_keeps_the_list() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Arc::new(SqliteStore::open(dir.path()).await.unwrap());
+        let store = Arc::new(SqlStore::open_sqlite(dir.path()).await.unwrap());
         let list = AddressList::load(Arc::clone(&store) as _).await.unwrap();
         let front = list.front();
         let client: IpAddr = [192, 0, 2, 1].into();

@@ -244,7 +244,7 @@ mod tests {
         let runtime = || tokio::runtime::Runtime::new().unwrap();
         let killed = runtime();
         killed.block_on(async {
-            let store = Arc::new(store::SqliteStore::open(dir.path()).await.unwrap());
+            let store = Arc::new(store::SqlStore::open_sqlite(dir.path()).await.unwrap());
             let (started_tx, started_rx) = oneshot::channel();
             let work = async move {
                 started_tx.send(()).unwrap();
@@ -258,7 +258,7 @@ mod tests {
         });
         drop(killed);
         runtime().block_on(async {
-            let store = store::SqliteStore::open(dir.path()).await.unwrap();
+            let store = store::SqlStore::open_sqlite(dir.path()).await.unwrap();
             let entries = store.audit_entries(None, 9).await.unwrap();
             let [entry] = entries.as_slice() else {
                 panic!("expected one entry, got {}", entries.len());

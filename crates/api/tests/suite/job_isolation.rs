@@ -9,7 +9,7 @@ use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use jobs::JobMetrics;
 use minca_record::content_id::ContentId;
-use store::{ClusterStore, SqliteStore, SubscriptionChange, SubscriptionStore, Topic};
+use store::{ClusterStore, SqlStore, SubscriptionChange, SubscriptionStore, Topic};
 use testkit::eventually;
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ fn now() -> u64 {
 async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(
-        SqliteStore::open(&folder.path().join("data"))
+        SqlStore::open_sqlite(&folder.path().join("data"))
             .await
             .unwrap(),
     );

@@ -24,7 +24,7 @@ use minca_record::derive::identity_key;
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
 use store::{
-    Holder, HostingStore, LeaderLease, Shard, SqliteStore, Store, SubscriptionChange, WriteOutcome,
+    Holder, HostingStore, LeaderLease, Shard, SqlStore, Store, SubscriptionChange, WriteOutcome,
 };
 use tempfile::TempDir;
 use testkit::raw_client::{HttpResponse, http};
@@ -98,7 +98,7 @@ impl Host {
 
     async fn start_with(settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqliteStore::open(&folder.path().join("data")).await;
+        let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
         let retention = store::RetentionClock::new(Arc::clone(&store) as _, clock);
         retention.read().await.unwrap();

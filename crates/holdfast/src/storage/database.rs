@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use backon::{ExponentialBuilder, Retryable};
 use store::postgres::{Migrated, migrate};
 use store::{
-    AuditStore, HostingStore, OpenError, PoolMetrics, PostgresStore, RecoveryStore, SqliteReader,
-    SqliteStore, Store, StoreMetrics, lock_folder,
+    AuditStore, HostingStore, OpenError, PoolMetrics, RecoveryStore, SqlStore, SqliteReader, Store,
+    StoreMetrics, lock_folder,
 };
 
 use super::data_folder::{self, DataFolderError};
@@ -75,14 +75,18 @@ impl Database {
         data_folder::check(config)?;
         let to_error = |source| folder_error(config, source);
         let Some(options) = config.postgres()? else {
-            let store = SqliteStore::open(&config.data).await.map_err(to_error)?;
-            return Ok(Database::from_store(store, None, false));
+            let store = SqlStore::open_sqlite(&config.data)
+                .await
+                .map_err(to_error)?;
+            return Ok(Database::from_store(Arc::new(store), None, false));
         };
         let folder_lock = (!config.is_stateless()).then(|| lock_folder(&config.data));
         let folder_lock = folder_lock.transpose().map_err(to_error)?;
         let options = options.with_metrics(metrics);
-        let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
-        Ok(Database::from_store(store, folder_lock, true))
+        let store = SqlStore::open_postgres(&options)
+            .await
+            .map_err(with_remedy)?;
+        Ok(Database::from_store(Arc::new(store), folder_lock, true))
     }
 
     /// Opens the configured database without locking the data folder. SQLite gives a read-only
@@ -94,29 +98,22 @@ impl Database {
         let Some(options) = config.postgres()? else {
             let reader = SqliteReader::open(&config.data).await;
             let reader = reader.map_err(|source| folder_error(config, source))?;
-            return Ok(Database::from_store(reader.into_store(), None, false));
+            let store = Arc::new(reader.into_store());
+            return Ok(Database::from_store(store, None, false));
         };
-        let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
-        Ok(Database::from_store(store, None, true))
+        let store = SqlStore::open_postgres(&options)
+            .await
+            .map_err(with_remedy)?;
+        Ok(Database::from_store(Arc::new(store), None, true))
     }
 
     /// Records every operation in `metrics`.
     pub(crate) fn with_metrics(self, metrics: &StoreMetrics) -> Database {
-        Database {
-            store: metrics.instrument::<dyn Store>(self.store),
-            hosting: metrics.instrument::<dyn HostingStore>(self.hosting),
-            audit: metrics.instrument::<dyn AuditStore>(self.audit),
-            recovery: metrics.instrument::<dyn RecoveryStore>(self.recovery),
-            ..self
-        }
+        let store = self.store.with_middleware(Arc::new(metrics.clone()));
+        Database::from_store(store, self.folder_lock, self.is_shared)
     }
 
-    fn from_store(
-        store: impl Store + HostingStore + AuditStore + RecoveryStore,
-        folder_lock: Option<File>,
-        is_shared: bool,
-    ) -> Database {
-        let store = Arc::new(store);
+    fn from_store(store: Arc<dyn Store>, folder_lock: Option<File>, is_shared: bool) -> Database {
         Database {
             hosting: Arc::clone(&store) as Arc<dyn HostingStore>,
             audit: Arc::clone(&store) as Arc<dyn AuditStore>,

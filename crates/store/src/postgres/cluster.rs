@@ -1,4 +1,4 @@
-//! [`ClusterStore`] on Postgres.
+//! [`Coordinator`] on Postgres.
 //!
 //! Each change is one statement, so no lock is held between round trips. Commits never lock a row
 //! of `leases` or `workers`, so they cannot delay these statements.
@@ -6,36 +6,33 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::postgres::PgArguments;
-use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Postgres, Row};
+use sqlx::PgConnection;
 
-use super::PostgresStore;
-use super::error::store_error;
-use super::lease::{SHARD_LOCKS, begin_fenced, to_number};
+use super::fence::{SHARD_LOCKS, shard_number};
 use super::notifications::notify_sql;
-use super::pool::Pool;
-use super::recovery::check_counters;
-use crate::cluster::{DEREGISTER, SET_DRAINING, snapshot};
-use crate::codec::{count, to_integer, to_milliseconds};
-use crate::{
-    ClusterSnapshot, ClusterStore, Holder, LeaderLease, Lease, Listener, Shard, StoreError, Topic,
-    WorkerInfo, WorkerLoad,
-};
+use super::pool::{Traffic, check_counters};
+use super::{PostgresBackend, query};
+use crate::codec::to_milliseconds;
+use crate::error::StoreResult;
+use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
+use crate::sql::backend::Coordinator;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row;
 
 /// Milliseconds until a lease or heartbeat expires. One renewed in the future has expired: the
 /// clock was set back since.
-const REMAINING: &str = "CASE WHEN renewed > clock_timestamp() + interval '1 minute' THEN 0
-    ELSE (extract(epoch FROM runs_out - clock_timestamp()) * 1000)::bigint END";
+const REMAINING: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
+    ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
-/// Restricts an update of `leases l` to the leases bound by [`query_leases`].
+/// Restricts an update of `leases l` to the leases bound by [`lease_columns`].
 const LISTED: &str =
     "FROM unnest($1::int[], $2::bytea[], $3::bigint[]) AS listed (shard, holder, term)
     WHERE (l.shard, l.holder, l.term) = (listed.shard, listed.holder, listed.term)";
 
 /// Renews a row for `$4` milliseconds.
 const RENEW: &str =
-    "SET renewed = DEFAULT, runs_out = clock_timestamp() + $4 * interval '1 millisecond'";
+    "SET renewed_at = DEFAULT, expires_at = clock_timestamp() + $4 * interval '1 millisecond'";
 
 fn heartbeat_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
@@ -44,7 +41,7 @@ fn heartbeat_sql() -> String {
             UPDATE leases l {RENEW} {LISTED} RETURNING l.shard, l.term
         ), registered AS (
             INSERT INTO workers
-                (runs_out, id, name, address, version, open_spaces, connections, versions_committed)
+                (expires_at, id, name, address, version, open_spaces, connections, versions_committed)
             VALUES (clock_timestamp() + $4 * interval '1 millisecond', $5, $6, $7, $8, $9, $10, $11)
             ON CONFLICT (id) DO UPDATE {RENEW},
                 open_spaces = $9, connections = $10, versions_committed = $11
@@ -54,7 +51,7 @@ fn heartbeat_sql() -> String {
             DELETE FROM workers WHERE id IN (
                 SELECT id FROM workers
                 WHERE id <> (SELECT id FROM registered) AND {REMAINING} <= 0
-                    AND abs(extract(epoch FROM renewed - clock_timestamp())) > 3600
+                    AND abs(extract(epoch FROM renewed_at - clock_timestamp())) > 3600
                 FOR UPDATE SKIP LOCKED)
         )
         SELECT shard, term FROM extended"
@@ -70,19 +67,19 @@ fn acquire_sql() -> String {
     format!(
         "WITH available AS MATERIALIZED (
             SELECT shard, (holder = $1 AND {REMAINING} > 0) IS TRUE AS is_own FROM leases
-            WHERE shard = ANY($2) AND (holder IS NULL OR holder = $1 OR {REMAINING} <= 0)
+            WHERE shard = ANY($2::int[]) AND (holder IS NULL OR holder = $1 OR {REMAINING} <= 0)
             FOR UPDATE SKIP LOCKED
         ), attempts AS MATERIALIZED (
             SELECT shard, is_own, CASE WHEN is_own THEN false ELSE {try_lock} END AS is_new
             FROM available
         ), updated AS (
             UPDATE leases l SET holder = CASE WHEN is_own OR is_new THEN $1 END,
-                term = term + is_new::int, renewed = DEFAULT, runs_out = {expiry}
+                term = term + is_new::int, renewed_at = DEFAULT, expires_at = {expiry}
             FROM attempts a WHERE l.shard = a.shard
             RETURNING l.shard, term, is_new, holder
         ), created AS (
-            INSERT INTO leases (shard, holder, term, runs_out)
-            SELECT shard, $1, 1, {expiry} FROM unnest($2) AS requested (shard)
+            INSERT INTO leases (shard, holder, term, expires_at)
+            SELECT shard, $1, 1, {expiry} FROM unnest($2::int[]) AS requested (shard)
             WHERE CASE WHEN NOT EXISTS (SELECT FROM leases l WHERE l.shard = requested.shard)
                 THEN {try_lock} END
             ON CONFLICT DO NOTHING RETURNING shard, term
@@ -117,87 +114,66 @@ fn terminate_blockers_sql() -> String {
     )
 }
 
-/// Binds the parameters of [`LISTED`], in shard order so that concurrent updates cannot deadlock.
-fn query_leases(sql: String, leases: &[Lease]) -> Query<'static, Postgres, PgArguments> {
+/// The parameters of [`LISTED`], in shard order so that concurrent updates cannot deadlock.
+fn lease_columns(leases: &[Lease]) -> (Vec<Shard>, Vec<Holder>, Vec<u64>) {
     let mut leases = leases.to_vec();
     leases.sort_by_key(|lease| lease.shard);
-    let (shards, holders, terms): (Vec<_>, Vec<_>, Vec<_>) = leases
+    let rows = leases
         .iter()
-        .map(|lease| {
-            (
-                lease.shard.0.cast_signed(),
-                lease.holder.0,
-                to_integer(lease.term),
-            )
-        })
-        .collect();
-    sqlx::query(AssertSqlSafe(sql))
-        .bind(shards)
-        .bind(holders)
-        .bind(terms)
+        .map(|lease| (lease.shard, lease.holder, lease.term));
+    rows.collect()
 }
 
 /// Makes `statement` notify [`Topic::Cluster`] if it changes a row.
-fn notifying(statement: &str) -> String {
-    format!("{statement} RETURNING {}", notify_sql(Topic::Cluster))
+fn notifying(statement: &str) -> Sql {
+    Sql::generated(format!(
+        "{statement} RETURNING {}",
+        notify_sql(Topic::Cluster)
+    ))
 }
 
-/// Runs `query` and returns whether it changed a row.
-async fn execute(pool: &Pool, query: Query<'_, Postgres, PgArguments>) -> Result<bool, StoreError> {
-    let mut connection = pool.get_for_coordination().await?;
-    let result = query.execute(&mut *connection).await.map_err(store_error)?;
-    connection.done();
-    Ok(result.rows_affected() > 0)
-}
-
-/// Returns whether the lease was current.
-pub(super) async fn renew(pool: &Pool, lease: &Lease, ttl: Duration) -> Result<bool, StoreError> {
-    let query = query_leases(format!("UPDATE leases l {RENEW} {LISTED}"), &[*lease]);
-    execute(pool, query.bind(to_milliseconds(ttl))).await
-}
-
-/// Returns whether any of the leases was current.
-pub(super) async fn release(pool: &Pool, leases: &[Lease]) -> Result<bool, StoreError> {
-    let sql = format!("UPDATE leases l SET holder = NULL, runs_out = clock_timestamp() {LISTED}");
-    execute(pool, query_leases(notifying(&sql), leases)).await
+impl PostgresBackend {
+    /// Runs a statement on the coordination connection, and returns whether it changed a row.
+    async fn coordinate(&self, sql: Sql, params: Params<'_>) -> StoreResult<bool> {
+        Ok(query::execute_pooled(&self.pool, Traffic::Coordination, sql, params).await? > 0)
+    }
 }
 
 #[async_trait]
-impl ClusterStore for PostgresStore {
+impl Coordinator for PostgresBackend {
     async fn heartbeat(
         &self,
         worker: &WorkerInfo,
         load: WorkerLoad,
         leases: &[Lease],
         ttl: Duration,
-    ) -> Result<Vec<Lease>, StoreError> {
-        self.within(async {
-            let mut connection = self.pool.get_for_heartbeat().await?;
-            let renewed: Vec<(i32, i64)> = query_leases(heartbeat_sql(), leases)
-                .bind(to_milliseconds(ttl))
-                .bind(worker.id.0)
-                .bind(&worker.name)
-                .bind(&worker.address)
-                .bind(&worker.version)
-                .bind(to_integer(load.open_spaces))
-                .bind(to_integer(load.connections))
-                .bind(to_integer(load.versions_committed))
-                .try_map(|row| Ok((row.try_get(0)?, row.try_get(1)?)))
-                .fetch_all(&mut *connection)
-                .await
-                .map_err(store_error)?;
+    ) -> StoreResult<Vec<Lease>> {
+        let (shards, holders, terms) = lease_columns(leases);
+        let params: Params = &[
+            &shards,
+            &holders,
+            &terms,
+            &to_milliseconds(ttl),
+            &worker.id,
+            &worker.name,
+            &worker.address,
+            &worker.version,
+            &load.open_spaces,
+            &load.connections,
+            &load.versions_committed,
+        ];
+        let renew = async move |connection: &mut PgConnection| {
+            let rows = query::fetch(connection, Sql::generated(heartbeat_sql()), params).await?;
+            let renewed: Vec<(Shard, u64)> = row::all(rows)?;
             let mut current = leases.to_vec();
-            current.retain(|lease| {
-                renewed.contains(&(lease.shard.0.cast_signed(), to_integer(lease.term)))
-            });
+            current.retain(|lease| renewed.contains(&(lease.shard, lease.term)));
             if current.len() < leases.len() {
                 // Distinguishes a rollback from a takeover.
-                check_counters(&mut connection, self.pool.detector()).await?;
+                check_counters(connection, self.pool.detector()).await?;
             }
-            connection.done();
             Ok(current)
-        })
-        .await
+        };
+        self.pool.with_connection(Traffic::Heartbeat, renew).await
     }
 
     async fn acquire_leases(
@@ -205,89 +181,73 @@ impl ClusterStore for PostgresStore {
         holder: Holder,
         shards: &[Shard],
         ttl: Duration,
-    ) -> Result<Vec<Lease>, StoreError> {
-        let shards: Vec<i32> = shards
-            .iter()
-            .copied()
-            .map(to_number)
-            .collect::<Result<_, _>>()?;
-        self.within(async {
-            let mut connection = self.pool.get_for_coordination().await?;
-            check_counters(&mut connection, self.pool.detector()).await?;
-            let rows: Vec<(i32, i64, i64)> = sqlx::query_as(AssertSqlSafe(acquire_sql()))
-                .bind(holder.0)
-                .bind(&shards)
-                .bind(to_milliseconds(ttl))
-                .fetch_all(&mut *connection)
-                .await
-                .map_err(store_error)?;
-            let mut leases = Vec::new();
-            for (shard, term, writes) in rows {
-                let (shard, term) = (Shard(shard.cast_unsigned()), count(term)?);
-                self.pool.detector().record_writes(shard, writes);
-                leases.push(Lease { shard, holder, term });
-            }
-            if leases.len() < shards.len() {
-                let terminate = sqlx::query(AssertSqlSafe(terminate_blockers_sql())).bind(&shards);
-                let result = terminate.execute(&mut *connection).await.map_err(store_error);
-                match result.map(|result| result.rows_affected()) {
-                    Ok(0) => {}
-                    Ok(sessions) => tracing::warn!(sessions, "terminated Postgres sessions that blocked a takeover"),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot terminate the sessions that block a takeover");
-                        return Ok(leases);
-                    }
+    ) -> StoreResult<Vec<Lease>> {
+        for shard in shards {
+            shard_number(*shard)?;
+        }
+        let detector = self.pool.detector();
+        let acquire = async move |connection: &mut PgConnection| {
+            check_counters(connection, detector).await?;
+            let params: Params = &[&holder, &shards, &to_milliseconds(ttl)];
+            query::fetch(connection, Sql::generated(acquire_sql()), params).await
+        };
+        let mut leases = Vec::new();
+        for row in self
+            .pool
+            .with_connection(Traffic::Coordination, acquire)
+            .await?
+        {
+            let (shard, term) = (row.get(0)?, row.get(1)?);
+            detector.record_writes(shard, row.get(2)?);
+            leases.push(Lease {
+                shard,
+                holder,
+                term,
+            });
+        }
+        if leases.len() < shards.len() {
+            let sql = Sql::generated(terminate_blockers_sql());
+            match query::execute_pooled(&self.pool, Traffic::Coordination, sql, &[&shards]).await {
+                Ok(0) => {}
+                Ok(sessions) => tracing::warn!(
+                    sessions,
+                    "terminated Postgres sessions that blocked a takeover"
+                ),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot terminate the sessions that block a takeover")
                 }
             }
-            connection.done();
-            Ok(leases)
-        })
-        .await
+        }
+        Ok(leases)
     }
 
-    async fn release_leases(&self, leases: &[Lease]) -> Result<(), StoreError> {
-        self.within(release(&self.pool, leases)).await.map(drop)
-    }
-
-    async fn deregister(&self, worker: Holder) -> Result<(), StoreError> {
-        let query = sqlx::query(AssertSqlSafe(notifying(DEREGISTER))).bind(worker.0);
-        self.within(execute(&self.pool, query)).await.map(drop)
-    }
-
-    async fn set_draining(&self, worker: Holder, is_draining: bool) -> Result<bool, StoreError> {
-        let query = sqlx::query(AssertSqlSafe(notifying(SET_DRAINING))).bind(worker.0);
-        self.within(execute(&self.pool, query.bind(is_draining)))
+    async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool> {
+        let (shards, holders, terms) = lease_columns(&[*lease]);
+        let sql = Sql::generated(format!("UPDATE leases l {RENEW} {LISTED}"));
+        self.coordinate(sql, &[&shards, &holders, &terms, &to_milliseconds(ttl)])
             .await
     }
 
-    async fn cluster_snapshot(&self) -> Result<ClusterSnapshot, StoreError> {
-        self.within(async {
-            let mut connection = self.pool.get_for_coordination().await?;
-            let rows = sqlx::query_as(snapshot::query(REMAINING)).fetch_all(&mut *connection);
-            let rows = rows.await.map_err(store_error)?;
-            connection.done();
-            ClusterSnapshot::from_rows(self.shards, rows)
-        })
-        .await
+    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool> {
+        let (shards, holders, terms) = lease_columns(leases);
+        let sql =
+            format!("UPDATE leases l SET holder = NULL, expires_at = clock_timestamp() {LISTED}");
+        self.coordinate(notifying(&sql), &[&shards, &holders, &terms])
+            .await
     }
 
-    async fn check_leader(&self, leader: &LeaderLease) -> Result<(), StoreError> {
-        self.within(async {
-            let (transaction, _) = begin_fenced(&self.pool, leader.lease(), &[]).await?;
-            transaction.roll_back().await
-        })
-        .await
+    async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
+        self.coordinate(notifying(sql), params).await
     }
 
-    async fn notify(&self, topic: Topic) -> Result<(), StoreError> {
-        self.within(async {
-            let mut connection = self.pool.get().await?;
-            let query = sqlx::query(AssertSqlSafe(format!("SELECT {}", notify_sql(topic))));
-            query.execute(&mut *connection).await.map_err(store_error)?;
-            connection.done();
-            Ok(())
-        })
-        .await
+    fn remaining_ttl_sql(&self) -> &'static str {
+        REMAINING
+    }
+
+    async fn notify(&self, topic: Topic) -> StoreResult<()> {
+        let sql = Sql::generated(format!("SELECT {}", notify_sql(topic)));
+        query::execute_pooled(&self.pool, Traffic::General, sql, &[]).await?;
+        Ok(())
     }
 
     fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {

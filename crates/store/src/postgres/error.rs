@@ -8,9 +8,9 @@ use rustls::{AlertDescription as Alert, CertificateError as Certificate};
 use sqlx::Error;
 
 use super::OpenError;
-use crate::StoreError;
-use crate::batch::ALREADY_STORED;
-use crate::failure::driver_error;
+use crate::error::{StoreError, driver_error};
+use crate::sql::commit::batch::ALREADY_STORED;
+use Kind::{Configuration, Data, Operation, Transient};
 
 pub(super) const READ_ONLY: &str = "Postgres is a standby or read-only; connect to the primary, or \
     turn off `default_transaction_read_only`";
@@ -32,7 +32,6 @@ enum Kind {
     /// The data or the schema is wrong.
     Data,
 }
-use Kind::{Configuration, Data, Operation, Transient};
 
 /// SQLSTATE prefix, fragment of the server's message, kind and text. The first match applies.
 /// See <https://www.postgresql.org/docs/current/errcodes-appendix.html>.

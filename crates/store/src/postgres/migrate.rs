@@ -6,8 +6,8 @@ use sqlx::{Connection, PgConnection};
 use super::connect::Session;
 use super::error::store_error;
 use super::{OpenError, PostgresOptions};
-use crate::failure::corrupt;
-use crate::{StoreError, schema};
+use crate::error::{StoreError, StoreResult, corrupt};
+use crate::sql::schema;
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/postgres");
 
@@ -97,9 +97,9 @@ fn has_breaking_migration(from: i64) -> bool {
     })
 }
 
-async fn has_live_leases(connection: &mut PgConnection) -> Result<bool, StoreError> {
+async fn has_live_leases(connection: &mut PgConnection) -> StoreResult<bool> {
     sqlx::query_scalar(
-        "SELECT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND runs_out > now())",
+        "SELECT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND expires_at > now())",
     )
     .fetch_one(connection)
     .await
@@ -108,7 +108,7 @@ async fn has_live_leases(connection: &mut PgConnection) -> Result<bool, StoreErr
 
 /// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared
 /// compatible with this program.
-pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<i64, StoreError> {
+pub(super) async fn check_schema(connection: &mut PgConnection) -> StoreResult<i64> {
     let (found, known) = (database_version(&mut *connection).await?, program_version());
     let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
     if found < known
@@ -132,14 +132,14 @@ pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<i64, S
         let embedded = MIGRATIONS
             .iter()
             .find(|embedded| embedded.version == version);
-        if version <= known && embedded.is_none_or(|ours| *ours.checksum != *checksum) {
+        if version <= known && embedded.is_none_or(|local| *local.checksum != *checksum) {
             return Err(migration_error(MigrateError::VersionMismatch(version)));
         }
     }
     Ok(found)
 }
 
-pub(super) async fn read_shards(connection: &mut PgConnection) -> Result<u32, StoreError> {
+pub(super) async fn read_shards(connection: &mut PgConnection) -> StoreResult<u32> {
     let shards: i32 = sqlx::query_scalar("SELECT shards FROM deployment")
         .fetch_one(connection)
         .await
@@ -152,7 +152,7 @@ fn program_version() -> i64 {
 }
 
 /// The last migration applied to the database.
-async fn database_version(connection: &mut PgConnection) -> Result<i64, StoreError> {
+async fn database_version(connection: &mut PgConnection) -> StoreResult<i64> {
     let migrated: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await

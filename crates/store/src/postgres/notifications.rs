@@ -14,9 +14,8 @@ use tokio::time::{sleep, timeout};
 use super::connect::Session;
 use super::error::{NO_ANSWER, READ_ONLY, store_error};
 use super::{OpenError, PostgresOptions};
-use crate::cluster::notifications::Notifier;
-use crate::failure::unavailable;
-use crate::{Listener, StoreError, Topic};
+use crate::error::{StoreResult, unavailable};
+use crate::model::{Listener, Notifier, Topic};
 
 /// All topics share one channel. The payload is the topic's name.
 const CHANNEL: &str = "holdfast";
@@ -102,7 +101,7 @@ async fn forward(
     mut connection: PgListener,
     notifier: &Notifier,
     keepalive: Duration,
-) -> Result<Infallible, StoreError> {
+) -> StoreResult<Infallible> {
     loop {
         while let Ok(received) = timeout(keepalive, connection.try_recv()).await {
             let received = received.map_err(store_error)?;
@@ -120,7 +119,7 @@ async fn forward(
 async fn with_timeout<T>(
     limit: Duration,
     query: impl Future<Output = sqlx::Result<T>>,
-) -> Result<T, StoreError> {
+) -> StoreResult<T> {
     let result = timeout(limit, query).await;
     result
         .map_err(|_| unavailable(NO_ANSWER))?

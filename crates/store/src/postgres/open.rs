@@ -2,15 +2,15 @@
 
 use sqlx::postgres::PgRow;
 use sqlx::{Connection, Executor, PgConnection, Row};
-
 use tokio::time::timeout;
 
 use super::error::{NO_ANSWER, connect_failed, store_error};
 use super::migrate::{check_schema, read_shards};
 use super::notifications::Notifications;
 use super::pool::Pool;
-use super::{PostgresOptions, PostgresStore};
-use crate::StoreError;
+use super::{PostgresBackend, PostgresOptions};
+use crate::error::StoreError;
+use crate::sql::SqlStore;
 
 /// The failure to open or migrate a Postgres database.
 #[derive(Debug, thiserror::Error)]
@@ -79,13 +79,13 @@ impl OpenError {
     }
 }
 
-impl PostgresStore {
+impl SqlStore {
     /// Opens a database that has been migrated for this program.
     ///
     /// # Errors
     /// [`OpenError`]. It wraps [`StoreError::UnknownSchema`] if the schema is older than this
     /// program's, or newer and incompatible.
-    pub async fn open(options: &PostgresOptions) -> Result<PostgresStore, OpenError> {
+    pub async fn open_postgres(options: &PostgresOptions) -> Result<SqlStore, OpenError> {
         let mut connection = options.connector.connect(options.session()).await?;
         let checks = async {
             check_settings(&mut connection).await?;
@@ -96,14 +96,12 @@ impl PostgresStore {
         };
         let result = timeout(options.operation_timeout(), checks).await;
         let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
-        Ok(PostgresStore {
-            pool: Pool::new(options).into(),
-            notifications: Notifications::new(options).into(),
-            longest_step: options.operation_timeout(),
+        Ok(SqlStore::new(PostgresBackend {
+            pool: Pool::new(options),
+            notifications: Notifications::new(options),
+            operation_timeout: options.operation_timeout(),
             shards,
-            maintenance: Default::default(),
-            leader: None,
-        })
+        }))
     }
 }
 

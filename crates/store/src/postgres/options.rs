@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::OpenError;
 use super::connect::{Connector, Session, Source};
-use crate::PoolMetrics;
+use crate::metrics::PoolMetrics;
 
 /// Connections that client traffic cannot use: one each for heartbeats, other coordination, and
 /// notifications.

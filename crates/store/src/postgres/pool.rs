@@ -1,4 +1,4 @@
-//! The connection pool. A connection is reused only after its user has explicitly returned it.
+//! The connection pool. A connection is reused only after its work has completed successfully.
 //!
 //! sqlx's pool waits without a timeout when a connection is returned to it, and reports a refused
 //! login as a timeout.
@@ -7,19 +7,21 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
+use futures::TryFutureExt;
 use instrumentation::GaugeGuard;
 use parking_lot::Mutex;
-use sqlx::{Connection, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, SqlSafeStr};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::connect::{Connector, Session};
-use super::error::READ_ONLY;
+use super::error::{READ_ONLY, store_error};
 use super::open::check_settings;
-use super::recovery::check_counters;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
-use crate::failure::unavailable;
-use crate::{PoolMetrics, RollbackDetector, StoreError};
+use crate::error::{StoreError, StoreResult, unavailable};
+use crate::metrics::PoolMetrics;
+use crate::model::{RollbackDetector, Shard};
+use crate::sql::operations::recovery::COUNTERS;
 
 /// How long a caller waits for a free connection.
 const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,6 +35,14 @@ const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
+
+/// The class of a request. The last two have a reserved connection, and may also use general ones.
+#[derive(Clone, Copy)]
+pub(super) enum Traffic {
+    General,
+    Coordination,
+    Heartbeat,
+}
 
 /// A pool with a general partition and two reserved connections.
 pub(super) struct Pool {
@@ -108,25 +118,38 @@ impl Pool {
         &self.detector
     }
 
-    /// Checks out a connection that was recently seen to work.
-    pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.checkout(&self.general).await
+    /// Runs `body` on a connection that was recently seen to work. The connection is reused only if
+    /// `body` succeeds: after an error or a cancellation it is closed.
+    pub(super) async fn with_connection<T>(
+        &self,
+        traffic: Traffic,
+        body: impl AsyncFnOnce(&mut PgConnection) -> StoreResult<T>,
+    ) -> StoreResult<T> {
+        let mut pooled = self.checkout(traffic).await?;
+        let output = body(&mut pooled.connection).await?;
+        pooled.release();
+        Ok(output)
     }
 
-    /// Like [`Pool::get`], but may use the connection reserved for coordination.
-    pub(super) async fn get_for_coordination(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.checkout(&self.coordination).await
+    /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
+    pub(super) async fn begin(&self, setup: &str) -> StoreResult<PooledTransaction<'_>> {
+        let mut transaction = PooledTransaction {
+            pooled: self.checkout(Traffic::General).await?,
+            detector: &self.detector,
+        };
+        // A stricter default isolation would use one snapshot, older than the locks it waits for.
+        // No READ WRITE: it would override the setting that fences a demoted primary.
+        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {setup}");
+        transaction.run(AssertSqlSafe(sql)).await?;
+        Ok(transaction)
     }
 
-    /// Like [`Pool::get`], but may use the connection reserved for heartbeats.
-    pub(super) async fn get_for_heartbeat(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.checkout(&self.heartbeat).await
-    }
-
-    async fn checkout<'a>(
-        &'a self,
-        preferred: &'a Partition,
-    ) -> Result<PoolConnection<'a>, StoreError> {
+    async fn checkout(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {
+        let preferred = match traffic {
+            Traffic::General => &self.general,
+            Traffic::Coordination => &self.coordination,
+            Traffic::Heartbeat => &self.heartbeat,
+        };
         let either = async {
             tokio::select! {
                 biased;
@@ -198,7 +221,7 @@ impl Pool {
 
     /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
     /// known to be down.
-    async fn connect(&self) -> Result<PgConnection, StoreError> {
+    async fn connect(&self) -> StoreResult<PgConnection> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
             Some((cause, retry_at)) if started < *retry_at => return Err(unavailable(cause)),
@@ -254,9 +277,9 @@ impl Pool {
     }
 }
 
-/// A connection in use. Dropping it without [`PoolConnection::done`], after an error or a
+/// A connection in use. Dropping it without [`PoolConnection::release`], after an error or a
 /// cancellation, closes it, which rolls back any open transaction.
-pub(super) struct PoolConnection<'pool> {
+struct PoolConnection<'pool> {
     connection: PgConnection,
     created_at: Instant,
     partition: &'pool Partition,
@@ -267,7 +290,7 @@ pub(super) struct PoolConnection<'pool> {
 
 impl PoolConnection<'_> {
     /// Returns the connection to the pool. It must have no pending query or open transaction.
-    pub(super) fn done(self) {
+    fn release(self) {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
@@ -282,18 +305,85 @@ impl PoolConnection<'_> {
     }
 }
 
-impl Deref for PoolConnection<'_> {
-    type Target = PgConnection;
+/// An open transaction. Dropping it closes its connection, which rolls it back.
+///
+/// sqlx's transaction is not rolled back if it is dropped while it begins. Its connection would be
+/// reused inside the open transaction, and later writes would never be committed.
+pub(super) struct PooledTransaction<'pool> {
+    pooled: PoolConnection<'pool>,
+    detector: &'pool RollbackDetector,
+}
 
-    fn deref(&self) -> &PgConnection {
-        &self.connection
+impl PooledTransaction<'_> {
+    /// An error does not imply that the transaction was rolled back.
+    pub(super) async fn commit(self) -> StoreResult<()> {
+        self.end("COMMIT").await
+    }
+
+    /// Increments the shard's write count and commits.
+    pub(super) async fn commit_counted(self, shard: Shard) -> StoreResult<()> {
+        let sql = format!(
+            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes",
+            shard.0
+        );
+        let detector = self.detector;
+        detector.record_writes(shard, self.increment_and_commit(&sql).await?);
+        Ok(())
+    }
+
+    /// Runs the trusted statement `increment`, commits, and returns the counter's new value. It all
+    /// takes one round trip, so a stalled client cannot keep the counter's row locked.
+    pub(super) async fn increment_and_commit(mut self, increment: &str) -> StoreResult<i64> {
+        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{increment}; COMMIT")));
+        let rows = self
+            .pooled
+            .connection
+            .fetch_all(sql)
+            .await
+            .map_err(store_error)?;
+        self.pooled.release();
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound);
+        row.and_then(|row| row.try_get(0)).map_err(store_error)
+    }
+
+    pub(super) async fn roll_back(self) -> StoreResult<()> {
+        self.end("ROLLBACK").await
+    }
+
+    async fn end(mut self, command: &'static str) -> StoreResult<()> {
+        self.run(command).await?;
+        self.pooled.release();
+        Ok(())
+    }
+
+    /// Runs unprepared statements that return no rows.
+    pub(super) async fn run(&mut self, sql: impl SqlSafeStr + Send) -> StoreResult<()> {
+        let result = self.pooled.connection.execute(sqlx::raw_sql(sql)).await;
+        result.map(drop).map_err(store_error)
     }
 }
 
-impl DerefMut for PoolConnection<'_> {
-    fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.connection
+impl Deref for PooledTransaction<'_> {
+    type Target = PgConnection;
+
+    fn deref(&self) -> &PgConnection {
+        &self.pooled.connection
     }
+}
+
+impl DerefMut for PooledTransaction<'_> {
+    fn deref_mut(&mut self) -> &mut PgConnection {
+        &mut self.pooled.connection
+    }
+}
+
+/// Fails if the database behind `connection` was rolled back.
+pub(super) async fn check_counters(
+    connection: &mut PgConnection,
+    detector: &RollbackDetector,
+) -> StoreResult<()> {
+    let query = sqlx::query_as(COUNTERS).fetch_all(connection);
+    detector.check(query.map_err(store_error)).await
 }
 
 #[cfg(test)]
@@ -312,12 +402,12 @@ mod tests {
             i64::from(size)
         );
         let in_use = metrics.in_use.with_label_values(&["general"]);
-        let mut connecting = Box::pin(pool.get());
+        let mut connecting = Box::pin(pool.checkout(Traffic::General));
         assert!(futures::poll!(&mut connecting).is_pending());
         assert_eq!(in_use.get(), 1);
 
         let _rest = pool.general.permits.acquire_many(size - 1).await;
-        let error = pool.get().await.err().unwrap();
+        let error = pool.checkout(Traffic::General).await.err().unwrap();
         assert!(error.to_string().contains(EXHAUSTED));
         assert_eq!(metrics.timeouts.with_label_values(&["general"]).get(), 1);
         drop(connecting);

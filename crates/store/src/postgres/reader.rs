@@ -1,28 +1,38 @@
-//! Reading a deployment's database beside its hosts.
+//! [`SpaceReader`] on Postgres.
 
 use async_trait::async_trait;
 use engine::rows::StoredVersion;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
-use sqlx::{PgConnection, Row};
+use sqlx::PgConnection;
 use tokio::time::timeout;
 
 use super::error::{NO_ANSWER, store_error};
 use super::migrate::check_schema;
-use super::read::stored_version;
-use super::spaces::carried_space;
-use super::{OpenError, PostgresOptions};
-use crate::failure::unavailable;
-use crate::{SpaceReader, SpaceStatus, StoreError};
+use super::{OpenError, PostgresOptions, query};
+use crate::error::{StoreError, StoreResult, unavailable};
+use crate::model::SpaceStatus;
+use crate::sql::operations::spaces;
+use crate::sql::operations::versions::decode_version;
+use crate::sql::row::{FromRow, Row};
+use crate::traits::SpaceReader;
 
-/// A deployment's entries, to be read only, over one connection.
+/// A single statement, so it reads one snapshot. It takes the space's number, so that the primary
+/// key provides the order and nothing is sorted.
+const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
+    FROM versions v
+    JOIN collections c ON c.space = v.space AND c.collection = v.collection
+    LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+    WHERE v.space = $1 ORDER BY v.no";
+
+/// One read-only connection to a database that hosts may be using.
 pub struct PostgresReader {
     connection: PgConnection,
 }
 
 impl PostgresReader {
-    /// Connects to a database of this program's schema.
+    /// Connects and checks the schema.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -38,48 +48,24 @@ impl PostgresReader {
     }
 }
 
-const HELD: &str = "SELECT s.id, c.bytes, s.read_key, s.revision, s.bytes, s.versions,
-        s.file_bytes, s.by_operator, s.to_restore IS NOT NULL
-    FROM spaces s JOIN constitutions c USING (space) WHERE s.id = $1 AND s.carried";
-
-/// One statement, so that all of it is of one moment; by the space's number, so that the key
-/// gives the order and nothing is sorted.
-const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
-    FROM versions v
-    JOIN collections c ON c.space = v.space AND c.collection = v.collection
-    LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
-    WHERE v.space = $1 ORDER BY v.no";
-
 #[async_trait]
 impl SpaceReader for PostgresReader {
-    async fn space_status(&mut self, space: &ContentId) -> Result<Option<SpaceStatus>, StoreError> {
-        let row = sqlx::query(HELD)
-            .bind(space.digest().as_slice())
-            .fetch_optional(&mut self.connection)
-            .await
-            .map_err(store_error)?;
-        let held = row.map(|row| {
-            Ok(SpaceStatus {
-                row: carried_space(&row)?,
-                needs_restore: row.try_get(8).map_err(store_error)?,
-            })
-        });
-        held.transpose()
+    async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
+        let mut rows = query::fetch(&mut self.connection, spaces::STATUS.into(), &[space]).await?;
+        rows.pop().map(SpaceStatus::from_row).transpose()
     }
 
     async fn all_versions<'a>(
         &'a mut self,
         space: &ContentId,
-    ) -> Result<BoxStream<'a, Result<StoredVersion, StoreError>>, StoreError> {
-        let number: Option<i64> = sqlx::query_scalar("SELECT space FROM spaces WHERE id = $1")
-            .bind(space.digest().as_slice())
-            .fetch_optional(&mut self.connection)
-            .await
-            .map_err(store_error)?;
+    ) -> StoreResult<BoxStream<'a, StoreResult<StoredVersion>>> {
+        let sql = "SELECT space FROM spaces WHERE id = $1";
+        let mut rows = query::fetch(&mut self.connection, sql.into(), &[space]).await?;
+        let number: i64 = rows.pop().ok_or(StoreError::NotHosted)?.get(0)?;
         let rows = sqlx::query(ALL_VERSIONS)
-            .bind(number.ok_or(StoreError::NotHosted)?)
+            .bind(number)
             .fetch(&mut self.connection);
-        let versions = rows.map(|row| stored_version(&row.map_err(store_error)?, 0));
+        let versions = rows.map(|row| decode_version(&Row::Postgres(row.map_err(store_error)?), 0));
         Ok(versions.boxed())
     }
 }

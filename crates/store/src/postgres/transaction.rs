@@ -1,101 +1,110 @@
-//! A transaction whose connection is never used again unless it ended.
+//! [`BackendTransaction`] on Postgres, with its row and carry space locks.
 
-use std::ops::{Deref, DerefMut};
+use std::collections::HashSet;
 
-use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
+use async_trait::async_trait;
+use engine::rows::Batch;
+use minca_record::content_id::ContentId;
 
-use super::error::store_error;
-use super::pool::{Pool, PoolConnection};
-use crate::{RollbackDetector, Shard, StoreError};
+use super::fence::{self, LockedSpaces};
+use super::pool::{Pool, PooledTransaction};
+use super::{commit, query};
+use crate::error::StoreResult;
+use crate::model::{Lease, Shard, SpaceBatch};
+use crate::sql::backend::{BackendTransaction, Fence, TransactionKind};
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Params, column};
+use crate::sql::row::{FromRow, Row};
 
-/// An open transaction. Where it is dropped before it ended, its connection is closed, which
-/// takes it back.
-///
-/// The driver's own takes a dropped one back too, but not one that is dropped while it
-/// begins: the connection would be used again in the midst of it, and what the next one
-/// writes would never be committed.
-pub(super) struct Transaction<'pool> {
-    connection: PoolConnection<'pool>,
-    detector: &'pool RollbackDetector,
+/// Every transaction locks spaces in id order, to avoid deadlocks.
+const LOCK_SPACES: &str = "SELECT s.id FROM unnest($1::bytea[]) AS requested (id)
+    JOIN spaces s USING (id) ORDER BY s.id FOR UPDATE OF s";
+
+const LOCK_CARRY_SPACES: &str =
+    "SELECT pg_advisory_xact_lock(key) FROM unnest($1::bigint[]) AS key";
+
+pub(super) struct PgTransaction<'a> {
+    inner: PooledTransaction<'a>,
+    fenced_spaces: LockedSpaces,
 }
 
-impl Transaction<'_> {
-    /// Begins one, in one round trip with the statement `then`, which nobody outside may
-    /// have a word in. A default of another isolation would have one snapshot for all of
-    /// it, older than the locks it waits for.
-    pub(super) async fn begin<'pool>(
-        pool: &'pool Pool,
-        then: &str,
-    ) -> Result<Transaction<'pool>, StoreError> {
-        let connection = pool.get().await?;
-        let mut transaction = Transaction {
-            connection,
-            detector: pool.detector(),
-        };
-        // No READ WRITE: it would override the setting that fences a demoted primary.
-        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {then}");
-        transaction.run(AssertSqlSafe(sql)).await?;
-        Ok(transaction)
+impl<'a> PgTransaction<'a> {
+    pub(super) async fn begin(
+        pool: &'a Pool,
+        kind: TransactionKind,
+        fence: Option<Fence<'_>>,
+    ) -> StoreResult<PgTransaction<'a>> {
+        let (inner, fenced_spaces) = fence::begin(pool, kind, fence).await?;
+        Ok(PgTransaction {
+            inner,
+            fenced_spaces,
+        })
+    }
+}
+
+#[async_trait]
+impl BackendTransaction for PgTransaction<'_> {
+    async fn fetch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
+        query::fetch(&mut self.inner, sql, params).await
     }
 
-    /// Commits it. An error doesn't tell that it did not land.
-    pub(super) async fn commit(self) -> Result<(), StoreError> {
-        self.end("COMMIT").await
+    async fn execute(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
+        query::execute(&mut self.inner, sql, params).await
     }
 
-    /// Increments the shard's write count and commits.
-    pub(super) async fn commit_counted(self, shard: Shard) -> Result<(), StoreError> {
-        let sql = format!(
-            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes",
-            shard.0
-        );
-        let detector = self.detector;
-        detector.record_writes(shard, self.commit_with(&sql).await?);
+    async fn execute_batch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
+        self.execute(sql, params).await
+    }
+
+    async fn fenced_space(&mut self, space: &ContentId) -> StoreResult<Option<(i64, Shard)>> {
+        Ok(self
+            .fenced_spaces
+            .get(space)
+            .map(|row| (row.space, row.shard)))
+    }
+
+    async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>> {
+        if spaces.is_empty() {
+            return Ok(HashSet::new());
+        }
+        let rows = self.fetch(LOCK_SPACES.into(), &[&spaces]).await?;
+        rows.into_iter().map(ContentId::from_row).collect()
+    }
+
+    async fn lock_carry_spaces(&mut self, carry_spaces: &[ContentId]) -> StoreResult<()> {
+        let mut keys = column(carry_spaces, |id| {
+            let [a, b, c, d, e, f, g, h, ..] = *id.digest();
+            i64::from_be_bytes([a, b, c, d, e, f, g, h])
+        });
+        keys.sort_unstable();
+        if !keys.is_empty() {
+            self.execute(LOCK_CARRY_SPACES.into(), &[&keys]).await?;
+        }
         Ok(())
     }
 
-    /// Runs the trusted statement `increment`, commits, and returns the counter's new value. It all
-    /// takes one round trip, so a stalled client cannot keep the counter's row locked.
-    pub(super) async fn commit_with(mut self, increment: &str) -> Result<i64, StoreError> {
-        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{increment}; COMMIT")));
-        let rows = self.connection.fetch_all(sql).await.map_err(store_error)?;
-        self.connection.done();
-        let row = rows.first().ok_or(sqlx::Error::RowNotFound);
-        row.and_then(|row| row.try_get(0)).map_err(store_error)
-    }
-
-    /// Rolls back.
-    pub(super) async fn roll_back(self) -> Result<(), StoreError> {
-        self.end("ROLLBACK").await
-    }
-
-    async fn end(mut self, how: &'static str) -> Result<(), StoreError> {
-        self.run(how).await?;
-        self.connection.done();
-        Ok(())
-    }
-
-    /// Runs what gives nothing back, as it is.
-    pub(super) async fn run(
+    async fn write_batch(
         &mut self,
-        sql: impl sqlx::SqlSafeStr + Send,
-    ) -> Result<(), StoreError> {
-        let sql = sqlx::raw_sql(sql);
-        self.connection.execute(sql).await.map_err(store_error)?;
-        Ok(())
+        lease: &Lease,
+        space: &ContentId,
+        batch: Batch,
+    ) -> StoreResult<()> {
+        let batch = SpaceBatch {
+            space: *space,
+            batch: batch.into(),
+        };
+        commit::write_in_transaction(&mut self.inner, lease, &mut self.fenced_spaces, batch).await
     }
-}
 
-impl Deref for Transaction<'_> {
-    type Target = PgConnection;
-
-    fn deref(&self) -> &PgConnection {
-        &self.connection
+    async fn commit(self: Box<Self>) -> StoreResult<()> {
+        self.inner.commit().await
     }
-}
 
-impl DerefMut for Transaction<'_> {
-    fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.connection
+    async fn increment_and_commit(self: Box<Self>, increment: &'static str) -> StoreResult<i64> {
+        self.inner.increment_and_commit(increment).await
+    }
+
+    async fn roll_back(self: Box<Self>) -> StoreResult<()> {
+        self.inner.roll_back().await
     }
 }

@@ -1,57 +1,58 @@
-//! [`ClusterStore`] on SQLite. One process has the database, so notifications stay in memory.
+//! [`Coordinator`] on SQLite. One process has the database, so notifications stay in memory.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::{AssertSqlSafe, SqliteExecutor};
+use sqlx::SqliteExecutor;
 
-use super::SqliteStore;
 use super::error::store_error;
-use super::lease::{begin, begin_fenced};
-use super::recovery::commit_counted;
-use crate::cluster::{DEREGISTER, SET_DRAINING, snapshot};
-use crate::codec::{count, to_integer, to_milliseconds};
-use crate::{
-    ClusterSnapshot, ClusterStore, Holder, LeaderLease, Lease, Listener, Shard, Store, StoreError,
-    Topic, WorkerInfo, WorkerLoad,
-};
+use super::transaction::{begin, commit_counted};
+use super::{SqliteBackend, query};
+use crate::codec::to_milliseconds;
+use crate::error::StoreResult;
+use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
+use crate::sql::backend::Coordinator;
+use crate::sql::param::Params;
 
-/// Milliseconds since 1970.
-const NOW: &str = "CAST(unixepoch('subsec') * 1000 AS INTEGER)";
-/// Milliseconds until a lease or heartbeat expires.
-const REMAINING: &str = "runs_out - CAST(unixepoch('subsec') * 1000 AS INTEGER)";
+// `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of `expires_at`.
+
+const IS_LIVE: &str = "SELECT 1 FROM workers WHERE id = $1 AND expires_at > clock_timestamp()";
+
+const REGISTER: &str = "INSERT INTO workers
+        (expires_at, id, name, address, version, open_spaces, connections, versions_committed)
+    VALUES (clock_timestamp() + $1, $2, $3, $4, $5, $6, $7, $8)
+    ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at,
+        open_spaces = $6, connections = $7, versions_committed = $8";
+
+const ACQUIRE: &str = "INSERT INTO leases (shard, holder, term, expires_at)
+    VALUES ($1, $2, 1, clock_timestamp() + $3)
+    ON CONFLICT (shard) DO UPDATE SET holder = $2, expires_at = excluded.expires_at,
+        term = term + (holder IS NULL OR expires_at <= clock_timestamp())
+    WHERE holder IS NULL OR holder = $2 OR expires_at <= clock_timestamp()
+    RETURNING term";
+
+const RENEW: &str = "UPDATE leases SET expires_at = clock_timestamp() + $4
+    WHERE shard = $1 AND holder = $2 AND term = $3";
+
+const RELEASE: &str = "UPDATE leases SET holder = NULL, expires_at = 0
+    WHERE shard = $1 AND holder = $2 AND term = $3";
 
 /// Returns whether the lease was current.
-pub(super) async fn renew(
+async fn renew(
     executor: impl SqliteExecutor<'_>,
     lease: &Lease,
     ttl: Duration,
-) -> Result<bool, StoreError> {
-    let sql = format!(
-        "UPDATE leases SET runs_out = {NOW} + ?4 WHERE shard = ?1 AND holder = ?2 AND term = ?3"
-    );
-    let renewed = sqlx::query(AssertSqlSafe(sql))
-        .bind(lease.shard.0)
-        .bind(lease.holder.0.as_slice())
-        .bind(to_integer(lease.term))
-        .bind(to_milliseconds(ttl))
-        .execute(executor);
-    Ok(renewed.await.map_err(store_error)?.rows_affected() == 1)
+) -> StoreResult<bool> {
+    let params: Params = &[
+        &lease.shard,
+        &lease.holder,
+        &lease.term,
+        &to_milliseconds(ttl),
+    ];
+    Ok(query::execute(executor, RENEW.into(), params).await? == 1)
 }
 
-/// Returns whether the lease was current.
-pub(super) async fn release(store: &SqliteStore, lease: &Lease) -> Result<bool, StoreError> {
-    let sql = "UPDATE leases SET holder = NULL, runs_out = 0
-        WHERE shard = ?1 AND holder = ?2 AND term = ?3";
-    let released = sqlx::query(sql)
-        .bind(lease.shard.0)
-        .bind(lease.holder.0.as_slice())
-        .bind(to_integer(lease.term))
-        .execute(&store.writer);
-    Ok(store.notify_cluster_if(released.await.map_err(store_error)?.rows_affected() == 1))
-}
-
-impl SqliteStore {
+impl SqliteBackend {
     fn notify_cluster_if(&self, has_changed: bool) -> bool {
         if has_changed {
             self.notifier.wake(Topic::Cluster);
@@ -61,41 +62,27 @@ impl SqliteStore {
 }
 
 #[async_trait]
-impl ClusterStore for SqliteStore {
+impl Coordinator for SqliteBackend {
     async fn heartbeat(
         &self,
         worker: &WorkerInfo,
         load: WorkerLoad,
         leases: &[Lease],
         ttl: Duration,
-    ) -> Result<Vec<Lease>, StoreError> {
+    ) -> StoreResult<Vec<Lease>> {
         let mut transaction = begin(&self.writer).await?;
-        let sql = format!("SELECT 1 FROM workers WHERE id = ?1 AND runs_out > {NOW}");
-        let live = sqlx::query(AssertSqlSafe(sql)).bind(worker.id.0.as_slice());
-        let is_joining = live
-            .fetch_optional(&mut *transaction)
-            .await
-            .map_err(store_error)?
-            .is_none();
-        let sql = format!(
-            "INSERT INTO workers
-                (runs_out, id, name, address, version, open_spaces, connections, versions_committed)
-            VALUES ({NOW} + ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)
-            ON CONFLICT (id) DO UPDATE SET runs_out = excluded.runs_out,
-                open_spaces = ?6, connections = ?7, versions_committed = ?8"
-        );
-        sqlx::query(AssertSqlSafe(sql))
-            .bind(to_milliseconds(ttl))
-            .bind(worker.id.0.as_slice())
-            .bind(&worker.name)
-            .bind(&worker.address)
-            .bind(&worker.version)
-            .bind(to_integer(load.open_spaces))
-            .bind(to_integer(load.connections))
-            .bind(to_integer(load.versions_committed))
-            .execute(&mut *transaction)
-            .await
-            .map_err(store_error)?;
+        let live = query::fetch(&mut *transaction, IS_LIVE.into(), &[&worker.id]).await?;
+        let params: Params = &[
+            &to_milliseconds(ttl),
+            &worker.id,
+            &worker.name,
+            &worker.address,
+            &worker.version,
+            &load.open_spaces,
+            &load.connections,
+            &load.versions_committed,
+        ];
+        query::execute(&mut *transaction, REGISTER.into(), params).await?;
         let mut renewed = Vec::new();
         for lease in leases {
             if renew(&mut *transaction, lease, ttl).await? {
@@ -103,7 +90,7 @@ impl ClusterStore for SqliteStore {
             }
         }
         transaction.commit().await.map_err(store_error)?;
-        self.notify_cluster_if(is_joining);
+        self.notify_cluster_if(live.is_empty());
         Ok(renewed)
     }
 
@@ -112,23 +99,16 @@ impl ClusterStore for SqliteStore {
         holder: Holder,
         shards: &[Shard],
         ttl: Duration,
-    ) -> Result<Vec<Lease>, StoreError> {
+    ) -> StoreResult<Vec<Lease>> {
         let mut leases = Vec::new();
         for &shard in shards {
-            let sql = format!(
-                "INSERT INTO leases (shard, holder, term, runs_out) VALUES (?1, ?2, 1, {NOW} + ?3)
-                ON CONFLICT (shard) DO UPDATE SET holder = ?2, runs_out = excluded.runs_out,
-                    term = term + (holder IS NULL OR runs_out <= {NOW})
-                WHERE holder IS NULL OR holder = ?2 OR runs_out <= {NOW}
-                RETURNING term"
-            );
             let mut transaction = begin(&self.writer).await?;
-            let term = sqlx::query_scalar(AssertSqlSafe(sql))
-                .bind(shard.0)
-                .bind(holder.0.as_slice())
-                .bind(to_milliseconds(ttl))
-                .fetch_optional(&mut *transaction);
-            if let Some(term) = term.await.map_err(store_error)?.map(count).transpose()? {
+            let params: Params = &[&shard, &holder, &to_milliseconds(ttl)];
+            if let Some(row) = query::fetch(&mut *transaction, ACQUIRE.into(), params)
+                .await?
+                .pop()
+            {
+                let term = row.get(0)?;
                 commit_counted(transaction, &self.detector, shard).await?;
                 leases.push(Lease {
                     shard,
@@ -142,37 +122,30 @@ impl ClusterStore for SqliteStore {
         Ok(leases)
     }
 
-    async fn release_leases(&self, leases: &[Lease]) -> Result<(), StoreError> {
+    async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool> {
+        renew(&self.writer, lease, ttl).await
+    }
+
+    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool> {
+        let mut was_any_current = false;
         for lease in leases {
-            release(self, lease).await?;
+            let params: Params = &[&lease.shard, &lease.holder, &lease.term];
+            let released = query::execute(&self.writer, RELEASE.into(), params).await?;
+            was_any_current |= self.notify_cluster_if(released == 1);
         }
-        Ok(())
+        Ok(was_any_current)
     }
 
-    async fn deregister(&self, worker: Holder) -> Result<(), StoreError> {
-        let query = sqlx::query(DEREGISTER).bind(worker.0.as_slice());
-        let deleted = query.execute(&self.writer).await.map_err(store_error)?;
-        self.notify_cluster_if(deleted.rows_affected() == 1);
-        Ok(())
+    async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
+        let changed = query::execute(&self.writer, sql.into(), params).await?;
+        Ok(self.notify_cluster_if(changed > 0))
     }
 
-    async fn set_draining(&self, worker: Holder, is_draining: bool) -> Result<bool, StoreError> {
-        let query = sqlx::query(SET_DRAINING).bind(worker.0.as_slice());
-        let updated = query.bind(is_draining).execute(&self.writer);
-        Ok(self.notify_cluster_if(updated.await.map_err(store_error)?.rows_affected() == 1))
+    fn remaining_ttl_sql(&self) -> &'static str {
+        "expires_at - clock_timestamp()"
     }
 
-    async fn cluster_snapshot(&self) -> Result<ClusterSnapshot, StoreError> {
-        let rows = sqlx::query_as(snapshot::query(REMAINING)).fetch_all(&self.readers);
-        ClusterSnapshot::from_rows(self.shards(), rows.await.map_err(store_error)?)
-    }
-
-    async fn check_leader(&self, leader: &LeaderLease) -> Result<(), StoreError> {
-        let transaction = begin_fenced(&self.writer, leader.lease()).await?;
-        transaction.rollback().await.map_err(store_error)
-    }
-
-    async fn notify(&self, topic: Topic) -> Result<(), StoreError> {
+    async fn notify(&self, topic: Topic) -> StoreResult<()> {
         self.notifier.wake(topic);
         Ok(())
     }

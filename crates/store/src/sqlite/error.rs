@@ -4,8 +4,7 @@
 
 use sqlx::Error;
 
-use crate::StoreError;
-use crate::failure::driver_error;
+use crate::error::{StoreError, driver_error};
 
 /// Translates the failure of a statement.
 pub(super) fn store_error(error: Error) -> StoreError {

@@ -11,9 +11,11 @@ use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
-use super::SqliteStore;
+use super::SqliteBackend;
 use super::error::store_error;
-use crate::{StoreError, create_folder, schema};
+use crate::error::{StoreError, StoreResult};
+use crate::folder::create_folder;
+use crate::sql::{SqlStore, schema};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/sqlite");
 
@@ -69,10 +71,19 @@ pub enum OpenError {
     Store(#[from] StoreError),
 }
 
-impl SqliteStore {
+impl SqlStore {
     /// Opens the store in `folder`, creating it if necessary, and migrates the schema. The folder
     /// stays locked until the store is closed or dropped.
-    pub async fn open(folder: &Path) -> Result<SqliteStore, OpenError> {
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub async fn open_sqlite(folder: &Path) -> Result<SqlStore, OpenError> {
+        SqliteBackend::open(folder).await.map(SqlStore::new)
+    }
+}
+
+impl SqliteBackend {
+    pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
         // SQLite would create it world-readable, and a volume's root often is too.
         // If this fails for a reason that matters, connecting reports it.
@@ -108,18 +119,17 @@ impl SqliteStore {
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
         migrated.map_err(|error| schema::error(error, store_error))?;
         end_leases(&writer).await.map_err(store_error)?;
-        let remover = pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
+        let unchecked_writer =
+            pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
         let reader_options = options.pragma("query_only", "1");
         let readers = pool(READERS, true).connect_with(reader_options);
-        Ok(SqliteStore {
+        Ok(SqliteBackend {
             writer,
-            remover,
+            unchecked_writer,
             readers: readers.await.map_err(store_error)?,
-            lock: Some(lock.into()),
+            lock: Some(lock),
             detector: Default::default(),
             notifier: Default::default(),
-            maintenance: Default::default(),
-            leader: None,
         })
     }
 }
@@ -127,7 +137,7 @@ impl SqliteStore {
 /// Removes the previous process's registration and leases: the folder lock proves that it has
 /// exited. The terms stay, so that the next ones are higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
-    sqlx::query("UPDATE leases SET holder = NULL, runs_out = 0; DELETE FROM workers")
+    sqlx::query("UPDATE leases SET holder = NULL, expires_at = 0; DELETE FROM workers")
         .execute(writer)
         .await?;
     Ok(())
@@ -236,7 +246,7 @@ where
 }
 
 /// Refuses a newer schema unless it is declared compatible with this program.
-pub(super) async fn check_schema(pool: &SqlitePool) -> Result<(), StoreError> {
+pub(super) async fn check_schema(pool: &SqlitePool) -> StoreResult<()> {
     let migrated: i64 = sqlx::query_scalar(
         "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'",
     )
@@ -296,22 +306,22 @@ mod tests {
     #[tokio::test]
     async fn a_newer_schema_is_refused_unless_it_is_declared_compatible() {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqliteStore::open(folder.path()).await.unwrap();
+        let store = SqliteBackend::open(folder.path()).await.unwrap();
         sqlx::query(
             "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
              VALUES (9999, 'newer', 1, x'00', 0);
-             INSERT INTO schema_compatibility VALUES (9999, 21)",
+             INSERT INTO schema_compatibility VALUES (9999, 1)",
         )
         .execute(&store.writer)
         .await
         .unwrap();
-        crate::Store::close(&store).await;
-        let store = SqliteStore::open(folder.path()).await.unwrap();
+        crate::sql::backend::Backend::close(&store).await;
+        let store = SqliteBackend::open(folder.path()).await.unwrap();
         let undeclare = sqlx::query("DELETE FROM schema_compatibility");
         undeclare.execute(&store.writer).await.unwrap();
         store.writer.close().await;
         drop(store);
-        match SqliteStore::open(folder.path()).await.err().unwrap() {
+        match SqliteBackend::open(folder.path()).await.err().unwrap() {
             OpenError::Store(StoreError::UnknownSchema { found: 9999, known }) => {
                 assert_eq!(
                     known,
@@ -330,7 +340,7 @@ mod tests {
     async fn a_file_that_is_not_a_database_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(DATABASE_FILE), [7; 8192]).unwrap();
-        let error = SqliteStore::open(folder.path()).await.err().unwrap();
+        let error = SqliteBackend::open(folder.path()).await.err().unwrap();
         assert!(
             matches!(error, OpenError::Store(StoreError::Corrupt(_))),
             "{error}"

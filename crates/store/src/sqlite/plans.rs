@@ -1,209 +1,216 @@
-//! Tests that SQLite reads what a statement names and no more: every table of ours
-//! is searched by its key or an index, never gone through, and nothing is sorted.
+//! Tests of SQLite's query plans: every table is searched by its key or an index, and nothing is
+//! scanned or sorted.
 
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{AssertSqlSafe, Row, SqlitePool};
 
-use super::commit::{self, heads, versions};
-use super::files::{deleting as deleting_files, keeping, putting, withheld};
-use super::{
-    SqliteStore, attaching, audit, behind, compacting, deleting, giving_up, holding, listing,
-    narrowing, passes, proving, read, requests, restoring, room, runs, segments, spaces,
-    subscriptions, suspending,
+use super::{SqliteBackend, commit, read};
+use crate::sql::dialect::Sql;
+use crate::sql::operations::{
+    attachments, audit, backup, compaction, files, hosting_state, passes, prune, quota, references,
+    restore, scrub, spaces, subscriptions, suspensions, versions,
 };
 
-/// What of a plan would read or hold more than was named.
-async fn faults(store: &SqliteStore, sql: &str) -> Vec<String> {
-    let explain = format!("EXPLAIN QUERY PLAN {sql}");
-    let is_remover = narrowing::REMOVE.contains(&sql);
-    let runs_on = if is_remover {
-        &store.remover
-    } else {
-        &store.writer
-    };
-    let rows = sqlx::query(AssertSqlSafe(explain))
-        .fetch_all(runs_on)
-        .await
-        .unwrap();
-    assert!(!rows.is_empty());
-    let steps = rows.iter().map(|row| row.get::<String, _>("detail"));
-    steps.filter(|step| is_fault(step)).collect()
+/// The plan steps of every statement in `sql`.
+async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
+    let mut steps = Vec::new();
+    for statement in sql.into().for_sqlite().as_str().split(';') {
+        let explain = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {statement}"));
+        let rows = sqlx::query(explain).fetch_all(pool).await.unwrap();
+        steps.extend(rows.iter().map(|row| row.get::<String, _>("detail")));
+    }
+    assert!(!steps.is_empty());
+    steps
 }
 
-fn is_fault(step: &str) -> bool {
-    let named_by_the_statement = [
-        "VIRTUAL TABLE INDEX", // json_each over a bound value
+/// The steps that read or buffer more rows than the statement asks for.
+async fn unbounded_steps(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
+    let mut steps = plan(pool, sql).await;
+    steps.retain(|step| is_unbounded(step));
+    steps
+}
+
+fn is_unbounded(step: &str) -> bool {
+    let bounded_scans = [
+        // Lists of parameters, and subqueries derived from them.
+        "VIRTUAL TABLE INDEX",
         "CONSTANT ROW",
         "ROWS IN VALUES CLAUSE",
-        "SCAN asked",
-        "SCAN here",
-        "SCAN heads",
-        "SCAN named",
+        "SCAN requested",
+        "SCAN target",
         "SCAN head",
+        "SCAN selected",
         "SCAN filled",
-        "SCAN held",
         "SCAN one",
-        "SCAN counted", // up to a bound value
-        // From their start, and in ordinary times there are none.
-        "SCAN noted",
-        "INDEX spaces_unexplained",
+        // Limited by a parameter.
+        "SCAN counted",
+        // Read from the start, and normally empty.
+        "SCAN queued",
+        "INDEX spaces_unclaimed",
     ];
-    let scans = step.contains("SCAN")
-        && !named_by_the_statement
+    let is_scan = step.contains("SCAN") && !bounded_scans.iter().any(|scan| step.contains(scan));
+    // No statement needs all of a space's rows in these tables. The partial indexes of `files` are
+    // exempt, because only their first entry is read.
+    let large_tables = [
+        "versions", "v", "r", "runs", "current", "first", "f", "k", "n",
+    ];
+    let reads_whole_space = step.ends_with("(space=?)")
+        && !step.contains("files_to_fetch")
+        && !step.contains("files_to_delete")
+        && large_tables
             .iter()
-            .any(|named| step.contains(named));
-    // Of these tables a statement never names all that a space has, but for the files that are
-    // at a stage, of which it takes the first.
-    let whole_space = step.ends_with("(space=?)")
-        && !["files_to_fetch", "files_to_delete"]
-            .iter()
-            .any(|index| step.contains(index))
-        && [
-            "versions", "v", "r", "runs", "current", "first", "f", "k", "n",
-        ]
-        .iter()
-        .any(|table| step.starts_with(&format!("SEARCH {table} ")));
-    scans
-        || whole_space
+            .any(|table| step.starts_with(&format!("SEARCH {table} ")));
+    is_scan
+        || reads_whole_space
         || step.contains("USE TEMP B-TREE FOR ORDER BY")
         || step.contains("AUTOMATIC")
 }
 
 #[tokio::test]
-async fn nothing_is_read_that_was_not_named() {
+async fn statements_read_only_the_requested_rows() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
-    for sql in [
-        read::OPEN,
-        read::BYTES_TAKEN,
-        read::READ,
-        read::BODIES,
-        read::VERSIONS,
-        runs::RUNS,
-        runs::ITEMS,
-        runs::TOUCHED,
-        runs::BETWEEN,
-        versions::LOCATE,
-        segments::UNSEGMENTED,
-        segments::SPACES_TO_SEGMENT,
-        behind::BEHIND,
-        spaces::CARRIED,
-        deleting::SPACES_TO_DELETE,
-        listing::SPACES_TO_LIST,
-        compacting::SPACES_TO_COMPACT,
-        compacting::DROPPED_BODIES,
-        compacting::REMOVED_VERSIONS,
-        proving::SPACES_TO_PROVE,
-        proving::TALLY,
-        proving::DELETE_SET_ASIDE,
-        restoring::SPACES_TO_RESTORE,
-        subscriptions::ONE,
-        subscriptions::writing::REPLACE,
-        subscriptions::OVERDUE,
-        subscriptions::TO_DOCUMENT,
-        audit::FORGET,
+    let backend = SqliteBackend::open(folder.path()).await.unwrap();
+    let single_text = [
+        audit::FINISH,
         audit::PAGE,
-        audit::END,
-        subscriptions::ALL,
-        subscriptions::OF_CARRY_SPACE,
-        requests::FORGET,
-        attaching::KEEP_UNTIL,
-        giving_up::HELD_AS,
-        giving_up::WHY_HELD,
-        giving_up::GIVEN_UP,
-        narrowing::TO_NARROW,
-        narrowing::FIRST_RUN,
-        narrowing::VERSIONS,
-        narrowing::REMOVE[1],
-        narrowing::REMOVE[2],
-        narrowing::REMOVE[3],
-        narrowing::REMOVE[4],
-        narrowing::REMOVE[5],
-        giving_up::KNOWS_ALL,
-        giving_up::GIVE_UP,
-        holding::HELD_FOR,
-        passes::NOTE,
-        passes::NOTE_ALL,
-        passes::CHANGED,
-        passes::CHANGED_OF,
-        passes::SPACE_BY_KEY,
-        room::TAKEN,
-        room::WITH_ROOM,
-        room::ALL,
-        room::TO_MEASURE,
-        room::WRITE_FULLNESS,
-        room::CARRIED,
-        room::WRITE,
-        suspending::ASKED_BY_ACCOUNT,
-        suspending::SUSPENDED,
-        versions::COUNT_BODIES,
-        versions::DROP,
+        backup::PENDING_METADATA_OF_SHARD,
+        backup::TO_FLUSH,
         commit::SPACE,
-        commit::files::TOUCHED,
         commit::files::ADD_REFS,
-        commit::files::REMOVE_REFS,
         commit::files::DELETE,
-        putting::TO_FETCH,
-        putting::UPLOAD,
-        withheld::WITHHELD,
-        withheld::WITHHOLD,
-        withheld::AMONG,
-        withheld::FORGET,
-        read::WAITING_VERSIONS,
-        super::commit::waiting::DELETE,
-        keeping::KEPT,
-        keeping::KEPT_FILES,
-        deleting_files::SPACES_WITH_DROPPED_FILES,
-        deleting_files::BEGIN_DELETING,
-        deleting_files::END_DELETING[0],
-        deleting_files::END_DELETING[1],
-        deleting_files::END_DELETING[2],
-        &format!(
-            "{}VALUES (?1, ?2, ?3), (?4, ?5, ?6){}",
-            versions::FILL_START,
-            versions::FILL_END
+        commit::files::REMOVE_REFS,
+        commit::files::TOUCHED,
+        commit::passes::QUEUE_CHANGED,
+        commit::runs::BETWEEN,
+        commit::runs::TOUCHED,
+        commit::versions::COUNT_BODIES,
+        commit::versions::DROP,
+        commit::versions::LOCATE,
+        commit::waiting::DELETE,
+        commit::withheld::DELETE,
+        commit::withheld::INSERT,
+        commit::withheld::SELECT,
+        compaction::DROPPED_BODIES,
+        compaction::REMOVED_VERSIONS,
+        files::SPACES_WITH_DROPPED_FILES,
+        files::STORED_FILE,
+        files::UPLOAD,
+        passes::CHANGED_IN_CARRY_SPACE,
+        passes::SPACE_BY_KEY,
+        prune::FIRST_RUN,
+        prune::FIRST_VERSIONS,
+        prune::TO_PRUNE,
+        quota::AFFECTED_SPACES,
+        quota::PAGE,
+        quota::TO_MEASURE,
+        quota::UNDER_QUOTA,
+        quota::UPDATE_LEVEL,
+        quota::UPDATE_PASSES,
+        quota::USAGE,
+        read::ITEMS,
+        read::RUNS,
+        read::UNFLUSHED,
+        read::VERSIONS,
+        references::ARE_REFERENCES_CURRENT,
+        references::HOSTING_STATES,
+        references::IS_RESTORE_COMPLETE,
+        references::ORPHANED,
+        references::ORPHAN_UNCLAIMED,
+        references::REFERENCES,
+        references::UNCLAIMED,
+        restore::RECORD_DROPPED_BODIES,
+        restore::TO_RESTORE,
+        scrub::COUNTERS,
+        scrub::DELETE_QUARANTINED,
+        scrub::REQUEUE,
+        spaces::PAGE,
+        spaces::TO_DELETE,
+        subscriptions::BY_CARRY_SPACE,
+        subscriptions::BY_ID,
+        subscriptions::OVERDUE,
+        subscriptions::PAGE,
+        subscriptions::TO_BACK_UP,
+        subscriptions::UPDATE,
+        suspensions::PAGE,
+        suspensions::SPACES_OF_ACCOUNT,
+        versions::BODIES,
+        versions::BYTES_USED,
+        versions::WAITING_VERSIONS,
+    ];
+    let per_database = [
+        attachments::DETACH,
+        audit::DELETE_EXPIRED,
+        backup::LAG,
+        compaction::TO_COMPACT,
+        files::BEGIN_DELETING_DROPPED,
+        files::FINISH_DELETING,
+        files::STORED_FILES,
+        files::TO_FETCH,
+        files::WITHHELD,
+        hosting_state::REFERENCES,
+        hosting_state::WRITE_STATES,
+        passes::CHANGED_IN_SHARD,
+        passes::QUEUE_ALL,
+        scrub::TO_SCRUB,
+        subscriptions::DELETE_EXPIRED_REQUESTS,
+        versions::OPEN,
+        versions::READ,
+    ];
+    let multi_row = [
+        (
+            commit::versions::FILL_START,
+            "(?1, ?2, ?3), (?4, ?5, ?6)",
+            commit::versions::FILL_END,
         ),
-        &format!(
-            "{}VALUES (?1, ?2, ?3, ?4), (?5, ?6, ?7, ?8){}",
-            heads::START,
-            heads::END
+        (
+            commit::heads::START,
+            "(?1, ?2, ?3, ?4), (?5, ?6, ?7, ?8)",
+            commit::heads::END,
         ),
-        &format!(
-            "{}VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7){}",
-            holding::HOLD_START,
-            holding::HOLD_END
-        ),
-    ] {
-        assert_eq!(faults(&store, sql).await, [""; 0], "{sql}");
+    ];
+    let multi_row =
+        multi_row.map(|(start, rows, end)| Sql::generated(format!("{start}VALUES {rows}{end}")));
+    for sql in single_text
+        .map(Sql::from)
+        .into_iter()
+        .chain(per_database)
+        .chain(multi_row)
+    {
+        assert_eq!(
+            unbounded_steps(&backend.writer, sql.clone()).await,
+            [""; 0],
+            "{sql:?}"
+        );
     }
+    let steps = unbounded_steps(&backend.unchecked_writer, prune::REMOVE_VERSIONS).await;
+    assert_eq!(steps, [""; 0]);
 }
 
 #[tokio::test]
-async fn a_statement_that_goes_through_a_table_is_noticed() {
+async fn a_table_scan_is_detected() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let backend = SqliteBackend::open(folder.path()).await.unwrap();
     for sql in [
         "SELECT id FROM versions WHERE envelope = ?1",
         "SELECT id FROM versions WHERE space = ?1 AND collection = ?2 ORDER BY key",
         "SELECT v.id FROM versions v WHERE v.space = ?1 AND v.seq = ?2",
-        "SELECT count(*) FROM json_each(?1) AS asked CROSS JOIN versions v ON v.key = asked.value",
+        "SELECT count(*) FROM json_each(?1) AS requested CROSS JOIN versions v ON v.key = requested.value",
     ] {
-        assert_ne!(faults(&store, sql).await, [""; 0], "{sql}");
+        assert_ne!(
+            unbounded_steps(&backend.writer, sql).await,
+            [""; 0],
+            "{sql}"
+        );
     }
 }
 
 #[tokio::test]
-async fn what_a_sweep_has_to_do_is_read_off_an_index_alone() {
+async fn the_sweep_reads_only_a_covering_index() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
-    let explain = format!("EXPLAIN QUERY PLAN {}", subscriptions::OVERDUE);
-    let rows = sqlx::query(AssertSqlSafe(explain));
-    let rows = rows.fetch_all(&store.writer).await.unwrap();
-    let [step] = rows.as_slice() else {
-        panic!("expected one step, got {}", rows.len());
-    };
-    let step: String = step.get("detail");
+    let backend = SqliteBackend::open(folder.path()).await.unwrap();
+    let steps = plan(&backend.writer, subscriptions::OVERDUE).await;
+    let expected = "SEARCH subscriptions USING COVERING INDEX subscriptions_to_sweep";
     assert!(
-        step.contains("SEARCH subscriptions USING COVERING INDEX subscriptions_to_sweep"),
-        "{step}"
+        matches!(&steps[..], [step] if step.contains(expected)),
+        "{steps:?}"
     );
 }

@@ -19,7 +19,7 @@ use crate::conformance::files_model::{file, version_files};
 use crate::conformance::hosting_helpers::{hosted_numbers, with_carry_space};
 use crate::conformance::model::{Model, as_edit, insert_batch, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
-use crate::conformance::{Database, host_space, new_space, space};
+use crate::conformance::{host_space, new_space, space};
 
 /// The variable that holds the child's store location.
 const CHILD: &str = "HOLDFAST_TEST_CHILD_STORE";
@@ -85,7 +85,7 @@ fn carry_space_at(revision: u64) -> u32 {
 
 /// Atomically writes revision `batch` of a subscription, its carry space and request number
 /// `batch`.
-async fn write_subscription(store: &dyn Database, batch: u64) -> WriteOutcome {
+async fn write_subscription(store: &dyn Store, batch: u64) -> WriteOutcome {
     let existing = store.subscription(&id(1)).await.unwrap();
     let existing = existing.map(|subscription| subscription.revision);
     let carry_space = new_space(carry_space_at(batch));
@@ -98,7 +98,7 @@ async fn write_subscription(store: &dyn Database, batch: u64) -> WriteOutcome {
 /// Checks that the subscription is at the last committed batch, or at the one before if the kill
 /// came in between. Its request must be recorded, the next one must not, and only its current carry
 /// space may be hosted.
-async fn check_subscription(store: &dyn Database, reported: u64, complete: u64) {
+async fn check_subscription(store: &dyn Store, reported: u64, complete: u64) {
     let found = store.subscription(&id(1)).await.unwrap().unwrap();
     assert!((reported..complete).contains(&found.revision));
     for (batch, is_known) in [(found.revision, true), (found.revision + 1, false)] {
@@ -111,7 +111,7 @@ async fn check_subscription(store: &dyn Database, reported: u64, complete: u64) 
 
 /// The child's main loop: commits a batch to two spaces, writes a subscription, and reports the
 /// batch number on stdout.
-pub(crate) async fn commit_until_killed(store: &dyn Database) {
+pub(crate) async fn commit_until_killed(store: &dyn Store) {
     let mut lease = None;
     for number in 0..SPACES {
         lease = Some(host_space(store, number).await.1);
@@ -192,7 +192,7 @@ async fn run_and_kill_child(location: &str, rng: &mut StdRng) -> u64 {
 pub(crate) async fn kill_repeatedly(
     kills: usize,
     location: &str,
-    open: impl AsyncFn() -> Arc<dyn Database>,
+    open: impl AsyncFn() -> Arc<dyn Store>,
 ) {
     let mut rng = StdRng::seed_from_u64(rand::random());
     let mut models = Vec::new();

@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use store::{Middleware, Operation, StoreResult};
+use store::{Middleware, Next, Operation, StoreResult};
 
 use super::monitor::StoreMonitor;
 
 pub(crate) struct MonitorMiddleware(pub(crate) Arc<StoreMonitor>);
 
+#[async_trait::async_trait]
 impl Middleware for MonitorMiddleware {
-    async fn call<T: Send>(
-        &self,
-        operation: Operation,
-        result: impl Future<Output = StoreResult<T>> + Send,
-    ) -> StoreResult<T> {
-        let result = result.await;
-        self.0.record(operation.kind, &result);
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+        let result = next.await;
+        if let Some(kind) = operation.kind {
+            self.0.record(kind, &result);
+        }
         result
     }
 }

@@ -149,7 +149,7 @@ impl Drop for RepairGuard<'_> {
 #[cfg(test)]
 mod tests {
     use bucket::FolderStore;
-    use store::{AcquireOutcome, Holder, NewSpace, Shard, SqliteStore};
+    use store::{AcquireOutcome, Holder, NewSpace, Shard, SqlStore};
     use testkit::signer::{key, space};
 
     use super::*;
@@ -159,7 +159,9 @@ mod tests {
     #[tokio::test]
     async fn a_newly_hosted_space_is_found_and_backed_up_once() {
         let (folder, metrics) = (tempfile::tempdir().unwrap(), WorkerMetrics::for_test());
-        let store = SqliteStore::open(&folder.path().join("db")).await.unwrap();
+        let store = SqlStore::open_sqlite(&folder.path().join("db"))
+            .await
+            .unwrap();
         let store: Arc<dyn Store> = Arc::new(store);
         let objects = FolderStore::open(folder.path().join("bucket"), "test").await;
         let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();

@@ -123,7 +123,7 @@ mod tests {
     #[tokio::test]
     async fn a_pause_that_was_never_notified_denies_permits_and_cancels_work() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(store::SqliteStore::open(folder.path()).await.unwrap());
+        let store = Arc::new(store::SqlStore::open_sqlite(folder.path()).await.unwrap());
         let gauge = IntGauge::new("paused", "paused").unwrap();
         let pause = Pause::load(store.clone(), gauge).await.unwrap();
         assert!(pause.try_permit().await.unwrap().is_some());

@@ -13,7 +13,6 @@ use minca_record::hash::sha256;
 use minca_record::json::Object;
 use minca_sync::message::{Message, Part, PartSelection, RequestId, write_want_file};
 use serde_json::Value;
-use store::Store;
 use testkit::eventually;
 use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};

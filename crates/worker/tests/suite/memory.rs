@@ -7,7 +7,6 @@ use crate::support::TestWorker;
 use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use store::Store;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;

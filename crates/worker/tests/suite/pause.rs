@@ -7,7 +7,7 @@ use crate::support::{TestWorker, objects};
 use bucket::{Bucket, ScrubProgress, ScrubThrottle, scrub_space};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
-use store::{Shard, Store};
+use store::Shard;
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
 use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
@@ -110,7 +110,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let bucket = Bucket::new(backend, "").unwrap();
     let progress = ScrubProgress::default();
     let report = scrub_space(
-        &*host.store,
+        &*host.store.handle,
         &bucket,
         &hosted.id(),
         ScrubThrottle::unlimited(),

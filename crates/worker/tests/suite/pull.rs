@@ -8,7 +8,6 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::segment::{SegmentName, SegmentWriter};
-use store::Store;
 use testkit::eventually;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use worker::WorkerConfig;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, acquire_lease, files, objects, open, version_with_file};
-use ::store::Store;
+use ::store::{ClusterStore, FileStore, ScrubStore, Store};
 use bucket::{Bucket, FileLocation, FolderStore, ScrubProgress, ScrubThrottle, scrub_space};
 use minca_record::constitution::Constitution;
 use minca_record::files::{ChunkList, FileRef};
@@ -65,7 +65,14 @@ async fn concurrent_writes_cause_no_false_differences() {
         let (store, progress) = (Arc::clone(&host.store), ScrubProgress::default());
         let (id, bucket) = (space.id(), bucket.clone());
         let scrub = tokio::spawn(async move {
-            scrub_space(&*store, &bucket, &id, ScrubThrottle::unlimited(), &progress).await
+            scrub_space(
+                &*store.handle,
+                &bucket,
+                &id,
+                ScrubThrottle::unlimited(),
+                &progress,
+            )
+            .await
         });
         // Drop bodies and write segments during the scrub.
         while !scrub.is_finished() {
@@ -138,7 +145,14 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
     assert!(flushed);
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
     let (id, progress) = (space.id(), ScrubProgress::default());
-    let report = scrub_space(&*store, &bucket, &id, ScrubThrottle::unlimited(), &progress).await;
+    let report = scrub_space(
+        &*store.handle,
+        &bucket,
+        &id,
+        ScrubThrottle::unlimited(),
+        &progress,
+    )
+    .await;
     assert_eq!(report.unwrap().unwrap().inconsistencies, []);
 }
 

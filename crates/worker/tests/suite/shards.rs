@@ -13,7 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::signing::SigningKey;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::postgres::{PostgresOptions, migrate};
-use store::{ClusterSnapshot, Holder, Lease, PostgresStore, Shard, Store, WorkerInfo, WorkerLoad};
+use store::{ClusterSnapshot, Holder, Lease, Shard, SqlStore, Store, WorkerInfo, WorkerLoad};
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
@@ -50,7 +50,7 @@ fn options(url: &str) -> PostgresOptions {
 }
 
 async fn open(url: &str) -> Arc<dyn Store> {
-    Arc::new(PostgresStore::open(&options(url)).await.unwrap())
+    Arc::new(SqlStore::open_postgres(&options(url)).await.unwrap())
 }
 
 /// One database and one bucket.
@@ -163,7 +163,7 @@ struct Device {
 
 impl Device {
     async fn join(host: &mut TestWorker, shard: u32) -> Device {
-        let (founder, space) = space_in(&*host.store, Shard(shard));
+        let (founder, space) = space_in(&*host.store.handle, Shard(shard));
         host.host_space(&space).await;
         let signer = VersionSigner::new(founder, &space);
         let mut device = Device {
@@ -422,7 +422,7 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
 #[tokio::test]
 async fn a_failing_store_refuses_no_handshake() {
     let mut host = TestWorker::start(config(HOUR)).await;
-    let (_, space) = space_in(&*host.store, Shard(0));
+    let (_, space) = space_in(&*host.store.handle, Shard(0));
     host.host_space(&space).await;
     host.store
         .middleware
@@ -452,7 +452,7 @@ async fn shards_commit_concurrently_up_to_the_limit() {
     let mut host = TestWorker::start_on(config, cluster.store.clone(), id(1)).await;
     let mut written = Vec::new();
     for number in 0..3 {
-        let (founder, space) = space_in(&*host.store, Shard(number));
+        let (founder, space) = space_in(&*host.store.handle, Shard(number));
         host.host_space(&space).await;
         let connection = u64::from(number);
         host.front.join(connection, space.id(), founder.did()).await;
@@ -484,10 +484,10 @@ async fn shards_commit_concurrently_up_to_the_limit() {
 #[tokio::test]
 async fn a_socket_is_replaced_across_front_ends() {
     let host = TestWorker::start(config(HOUR)).await;
-    let (_, space) = space_in(&*host.store, Shard(0));
+    let (_, space) = space_in(&*host.store.handle, Shard(0));
     host.host_space(&space).await;
     let (_, store, folder) = host.stop().await;
-    let stores = (store as Arc<dyn Store>).into();
+    let stores = Arc::clone(&store.handle).into();
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
     let metrics = WorkerMetrics::register(&instrumentation::Registry::new()).unwrap();
     let ((multiplexer, end), node) = (link::Multiplexer::new(), key(900).did());

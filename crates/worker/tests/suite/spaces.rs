@@ -14,7 +14,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Message, RequestId, write_want};
-use store::{AcquireOutcome, Holder, Shard, Store};
+use store::{AcquireOutcome, Holder, Shard};
 use testkit::eventually;
 use testkit::signer::{Draft, VersionSigner, key, note as note_of, space, version_id};
 use worker::WorkerConfig;

@@ -8,7 +8,6 @@ use crate::support::TestWorker;
 use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
-use store::Store;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use tokio::runtime::Runtime;
 use worker::WorkerConfig;

@@ -109,7 +109,11 @@ async fn random_faults_break_no_invariant() {
     for team in &mut teams {
         team.assert_removals_hold().await;
     }
-    let unrestored = async || audit.count("spaces WHERE to_restore IS NOT NULL").await;
+    let unrestored = async || {
+        audit
+            .count("spaces WHERE restore_priority IS NOT NULL")
+            .await
+    };
     while let before @ 1.. = unrestored().await {
         until("the restore makes progress", async || {
             unrestored().await < before

@@ -10,7 +10,7 @@ use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use store::postgres::PostgresOptions;
-use store::{ClusterStore, PostgresStore, Store};
+use store::{ClusterStore, SpaceStore, SqlStore};
 use testkit::cluster::{Cluster, Node, Role};
 
 use crate::cluster::device::Device;
@@ -58,7 +58,7 @@ async fn scenario() {
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
     let options = PostgresOptions::new(&cluster.postgres().url(), 4, Duration::from_secs(60));
-    let store = PostgresStore::open(&options.unwrap()).await.unwrap();
+    let store = SqlStore::open_postgres(&options.unwrap()).await.unwrap();
     let [a, b, workers @ ..] = nodes;
     let admin = async |command: &str| cluster.run(a, command).await;
 

@@ -201,7 +201,7 @@ impl OutageFixture {
     /// Writes versions and blocks their commit on a table lock, after it has passed the lease
     /// fence.
     pub(super) async fn block_a_commit(&mut self) {
-        self.run_sql("BEGIN; LOCK TABLE to_segment").await;
+        self.run_sql("BEGIN; LOCK TABLE flush_queue").await;
         self.write().await;
         let is_blocked = async |admin: &mut PgConnection| {
             let is_blocked = sqlx::query_scalar(IS_COMMIT_BLOCKED).fetch_one(admin).await;
@@ -267,4 +267,4 @@ pub(super) fn logged_warnings() -> String {
 
 /// Whether the device's commit is waiting for the table lock.
 const IS_COMMIT_BLOCKED: &str = "SELECT EXISTS (SELECT FROM pg_locks
-    WHERE NOT granted AND relation = 'to_segment'::regclass)";
+    WHERE NOT granted AND relation = 'flush_queue'::regclass)";

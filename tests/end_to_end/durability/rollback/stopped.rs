@@ -111,7 +111,7 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
                 recovery::restore(&config, false).await.unwrap().scheduled,
                 1
             ),
-            _ => execute(kit, "UPDATE spaces SET proven = 0".into()).await,
+            _ => execute(kit, "UPDATE spaces SET scrubbed_at = 0".into()).await,
         }
         kit.restart().await;
         kit.until_restored(1).await;
@@ -128,7 +128,7 @@ async fn an_interrupted_recovery_is_resumed() {
     kit.host_space(&new_account_with_space(Visibility::Public).1)
         .await;
     for step in [
-        "UPDATE OF to_restore ON spaces",
+        "UPDATE OF restore_priority ON spaces",
         "INSERT ON spaces",
         "UPDATE ON watermark WHEN NOT new.recovering",
     ] {
@@ -163,11 +163,11 @@ async fn stale_rows_neither_delete_nor_hide_objects() {
         "INSERT INTO replaced_segments (space, counter, writer, name)
              SELECT space, counter, writer, name FROM segments;
          DELETE FROM segments;
-         UPDATE files SET stage = 4, whole = 0, since = 0;
-         UPDATE spaces SET file_bytes = 0, files_to_delete_since = 0, to_compact_since = 0",
+         UPDATE files SET stage = 4, is_complete = 0, since = 0;
+         UPDATE spaces SET file_bytes = 0, files_to_delete_since = 0, needs_compaction_since = 0",
         // The space was removed, or being deleted, and was hosted again.
-        "UPDATE spaces SET carried = 0, by_operator = 0, delete_at = 0, keep_until = 0",
-        "UPDATE spaces SET carried = 0, by_operator = 0, deleting_since = 0; DELETE FROM records",
+        "UPDATE spaces SET is_hosted = 0, by_operator = 0, delete_at = 0, retain_until = 0",
+        "UPDATE spaces SET is_hosted = 0, by_operator = 0, deleting_since = 0; DELETE FROM records",
     ] {
         roll_back(kit).await;
         execute(kit, stale.into()).await;

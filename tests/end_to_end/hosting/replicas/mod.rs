@@ -22,7 +22,7 @@ use minca_record::file_name::encode_file_name;
 use minca_record::version::Version;
 use store::postgres::PostgresOptions;
 use store::{
-    ClusterStore, PostgresStore, Shard, Store, SubscriptionChange, SubscriptionStore, WriteOutcome,
+    ClusterStore, Shard, SpaceStore, SqlStore, SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 use tempfile::TempDir;
 use testkit::eventually;
@@ -45,7 +45,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The state shared by the host's processes.
 struct Deployment {
-    store: PostgresStore,
+    store: SqlStore,
     server: Server,
     folder: TempDir,
     first_shard: Cell<u32>,
@@ -58,7 +58,7 @@ impl Deployment {
         let lease = Duration::from_secs(LEASE_SECONDS.into());
         let options = PostgresOptions::new(&server.url(), 2, lease).unwrap();
         Deployment {
-            store: PostgresStore::open(&options).await.unwrap(),
+            store: SqlStore::open_postgres(&options).await.unwrap(),
             server,
             first_shard: Cell::new(0),
             folder: tempfile::tempdir().unwrap(),

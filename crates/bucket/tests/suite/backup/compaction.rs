@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bucket::{CompactionStats, FlushError};
-use store::{Store, StoreError};
+use store::StoreError;
 
 use super::faults::FaultTiming;
 use super::fixture::{Backend, Host, version_id};

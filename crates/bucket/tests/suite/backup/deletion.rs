@@ -2,7 +2,7 @@
 
 use bucket::SpaceMetadata;
 use object_store::ObjectStoreExt;
-use store::{Store, StoreError};
+use store::StoreError;
 
 use super::faults::FaultTiming;
 use super::files::{self, TestFile};

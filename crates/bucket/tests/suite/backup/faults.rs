@@ -13,7 +13,7 @@ use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
     ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult,
 };
-use store::{InstrumentedStore, Middleware, Operation, OperationKind, StoreError, StoreResult};
+use store::{Middleware, Next, Operation, OperationKind, StoreError, StoreResult};
 
 /// Whether a call fails before or after it takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,26 +182,20 @@ impl MultipartStore for FaultyBackend {
 /// Injects faults into the store operations that flush, compaction and deletion use.
 pub(crate) struct FaultMiddleware(pub(crate) Arc<FaultInjector>);
 
-/// A store that shares its fault injector with the bucket.
-pub(crate) type FaultyStore = InstrumentedStore<FaultMiddleware>;
-
+#[async_trait::async_trait]
 impl Middleware for FaultMiddleware {
-    async fn call<T: Send>(
-        &self,
-        step: Operation,
-        operation: impl Future<Output = StoreResult<T>> + Send,
-    ) -> StoreResult<T> {
-        let may_fail = match step.kind {
-            OperationKind::Read => step.name == "unflushed_versions",
-            OperationKind::Lease | OperationKind::Commit => false,
-            OperationKind::Backup | OperationKind::Space => true,
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+        let may_fail = match operation.kind {
+            Some(OperationKind::Read) => operation.name == "unflushed_versions",
+            Some(OperationKind::Lease | OperationKind::Commit) | None => false,
+            Some(OperationKind::Backup | OperationKind::Space) => true,
         };
         let failed = || StoreError::Unavailable("injected failure".to_owned());
         match may_fail.then(|| self.0.step()).flatten() {
-            None => operation.await,
+            None => next.await,
             Some(FaultTiming::Before) => Err(failed()),
             Some(FaultTiming::After) => {
-                operation.await?;
+                next.await?;
                 Err(failed())
             }
         }

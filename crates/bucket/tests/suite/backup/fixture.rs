@@ -18,10 +18,10 @@ use minca_record::hex;
 use minca_record::segment::segment_versions;
 use store::{
     AcquireOutcome, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch,
-    SqliteStore, Store, StoreError,
+    SqlStore, Store, StoreError,
 };
 
-use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend, FaultyStore};
+use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend};
 use crate::support::{in_folder, on_garage, on_server};
 use testkit::s3_server::S3Server;
 use testkit::signer;
@@ -41,7 +41,7 @@ pub(crate) enum Backend {
 pub(crate) struct Host {
     folder: tempfile::TempDir,
     pub(crate) faults: Arc<FaultInjector>,
-    pub(crate) store: FaultyStore,
+    pub(crate) store: Arc<dyn Store>,
     pub(crate) objects: Arc<dyn ObjectBackend>,
     /// Keeps this host's S3 server running, if it has one.
     _server: Option<S3Server>,
@@ -104,14 +104,9 @@ impl Host {
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let faults = Arc::new(FaultInjector::default());
-        let store = FaultyStore {
-            store: Arc::new(
-                SqliteStore::open(&folder.path().join("data"))
-                    .await
-                    .unwrap(),
-            ),
-            middleware: FaultMiddleware(Arc::clone(&faults)),
-        };
+        let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+        let middleware = Arc::new(FaultMiddleware(Arc::clone(&faults)));
+        let store = store.unwrap().with_middleware(middleware);
         let (objects, server) = match backend {
             Backend::Folder => (in_folder(folder.path()).await, None),
             Backend::S3Server => {
@@ -127,7 +122,7 @@ impl Host {
         let bucket = Bucket::new(Arc::new(faulty), "backup/host-1").unwrap();
 
         let space = constitution().id();
-        let lease = acquire_lease(&store, &space, 1).await;
+        let lease = acquire_lease(&*store, &space, 1).await;
         let new_space = NewSpace {
             space,
             constitution: b"{}".to_vec(),
@@ -153,7 +148,7 @@ impl Host {
         assert!(self.folder.path().exists());
         self.store.release_lease(&self.lease).await.unwrap();
         self.terms += 1;
-        self.lease = acquire_lease(&self.store, &self.space, self.terms).await;
+        self.lease = acquire_lease(&*self.store, &self.space, self.terms).await;
     }
 
     pub(crate) async fn commit(&self, numbers: Range<usize>) {
@@ -204,7 +199,7 @@ impl Host {
         lease: &Lease,
     ) -> Result<(Compaction, CompactionStats), FlushError> {
         let new_writer_id = [0x10 + self.terms; 16];
-        let (store, bucket) = (&self.store, &self.bucket);
+        let (store, bucket) = (&*self.store, &self.bucket);
         let mut compaction =
             Compaction::plan(store, bucket, lease, &self.space, NOW, SEGMENT_BYTES).await?;
         let mut total = CompactionStats::default();
@@ -220,7 +215,7 @@ impl Host {
     }
 
     pub(crate) async fn delete(&self) -> Result<bool, FlushError> {
-        delete_space(&self.store, &self.bucket, &self.lease, &self.space, NOW).await
+        delete_space(&*self.store, &self.bucket, &self.lease, &self.space, NOW).await
     }
 
     /// Starts hosting the space again.
@@ -247,7 +242,7 @@ impl Host {
     pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<FlushStats, FlushError> {
         let new_writer_id = [0x10 + self.terms; 16];
         flush_space(
-            &self.store,
+            &*self.store,
             &self.bucket,
             lease,
             &self.space,
@@ -265,7 +260,7 @@ impl Host {
             .pending_metadata_backups(self.lease.shard, 99)
             .await?
         {
-            back_up_metadata(&self.store, &self.bucket, &self.lease, &pending).await?;
+            back_up_metadata(&*self.store, &self.bucket, &self.lease, &pending).await?;
         }
         Ok(())
     }
@@ -383,7 +378,7 @@ impl Host {
             bytes: bytes.len() as u64,
             versions: Vec::new(),
         };
-        let (store, lease) = (&self.store, &self.lease);
+        let (store, lease) = (&*self.store, &self.lease);
         store
             .record_segment(lease, &self.space, &row)
             .await

@@ -2,7 +2,7 @@
 
 use bucket::{BucketError, SpaceMetadata, back_up_metadata};
 use minca_record::content_id::ContentId;
-use store::{NewSpace, Store};
+use store::NewSpace;
 
 use super::faults::FaultTiming;
 use super::fixture::{Backend, Host};
@@ -86,7 +86,7 @@ async fn metadata_newer_than_the_database_is_not_deleted(backend: Backend) {
         .iter()
         .find(|entry| entry.row.space == new.space)
         .unwrap();
-    back_up_metadata(&host.store, &host.bucket, &host.lease, pending)
+    back_up_metadata(&*host.store, &host.bucket, &host.lease, pending)
         .await
         .unwrap();
     assert_eq!(host.bucket.get_metadata(&new.space).await.unwrap(), later);

@@ -39,7 +39,7 @@ use bucket::{FlushError, FlushStats};
 use faults::{FaultInjector, FaultTiming};
 use fixture::Backend;
 use fixture::{Host, SEGMENT_BYTES, version_id};
-use store::{Store, StoreError};
+use store::StoreError;
 
 /// The event between a failed flush and its retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

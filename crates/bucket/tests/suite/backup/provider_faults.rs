@@ -7,7 +7,6 @@ use minca_record::content_id::ContentId;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
-use store::Store;
 
 use super::faults::FaultTiming;
 use super::fixture::{Backend, Host, version_id};

@@ -16,8 +16,8 @@ use minca_record::files::{CHUNK_SIZE, ChunkList};
 use minca_record::hex;
 use minca_record::version::join;
 use store::{
-    AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch,
-    SqliteStore, Store,
+    AcquireOutcome, ClusterStore, CompactionStore, Holder, Lease, NewSpace, SegmentReplacement,
+    SegmentRow, SpaceBatch, SpaceStore, SqlStore, VersionStore,
 };
 
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
@@ -43,7 +43,7 @@ const AUTHOR: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd"
 /// A space in SQLite, with a bucket that counts requests.
 struct Host {
     folder: tempfile::TempDir,
-    store: SqliteStore,
+    store: SqlStore,
     lease: Lease,
     space: ContentId,
 }
@@ -51,7 +51,7 @@ struct Host {
 impl Host {
     async fn new() -> Host {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqliteStore::open(&folder.path().join("data"))
+        let store = SqlStore::open_sqlite(&folder.path().join("data"))
             .await
             .unwrap();
         let space = ContentId::of(b"a space");

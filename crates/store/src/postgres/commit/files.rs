@@ -7,10 +7,11 @@ use minca_record::files::FileRef;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use super::super::lease::LockedSpace;
-use super::lookup::{StoredState, column, decode_error};
-use crate::codec::{named_file, to_integer};
-use crate::files::{ChangedFiles, FileRow, Stage, TouchedFile};
+use super::lookup::{StoredState, decode_error};
+use crate::codec::{file_ref, to_integer};
+use crate::postgres::fence::LockedSpace;
+use crate::sql::commit::files::{ChangedFiles, FileRow, Stage, TouchedFile};
+use crate::sql::param::column;
 
 /// The file references that batches change, keyed by space number.
 #[derive(Default)]
@@ -28,7 +29,7 @@ impl FileLookup {
         let references = references.flat_map(|references| &references.files);
         self.referenced
             .extend(references.map(|file| (space.space, *file)));
-        if space.file_names == 0 {
+        if space.file_refs == 0 {
             return;
         }
         let dropped = batch.drop_bodies.iter();
@@ -44,16 +45,16 @@ const TOUCHED: &str = "WITH touched AS MATERIALIZED (
         SELECT space, id, size, sum(added)::bigint AS added, sum(removed)::bigint AS removed
         FROM (
             SELECT n.space, n.id, n.size, 0 AS added, 1 AS removed
-            FROM unnest($1::bigint[], $2::bigint[]) AS asked (space, version)
-            JOIN file_names n ON n.space = asked.space AND n.version = asked.version
+            FROM unnest($1::bigint[], $2::bigint[]) AS requested (space, version)
+            JOIN file_refs n ON n.space = requested.space AND n.version = requested.version
             UNION ALL
             SELECT space, id, size, 1, 0
-            FROM unnest($3::bigint[], $4::bytea[], $5::bigint[]) AS asked (space, id, size)
-        ) each
+            FROM unnest($3::bigint[], $4::bytea[], $5::bigint[]) AS requested (space, id, size)
+        ) changes
         GROUP BY space, id, size
     )
     SELECT t.space, t.id, t.size, t.added, t.removed,
-           f.names, f.stage, f.whole, f.writer IS NOT NULL, f.part_bytes, EXISTS (
+           f.ref_count, f.stage, f.is_complete, f.writer IS NOT NULL, f.part_bytes, EXISTS (
                SELECT FROM files k
                WHERE k.space = t.space AND k.id = t.id AND k.stage = 1 AND k.size <> t.size
            )
@@ -100,7 +101,7 @@ fn touched_file(row: &PgRow) -> Result<TouchedFile, sqlx::Error> {
         }),
     };
     Ok(TouchedFile {
-        named: named_file(row.try_get(1)?, row.try_get(2)?).map_err(decode_error)?,
+        named: file_ref(row.try_get(1)?, row.try_get(2)?).map_err(decode_error)?,
         added: row.try_get(3)?,
         removed: row.try_get(4)?,
         row: stored,
@@ -196,28 +197,28 @@ impl FileWrites {
 }
 
 const WITHHOLD: &str = "WITH released AS (
-        DELETE FROM withheld w
-        USING unnest($3::bigint[], $4::bigint[]) AS gone (space, version)
-        WHERE w.space = gone.space AND w.version = gone.version
+        DELETE FROM withheld_versions w
+        USING unnest($3::bigint[], $4::bigint[]) AS removed (space, version)
+        WHERE w.space = removed.space AND w.version = removed.version
     )
-    INSERT INTO withheld (space, version) SELECT * FROM unnest($1::bigint[], $2::bigint[])";
+    INSERT INTO withheld_versions (space, version) SELECT * FROM unnest($1::bigint[], $2::bigint[])";
 
-const WRITE: &str = "WITH named AS (
-        INSERT INTO file_names (space, version, id, size)
+const WRITE: &str = "WITH selected AS (
+        INSERT INTO file_refs (space, version, id, size)
         SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bytea[], $4::bigint[])
     ), dropped AS (
-        DELETE FROM file_names n
-        USING unnest($5::bigint[], $6::bigint[]) AS gone (space, version)
-        WHERE n.space = gone.space AND n.version = gone.version
-    ), forgotten AS (
+        DELETE FROM file_refs n
+        USING unnest($5::bigint[], $6::bigint[]) AS removed (space, version)
+        WHERE n.space = removed.space AND n.version = removed.version
+    ), deleted AS (
         DELETE FROM files f
-        USING unnest($7::bigint[], $8::bytea[], $9::bigint[]) AS gone (space, id, size)
-        WHERE f.space = gone.space AND f.id = gone.id AND f.size = gone.size
+        USING unnest($7::bigint[], $8::bytea[], $9::bigint[]) AS removed (space, id, size)
+        WHERE f.space = removed.space AND f.id = removed.id AND f.size = removed.size
     )
-    INSERT INTO files (space, id, size, names, stage, since)
+    INSERT INTO files (space, id, size, ref_count, stage, since)
     SELECT *, extract(epoch FROM now())::bigint
     FROM unnest($10::bigint[], $11::bytea[], $12::bigint[], $13::bigint[], $14::smallint[])
     ON CONFLICT (space, id, size) DO UPDATE SET
-        names = excluded.names,
+        ref_count = excluded.ref_count,
         stage = excluded.stage,
         since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END";

@@ -11,11 +11,11 @@ use minca_sync::shallow::Sums;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use crate::StoreError;
 use crate::codec::{item, sums};
-use crate::failure::corrupt;
-use crate::files::TouchedFile;
-use crate::postgres::collection_name::{escape, unescape};
+use crate::error::{StoreError, corrupt};
+use crate::sql::collection_name::{escape, unescape};
+use crate::sql::commit::files::TouchedFile;
+use crate::sql::param::column;
 
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
@@ -63,7 +63,7 @@ impl StoredState {
     ) -> impl Iterator<Item = &'batch VersionFiles> {
         let released = batch.released.iter();
         let released =
-            released.filter(move |named| self.released.contains_key(&(space, named.version)));
+            released.filter(move |refs| self.released.contains_key(&(space, refs.version)));
         batch.files.iter().chain(released)
     }
 }
@@ -104,7 +104,7 @@ impl<'a> Lookup<'a> {
             let heads = heads.filter(|id| !inserted.contains(id));
             self.versions.extend(heads.map(|id| (space, id)));
         }
-        let released = batch.released.iter().map(|named| (space, named.version));
+        let released = batch.released.iter().map(|refs| (space, refs.version));
         self.released.extend(released);
     }
 }
@@ -117,29 +117,29 @@ const VERSION: i32 = 3;
 const RELEASED: i32 = 4;
 
 /// Each row identifies its key by a 1-based position in the parameter arrays.
-const LOOKUP: &str = "SELECT 0, asked.place, NULL::bigint, NULL::bigint, NULL::bigint, NULL::text, NULL::boolean,
+const LOOKUP: &str = "SELECT 0, requested.position, NULL::bigint, NULL::bigint, NULL::bigint, NULL::text, NULL::boolean,
         c.name, c.collection, c.items, c.sum, c.shallow
-    FROM unnest($1::bigint[], $2::text[]) WITH ORDINALITY AS asked (space, name, place)
-    JOIN collections c ON c.space = asked.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
+    FROM unnest($1::bigint[], $2::text[]) WITH ORDINALITY AS requested (space, name, position)
+    JOIN collections c ON c.space = requested.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
     UNION ALL
-    SELECT 1, asked.place, a.account, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
-    FROM unnest($3::bigint[], $4::text[]) WITH ORDINALITY AS asked (space, did, place)
-    JOIN accounts a ON a.space = asked.space AND a.did = asked.did
+    SELECT 1, requested.position, a.account, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM unnest($3::bigint[], $4::text[]) WITH ORDINALITY AS requested (space, did, position)
+    JOIN accounts a ON a.space = requested.space AND a.did = requested.did
     UNION ALL
-    SELECT 2, asked.place, n.note, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
-    FROM unnest($5::bigint[], $6::bytea[]) WITH ORDINALITY AS asked (space, sha256, place)
-    JOIN notes n ON n.space = asked.space AND n.sha256 = asked.sha256
+    SELECT 2, requested.position, n.note, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM unnest($5::bigint[], $6::bytea[]) WITH ORDINALITY AS requested (space, sha256, position)
+    JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
     UNION ALL
-    SELECT 3, asked.place, v.no, octet_length(v.body), CASE WHEN NOT v.always_shallow THEN v.timestamp END,
+    SELECT 3, requested.position, v.no, octet_length(v.body), CASE WHEN NOT v.always_shallow THEN v.timestamp END,
         v.key, v.deleted, c.name, c.collection, c.items, c.sum, c.shallow
-    FROM unnest($7::bigint[], $8::bytea[]) WITH ORDINALITY AS asked (space, id, place)
-    JOIN versions v ON v.space = asked.space AND v.id = asked.id
+    FROM unnest($7::bigint[], $8::bytea[]) WITH ORDINALITY AS requested (space, id, position)
+    JOIN versions v ON v.space = requested.space AND v.id = requested.id
     JOIN collections c ON c.space = v.space AND c.collection = v.collection
     UNION ALL
-    SELECT 4, asked.place, v.no, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
-    FROM unnest($9::bigint[], $10::bytea[]) WITH ORDINALITY AS asked (space, id, place)
-    JOIN versions v ON v.space = asked.space AND v.id = asked.id
-    JOIN withheld w ON w.space = v.space AND w.version = v.no";
+    SELECT 4, requested.position, v.no, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM unnest($9::bigint[], $10::bytea[]) WITH ORDINALITY AS requested (space, id, position)
+    JOIN versions v ON v.space = requested.space AND v.id = requested.id
+    JOIN withheld_versions w ON w.space = v.space AND w.version = v.no";
 
 pub(super) async fn fetch(
     connection: &mut PgConnection,
@@ -210,14 +210,6 @@ pub(super) async fn fetch(
         }
     }
     Ok(stored)
-}
-
-/// Projects one column of `rows` into an array parameter.
-pub(in crate::postgres) fn column<'rows, R, T>(
-    rows: &'rows [R],
-    project: impl Fn(&'rows R) -> T,
-) -> Vec<T> {
-    rows.iter().map(project).collect()
 }
 
 fn requested_key<'list, T>(list: &'list [T], row: &PgRow) -> Result<&'list T, sqlx::Error> {

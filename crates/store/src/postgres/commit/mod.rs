@@ -8,24 +8,25 @@
 mod copy;
 mod files;
 mod lookup;
+mod passes;
 mod plan;
+mod runs;
 mod waiting;
 mod write;
 
-pub(super) use lookup::column;
-
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 
-use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
 use super::error::{batch_rejection, store_error};
-use super::lease::{LockedSpace, begin_fenced};
-use super::passes;
-use super::pool::Pool;
-use crate::batch::{self, OTHER_SHARD};
-use crate::{BatchError, Lease, SpaceBatch, StoreError};
+use super::fence::{self, LockedSpace, LockedSpaces};
+use super::pool::{Pool, PooledTransaction};
+use crate::error::{BatchError, StoreError, StoreResult};
+use crate::model::{Lease, SpaceBatch};
+use crate::sql::backend::{Fence, TransactionKind};
+use crate::sql::commit::batch::{self, OTHER_SHARD};
+use crate::sql::param::column;
 
 type BatchResult = Result<(), BatchError>;
 
@@ -37,15 +38,20 @@ pub(super) async fn commit(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Vec<BatchResult>, StoreError> {
+) -> StoreResult<Vec<BatchResult>> {
     match commit_together(pool, lease, batches).await? {
         Some(results) => Ok(results),
         None => commit_with_savepoints(pool, lease, batches).await,
     }
 }
 
-fn space_ids(batches: &[SpaceBatch]) -> Vec<ContentId> {
-    batches.iter().map(|batch| batch.space).collect()
+async fn begin<'a>(
+    pool: &'a Pool,
+    lease: &Lease,
+    batches: &[SpaceBatch],
+) -> StoreResult<(PooledTransaction<'a>, LockedSpaces)> {
+    let spaces = &column(batches, |batch| batch.space);
+    fence::begin(pool, TransactionKind::Plain, Some(Fence { lease, spaces })).await
 }
 
 /// Returns `None`, with nothing written, if Postgres rejected a value.
@@ -53,8 +59,8 @@ async fn commit_together(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Option<Vec<BatchResult>>, StoreError> {
-    let (mut transaction, mut locked) = begin_fenced(pool, lease, &space_ids(batches)).await?;
+) -> StoreResult<Option<Vec<BatchResult>>> {
+    let (mut transaction, mut locked) = begin(pool, lease, batches).await?;
     let mut results = Vec::with_capacity(batches.len());
     for wave in waves(batches) {
         match write_wave(&mut transaction, lease, &mut locked, &batches[wave]).await {
@@ -74,8 +80,8 @@ async fn commit_with_savepoints(
     pool: &Pool,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Vec<BatchResult>, StoreError> {
-    let (mut transaction, mut locked) = begin_fenced(pool, lease, &space_ids(batches)).await?;
+) -> StoreResult<Vec<BatchResult>> {
+    let (mut transaction, mut locked) = begin(pool, lease, batches).await?;
     let mut results = Vec::with_capacity(batches.len());
     for batch in batches {
         let before = locked.get(&batch.space).cloned();
@@ -107,9 +113,9 @@ async fn commit_with_savepoints(
 pub(super) async fn write_in_transaction(
     connection: &mut PgConnection,
     lease: &Lease,
-    locked: &mut HashMap<ContentId, LockedSpace>,
+    locked: &mut LockedSpaces,
     batch: SpaceBatch,
-) -> Result<(), StoreError> {
+) -> StoreResult<()> {
     let written = write_wave(connection, lease, locked, &[batch]).await;
     let rejection = written
         .map_err(store_error)?
@@ -145,7 +151,7 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
 async fn write_wave(
     connection: &mut PgConnection,
     lease: &Lease,
-    locked: &mut HashMap<ContentId, LockedSpace>,
+    locked: &mut LockedSpaces,
     batches: &[SpaceBatch],
 ) -> Result<Vec<BatchResult>, sqlx::Error> {
     let mut lookup = lookup::Lookup::default();
@@ -183,12 +189,12 @@ async fn write_wave(
         waiting::write(connection, space.space, &entry.batch.waiting).await?;
     }
     let in_carry_spaces = accepted().filter(|(space, _)| space.is_carry_space);
-    let in_carry_spaces = in_carry_spaces.map(|(space, entry)| passes::Written {
+    let in_carry_spaces = in_carry_spaces.map(|(space, entry)| passes::CarrySpaceBatch {
         number: space.space,
-        carry_space: entry.space,
+        id: entry.space,
         batch: &entry.batch,
     });
-    passes::note(
+    passes::queue(
         connection,
         lease.shard,
         &in_carry_spaces.collect::<Vec<_>>(),
@@ -199,10 +205,10 @@ async fn write_wave(
 
 /// The checks that need no stored state besides the space's row.
 fn check(lease: &Lease, space: Option<&LockedSpace>, batch: &SpaceBatch) -> BatchResult {
-    let Some(space) = space.filter(|space| space.carried) else {
+    let Some(space) = space.filter(|space| space.is_hosted) else {
         return Err(BatchError::NotHosted);
     };
-    if space.shard != lease.shard.0 {
+    if space.shard != lease.shard {
         return Err(batch::conflict(OTHER_SHARD));
     }
     batch::validate(&batch.batch)
@@ -213,6 +219,7 @@ mod tests {
     use std::sync::Arc;
 
     use engine::rows::Batch;
+    use minca_record::content_id::ContentId;
 
     use super::*;
 

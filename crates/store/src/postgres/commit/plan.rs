@@ -8,17 +8,17 @@ use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
 
-use super::super::lease::LockedSpace;
-use super::super::runs::CollectionNumber;
 use super::files;
 use super::lookup::{NoteHash, StoredState};
-use crate::BatchError;
-use crate::batch::{
+use super::runs::CollectionNumber;
+use crate::error::BatchError;
+use crate::postgres::fence::LockedSpace;
+use crate::sql::commit::batch::{
     CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_by_collection,
     conflict, needs_flush,
 };
-use crate::files::ChangedFiles;
-use crate::runs::ItemSums;
+use crate::sql::commit::files::ChangedFiles;
+use crate::sql::commit::runs::ItemSums;
 
 /// The rows to write for one wave.
 #[derive(Default)]
@@ -236,8 +236,7 @@ fn withhold(
     let withheld = batch.withheld.iter();
     let withheld = withheld.filter_map(|id| number(space, *id, stored, inserted));
     let released = batch.released.iter();
-    let released =
-        released.filter_map(|named| stored.released.get(&(space, named.version)).copied());
+    let released = released.filter_map(|refs| stored.released.get(&(space, refs.version)).copied());
     writes.files.withhold(space, withheld, released);
 }
 
@@ -251,17 +250,14 @@ fn files(
     drops: &[(i64, i64)],
 ) -> Option<i64> {
     let changed = ChangedFiles::compute(stored.files.get(&space.space)?);
-    let named = stored
+    let refs = stored
         .new_file_references(space.space, batch)
-        .flat_map(|named| {
-            let no = number(space.space, named.version, stored, inserted);
-            named
-                .files
-                .iter()
-                .filter_map(move |file| Some((no?, *file)))
+        .flat_map(|refs| {
+            let no = number(space.space, refs.version, stored, inserted);
+            refs.files.iter().filter_map(move |file| Some((no?, *file)))
         });
-    writes.files.add(space.space, &changed, named, drops);
-    space.file_names += changed.refs;
+    writes.files.add(space.space, &changed, refs, drops);
+    space.file_refs += changed.refs;
     Some(changed.bytes)
 }
 

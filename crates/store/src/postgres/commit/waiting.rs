@@ -3,7 +3,7 @@
 use engine::rows::WaitingWrites;
 use sqlx::PgConnection;
 
-use crate::waiting::encode;
+use crate::sql::commit::waiting::encode;
 
 const PUT: &str = "INSERT INTO waiting (space, id, metadata, version)
     SELECT $1, * FROM unnest($2::bytea[], $3::bytea[], $4::bytea[])

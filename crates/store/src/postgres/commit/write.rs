@@ -3,12 +3,12 @@
 use engine::rows::VersionRow;
 use sqlx::PgConnection;
 
-use super::super::runs;
 use super::copy::CopyBuffer;
-use super::lookup::column;
 use super::plan::{FillWrite, HeadWrite, SpaceWrite, VersionWrite, Writes};
+use super::runs;
 use crate::codec::{sum_columns, to_integer};
-use crate::postgres::collection_name::escape;
+use crate::sql::collection_name::escape;
+use crate::sql::param::column;
 
 /// Runs one statement for each kind of change that is present.
 pub(super) async fn write(
@@ -53,7 +53,7 @@ async fn collections_accounts_and_notes(
              INSERT INTO notes (space, note, sha256, bytes)
              SELECT * FROM unnest($9::bigint[], $10::integer[], $11::bytea[], $12::bytea[])
          ), waiting AS (
-             INSERT INTO to_segment (space, version, since, in_bucket)
+             INSERT INTO flush_queue (space, version, since, in_bucket)
              SELECT space, no, clock_timestamp(), in_bucket
              FROM unnest($13::bigint[], $14::bigint[], $15::boolean[]) AS v (space, no, in_bucket)
          )
@@ -143,9 +143,9 @@ async fn fills(connection: &mut PgConnection, fills: &[FillWrite<'_>]) -> Result
              DELETE FROM dropped_bodies d USING filled
              WHERE d.space = filled.space AND d.version = filled.no
          )
-         INSERT INTO to_segment (space, version, since)
+         INSERT INTO flush_queue (space, version, since)
          SELECT space, no, clock_timestamp() FROM filled
-         ON CONFLICT (space, version) DO UPDATE SET again = true, in_bucket = false",
+         ON CONFLICT (space, version) DO UPDATE SET is_requeued = true, in_bucket = false",
     )
     .bind(column(fills, |row| row.space))
     .bind(column(fills, |row| row.no))
@@ -164,7 +164,7 @@ async fn drops(connection: &mut PgConnection, drops: &[(i64, i64)]) -> Result<()
              UPDATE versions v SET body = NULL FROM dropped
              WHERE v.space = dropped.space AND v.no = dropped.no
          ), withheld AS (
-             DELETE FROM withheld w USING dropped
+             DELETE FROM withheld_versions w USING dropped
              WHERE w.space = dropped.space AND w.version = dropped.no
          )
          INSERT INTO dropped_bodies (space, version, since)
@@ -198,14 +198,14 @@ async fn heads_and_spaces(
              last_collection = new.last_collection,
              last_account = new.last_account,
              last_note = new.last_note,
-             to_segment_since = CASE
-                 WHEN new.to_segment OR (new.in_bucket AND s.to_restore IS NULL)
-                 THEN coalesce(s.to_segment_since, clock_timestamp())
-                 ELSE s.to_segment_since END,
-             to_compact_since = CASE WHEN new.drops
-                 THEN coalesce(s.to_compact_since, clock_timestamp())
-                 ELSE s.to_compact_since END,
-             file_names = new.file_names,
+             unflushed_since = CASE
+                 WHEN new.needs_flush OR (new.in_bucket AND s.restore_priority IS NULL)
+                 THEN coalesce(s.unflushed_since, clock_timestamp())
+                 ELSE s.unflushed_since END,
+             needs_compaction_since = CASE WHEN new.drops
+                 THEN coalesce(s.needs_compaction_since, clock_timestamp())
+                 ELSE s.needs_compaction_since END,
+             file_refs = new.file_refs,
              file_bytes = s.file_bytes + coalesce(new.file_bytes, 0),
              files_to_delete_since = CASE WHEN new.file_bytes IS NULL
                  THEN s.files_to_delete_since
@@ -226,7 +226,7 @@ async fn heads_and_spaces(
                      $10::integer[], $11::integer[], $12::boolean[], $13::boolean[],
                      $14::text[], $15::bigint[], $16::bigint[], $17::boolean[])
              AS new (space, bytes, versions, last_version, last_collection, last_account,
-                     last_note, to_segment, drops, read_key, file_names, file_bytes, in_bucket)
+                     last_note, needs_flush, drops, read_key, file_refs, file_bytes, in_bucket)
          WHERE s.space = new.space",
     )
     .bind(column(heads, |row| row.space))
@@ -247,7 +247,7 @@ async fn heads_and_spaces(
     .bind(column(spaces, |row| {
         row.read_key.as_ref().map(ToString::to_string)
     }))
-    .bind(column(spaces, |row| row.space.file_names))
+    .bind(column(spaces, |row| row.space.file_refs))
     .bind(column(spaces, |row| row.file_bytes))
     .bind(column(spaces, |row| row.in_bucket))
     .execute(connection)

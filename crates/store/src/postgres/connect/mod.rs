@@ -160,7 +160,7 @@ impl Plan {
             if let Some((name, _)) = session
                 .settings
                 .iter()
-                .find(|(ours, _)| ours.eq_ignore_ascii_case(&name))
+                .find(|(known_name, _)| known_name.eq_ignore_ascii_case(&name))
             {
                 let problem =
                     format!("(or PGOPTIONS) sets {name}, which holdfast manages; remove it");

@@ -6,57 +6,57 @@ use serde_json::{Value, json};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Row, SqliteConnection};
 
-use super::super::arrays::{files_json, ids_json};
-use super::super::files::{move_counters, withheld};
-use super::WriteError;
-use crate::codec::named_file;
-use crate::files::{ChangedFiles, FileRow, Stage, TouchedFile};
+use super::{WriteError, withheld};
+use crate::codec::file_ref;
+use crate::sql::commit::files::{ChangedFiles, FileRow, Stage, TouchedFile};
+use crate::sql::operations::files::UPDATE_SPACE;
+use crate::sqlite::json::{files_json, ids_json};
 
 /// Each file that a dropped body (`?2`) or a new reference (`?3`) affects, with the number of added
 /// and removed references, its row, and whether the id is stored with a different size.
-pub(in crate::sqlite) const TOUCHED: &str = "WITH named (id, size, added, removed) AS (
+pub(in crate::sqlite) const TOUCHED: &str = "WITH selected (id, size, added, removed) AS (
         SELECT n.id, n.size, 0, 1
-        FROM json_each(?2) AS asked
-        CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value)
-        CROSS JOIN file_names n ON n.space = ?1 AND n.version = v.no
+        FROM json_each(?2) AS requested
+        CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(requested.value)
+        CROSS JOIN file_refs n ON n.space = ?1 AND n.version = v.no
         UNION ALL
-        SELECT unhex(asked.value ->> 1), asked.value ->> 2, 1, 0 FROM json_each(?3) AS asked
+        SELECT unhex(requested.value ->> 1), requested.value ->> 2, 1, 0 FROM json_each(?3) AS requested
     ),
     touched (id, size, added, removed) AS (
-        SELECT id, size, sum(added), sum(removed) FROM named GROUP BY id, size
+        SELECT id, size, sum(added), sum(removed) FROM selected GROUP BY id, size
     )
-    SELECT named.id, named.size, named.added, named.removed,
-           f.names, f.stage, f.whole, f.writer IS NOT NULL, f.part_bytes,
+    SELECT selected.id, selected.size, selected.added, selected.removed,
+           f.ref_count, f.stage, f.is_complete, f.writer IS NOT NULL, f.part_bytes,
            EXISTS (
-               SELECT 1 FROM files k INDEXED BY files_kept
-               WHERE k.space = ?1 AND k.id = named.id AND k.stage = 1 AND k.size <> named.size
+               SELECT 1 FROM files k INDEXED BY files_stored
+               WHERE k.space = ?1 AND k.id = selected.id AND k.stage = 1 AND k.size <> selected.size
            )
-    FROM touched AS named
-    LEFT JOIN files f ON f.space = ?1 AND f.id = named.id AND f.size = named.size";
+    FROM touched AS selected
+    LEFT JOIN files f ON f.space = ?1 AND f.id = selected.id AND f.size = selected.size";
 
-pub(in crate::sqlite) const ADD_REFS: &str = "INSERT INTO file_names (space, version, id, size)
-    SELECT ?1, v.no, unhex(asked.value ->> 1), asked.value ->> 2
-    FROM json_each(?2) AS asked
-    CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value ->> 0)";
+pub(in crate::sqlite) const ADD_REFS: &str = "INSERT INTO file_refs (space, version, id, size)
+    SELECT ?1, v.no, unhex(requested.value ->> 1), requested.value ->> 2
+    FROM json_each(?2) AS requested
+    CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(requested.value ->> 0)";
 
-pub(in crate::sqlite) const REMOVE_REFS: &str = "DELETE FROM file_names
+pub(in crate::sqlite) const REMOVE_REFS: &str = "DELETE FROM file_refs
     WHERE space = ?1 AND version IN (
-        SELECT v.no FROM json_each(?2) AS asked
-        CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value)
+        SELECT v.no FROM json_each(?2) AS requested
+        CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(requested.value)
     )";
 
-const WRITE: &str = "INSERT INTO files (space, id, size, names, stage, since)
-    SELECT ?1, unhex(asked.value ->> 0), asked.value ->> 1, asked.value ->> 2, asked.value ->> 3,
+const WRITE: &str = "INSERT INTO files (space, id, size, ref_count, stage, since)
+    SELECT ?1, unhex(requested.value ->> 0), requested.value ->> 1, requested.value ->> 2, requested.value ->> 3,
            unixepoch()
-    FROM json_each(?2) AS asked WHERE true
+    FROM json_each(?2) AS requested WHERE true
     ON CONFLICT (space, id, size) DO UPDATE SET
-        names = excluded.names,
+        ref_count = excluded.ref_count,
         stage = excluded.stage,
         since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END";
 
 pub(in crate::sqlite) const DELETE: &str = "DELETE FROM files
     WHERE space = ?1 AND (id, size) IN (
-        SELECT unhex(asked.value ->> 0), asked.value ->> 1 FROM json_each(?2) AS asked
+        SELECT unhex(requested.value ->> 0), requested.value ->> 1 FROM json_each(?2) AS requested
     )";
 
 /// Updates the references and the files' rows. The batch's versions must already be written and its
@@ -110,7 +110,12 @@ pub(super) async fn write(
             .execute(&mut *connection)
             .await?;
     }
-    move_counters(connection, space, changed.bytes, changed.refs).await?;
+    sqlx::query(UPDATE_SPACE)
+        .bind(space)
+        .bind(changed.bytes)
+        .bind(changed.refs)
+        .execute(connection)
+        .await?;
     Ok(())
 }
 
@@ -137,7 +142,7 @@ fn touched_file(row: &SqliteRow) -> Result<TouchedFile, WriteError> {
         }),
     };
     Ok(TouchedFile {
-        named: named_file(row.try_get(0)?, row.try_get(1)?)?,
+        named: file_ref(row.try_get(0)?, row.try_get(1)?)?,
         added: row.try_get(2)?,
         removed: row.try_get(3)?,
         row: stored,

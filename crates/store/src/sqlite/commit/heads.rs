@@ -3,9 +3,9 @@
 use engine::rows::RecordRow;
 use sqlx::SqliteConnection;
 
-use super::super::rows::write_rows;
+use super::rows::write_rows;
 use super::{WriteError, conflict};
-use crate::batch::HEAD_NOT_STORED;
+use crate::sql::commit::batch::HEAD_NOT_STORED;
 
 /// The text before the `VALUES` of the statement that writes heads.
 pub(in crate::sqlite) const START: &str = "WITH head (space, key, current, first) AS (";

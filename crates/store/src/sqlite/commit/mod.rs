@@ -7,10 +7,14 @@
 pub(super) mod files;
 pub(super) mod heads;
 mod numbering;
+pub(super) mod passes;
+mod rows;
+pub(super) mod runs;
 #[cfg(test)]
 mod tests;
 pub(super) mod versions;
 pub(super) mod waiting;
+pub(super) mod withheld;
 
 use std::collections::HashMap;
 
@@ -19,13 +23,11 @@ use minca_record::content_id::ContentId;
 use sqlx::{Connection, SqliteConnection, SqlitePool};
 
 use super::error::{is_constraint, store_error};
-use super::files::withheld;
-use super::lease::begin_fenced;
-use super::recovery::commit_counted;
-use super::{passes, runs};
-use crate::batch::{self, CounterChanges};
+use super::transaction::{begin_fenced, commit_counted};
 use crate::codec::to_integer;
-use crate::{BatchError, Lease, RollbackDetector, SpaceBatch, StoreError};
+use crate::error::{BatchError, StoreError, StoreResult};
+use crate::model::{Lease, RollbackDetector, SpaceBatch};
+use crate::sql::commit::batch::{self, CounterChanges};
 
 /// The failure to write a batch.
 enum WriteError {
@@ -68,7 +70,7 @@ pub(super) async fn commit(
     detector: &RollbackDetector,
     lease: &Lease,
     batches: &[SpaceBatch],
-) -> Result<Vec<Result<(), BatchError>>, StoreError> {
+) -> StoreResult<Vec<Result<(), BatchError>>> {
     let mut transaction = begin_fenced(writer, lease).await?;
     let mut results = Vec::with_capacity(batches.len());
     for SpaceBatch { space, batch } in batches {
@@ -95,7 +97,7 @@ pub(super) async fn write_in_transaction(
     lease: &Lease,
     space: &ContentId,
     batch: &Batch,
-) -> Result<(), StoreError> {
+) -> StoreResult<()> {
     let written = write(connection, lease, space, batch).await;
     written.map_err(|failure| match failure {
         WriteError::Batch(error) => StoreError::Corrupt(error.to_string()),
@@ -104,9 +106,9 @@ pub(super) async fn write_in_transaction(
 }
 
 /// The space's row, and whether any of its versions has withheld files.
-pub(super) const SPACE: &str = "SELECT space, shard, file_names,
-        EXISTS (SELECT 1 FROM withheld w WHERE w.space = spaces.space), is_carry_space
-    FROM spaces WHERE id = ?1 AND carried = 1";
+pub(super) const SPACE: &str = "SELECT space, shard, file_refs,
+        EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = spaces.space), is_carry_space
+    FROM spaces WHERE id = ?1 AND is_hosted";
 
 async fn write(
     connection: &mut SqliteConnection,
@@ -154,7 +156,7 @@ async fn write(
         heads::write(connection, space, &batch.records).await?;
     }
     if is_carry_space {
-        passes::note(connection, space, id, batch).await?;
+        passes::queue(connection, space, id, batch).await?;
     }
     if let Some(read_key) = &batch.read_key {
         sqlx::query(
@@ -168,10 +170,10 @@ async fn write(
         .await?;
     }
     if has_withheld && !batch.drop_bodies.is_empty() {
-        withheld::forget(connection, space, batch.drop_bodies.iter()).await?;
+        withheld::delete(connection, space, batch.drop_bodies.iter()).await?;
     }
     if !batch.withheld.is_empty() {
-        withheld::withhold(connection, space, &batch.withheld).await?;
+        withheld::insert(connection, space, &batch.withheld).await?;
     }
     let adds_file_refs = !batch.files.is_empty() || !batch.released.is_empty();
     if adds_file_refs || (file_refs > 0 && !batch.drop_bodies.is_empty()) {
@@ -218,12 +220,12 @@ async fn update_space(
         "UPDATE spaces SET
              bytes = bytes + ?2 - ?3,
              versions = versions + ?4,
-             to_segment_since = CASE WHEN ?5 OR (?6 AND to_restore IS NULL)
-                 THEN coalesce(to_segment_since, CAST(unixepoch('subsec') * 1000 AS INTEGER))
-                 ELSE to_segment_since END,
-             to_compact_since = CASE WHEN ?3 > 0
-                 THEN coalesce(to_compact_since, CAST(unixepoch('subsec') * 1000 AS INTEGER))
-                 ELSE to_compact_since END
+             unflushed_since = CASE WHEN ?5 OR (?6 AND restore_priority IS NULL)
+                 THEN coalesce(unflushed_since, CAST(unixepoch('subsec') * 1000 AS INTEGER))
+                 ELSE unflushed_since END,
+             needs_compaction_since = CASE WHEN ?3 > 0
+                 THEN coalesce(needs_compaction_since, CAST(unixepoch('subsec') * 1000 AS INTEGER))
+                 ELSE needs_compaction_since END
          WHERE space = ?1",
     )
     .bind(space)

@@ -9,19 +9,18 @@ use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
 use sqlx::SqliteConnection;
 
-use super::super::arrays::{blobs_json, texts_json};
-use super::super::rows::write_rows;
 use super::WriteError;
-use crate::StoreError;
+use super::rows::write_rows;
 use crate::codec::{self, sum_columns};
-use crate::failure::corrupt;
-use crate::runs::ItemSums;
+use crate::error::{StoreResult, corrupt};
+use crate::sql::commit::runs::ItemSums;
+use crate::sqlite::json::{blobs_json, texts_json};
 
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
 /// Looks up a number that must have been assigned.
-pub(super) fn number<Q, K>(numbers: &HashMap<K, i64>, name: &Q) -> Result<i64, StoreError>
+pub(super) fn number<Q, K>(numbers: &HashMap<K, i64>, name: &Q) -> StoreResult<i64>
 where
     Q: Hash + Eq + ?Sized,
     K: std::borrow::Borrow<Q> + Hash + Eq,
@@ -41,8 +40,8 @@ pub(super) async fn add_to_collections(
 ) -> Result<HashMap<String, i64>, WriteError> {
     let stored: Vec<CollectionColumns> = sqlx::query_as(
         "SELECT c.name, c.collection, c.items, c.sum, c.shallow
-         FROM json_each(?2) AS asked
-         CROSS JOIN collections c ON c.space = ?1 AND c.name = asked.value",
+         FROM json_each(?2) AS requested
+         CROSS JOIN collections c ON c.space = ?1 AND c.name = requested.value",
     )
     .bind(space)
     .bind(texts_json(items.keys()))
@@ -110,8 +109,8 @@ pub(super) async fn accounts(
     }
     let stored: Vec<(String, i64)> = sqlx::query_as(
         "SELECT a.did, a.account
-         FROM json_each(?2) AS asked
-         CROSS JOIN accounts a ON a.space = ?1 AND a.did = asked.value",
+         FROM json_each(?2) AS requested
+         CROSS JOIN accounts a ON a.space = ?1 AND a.did = requested.value",
     )
     .bind(space)
     .bind(texts_json(missing.keys()))
@@ -153,8 +152,8 @@ pub(super) async fn notes(
     }
     let stored: Vec<(Vec<u8>, i64)> = sqlx::query_as(
         "SELECT n.sha256, n.note
-         FROM json_each(?2) AS asked
-         CROSS JOIN notes n ON n.space = ?1 AND n.sha256 = unhex(asked.value)",
+         FROM json_each(?2) AS requested
+         CROSS JOIN notes n ON n.space = ?1 AND n.sha256 = unhex(requested.value)",
     )
     .bind(space)
     .bind(blobs_json(missing.keys()))

@@ -6,13 +6,23 @@ use std::time::Duration;
 use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use sqlx::SqlitePool;
 
-use crate::sqlite::SqliteStore;
-use crate::{AcquireOutcome, Holder, Lease, NewSpace, SpaceBatch, Store, StoreError};
+use crate::error::StoreError;
+use crate::model::{AcquireOutcome, Holder, Lease, NewSpace, SpaceBatch};
+use crate::sql::SqlStore;
+use crate::sqlite::SqliteBackend;
+use crate::traits::Store;
 
 const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-async fn host(store: &SqliteStore, space: ContentId) -> Lease {
+async fn open(folder: &std::path::Path) -> (Arc<dyn Store>, SqlitePool) {
+    let backend = SqliteBackend::open(folder).await.unwrap();
+    let writer = backend.writer.clone();
+    (Arc::new(SqlStore::new(backend)), writer)
+}
+
+async fn host(store: &dyn Store, space: ContentId) -> Lease {
     let shard = store.shard_of(&space);
     let outcome = store
         .acquire_lease(shard, Holder([1; 16]), Duration::from_secs(3600))
@@ -56,14 +66,14 @@ fn large(space: ContentId, from: u64, count: u64) -> SpaceBatch {
     }
 }
 
-async fn allow_pages(store: &SqliteStore, more: u32) {
+async fn allow_pages(writer: &SqlitePool, more: u32) {
     let pages: u32 = sqlx::query_scalar("PRAGMA page_count")
-        .fetch_one(&store.writer)
+        .fetch_one(writer)
         .await
         .unwrap();
     let limit = format!("PRAGMA max_page_count = {}", pages + more);
     sqlx::query(sqlx::AssertSqlSafe(limit))
-        .execute(&store.writer)
+        .execute(writer)
         .await
         .unwrap();
 }
@@ -71,12 +81,12 @@ async fn allow_pages(store: &SqliteStore, more: u32) {
 #[tokio::test]
 async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
+    let (store, writer) = open(folder.path()).await;
     let space = ContentId::of(b"space");
-    let lease = host(&store, space).await;
+    let lease = host(&*store, space).await;
     let before = store.hosted_spaces(None, 1).await.unwrap();
 
-    allow_pages(&store, 40).await;
+    allow_pages(&writer, 40).await;
     for _ in 0..3 {
         // The first batch alone would fit.
         let batches = [large(space, 1, 1), large(space, 10, 5)];
@@ -92,7 +102,7 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
         assert_eq!(store.versions(&space, &ids, usize::MAX).await.unwrap(), []);
     }
 
-    allow_pages(&store, 100_000).await;
+    allow_pages(&writer, 100_000).await;
     let results = store.commit(&lease, &[large(space, 10, 5)]).await.unwrap();
     assert!(results[0].is_ok());
     let after = store.hosted_spaces(None, 1).await.unwrap();
@@ -103,8 +113,8 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
 #[tokio::test]
 async fn the_store_recovers_from_a_full_disk_in_a_single_row_statement() {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqliteStore::open(folder.path()).await.unwrap();
-    let lease = host(&store, ContentId::of(b"space")).await;
+    let (store, writer) = open(folder.path()).await;
+    let lease = host(&*store, ContentId::of(b"space")).await;
     let large_space = NewSpace {
         space: ContentId::of(b"another"),
         constitution: vec![b'c'; 200_000],
@@ -112,7 +122,7 @@ async fn the_store_recovers_from_a_full_disk_in_a_single_row_statement() {
     };
 
     for _ in 0..3 {
-        allow_pages(&store, 10).await;
+        allow_pages(&writer, 10).await;
         let result = store.host_space(&lease, &large_space).await;
         assert!(
             matches!(result, Err(StoreError::Unavailable(_))),
@@ -120,7 +130,7 @@ async fn the_store_recovers_from_a_full_disk_in_a_single_row_statement() {
         );
     }
 
-    allow_pages(&store, 100_000).await;
+    allow_pages(&writer, 100_000).await;
     let hosted = store.host_space(&lease, &large_space).await.unwrap();
     assert_eq!(hosted.space, large_space.space);
     assert_eq!(store.hosted_spaces(None, 10).await.unwrap().len(), 2);

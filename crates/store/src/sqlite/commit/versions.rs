@@ -9,12 +9,12 @@ use minca_record::hash::sha256;
 use minca_sync::item::Item;
 use sqlx::SqliteConnection;
 
-use super::super::arrays::ids_json;
-use super::super::rows::write_rows;
 use super::numbering::{NoteHash, number};
+use super::rows::write_rows;
 use super::{WriteError, conflict, conflict_on_constraint};
-use crate::batch::{ALREADY_STORED, CounterChanges, NO_BODY_TO_DROP, NO_STUB_TO_FILL};
 use crate::codec::{count, item, to_integer};
+use crate::sql::commit::batch::{ALREADY_STORED, CounterChanges, NO_BODY_TO_DROP, NO_STUB_TO_FILL};
+use crate::sqlite::json::ids_json;
 
 /// The numbers that version rows refer to.
 pub(super) struct Numbers<'a> {
@@ -83,7 +83,7 @@ pub(super) async fn insert(
     .await
     .map_err(conflict_on_constraint(ALREADY_STORED))?;
     sqlx::query(
-        "INSERT INTO to_segment (space, version, since)
+        "INSERT INTO flush_queue (space, version, since)
          SELECT ?1, no, CAST(unixepoch('subsec') * 1000 AS INTEGER)
          FROM versions WHERE no > ?2",
     )
@@ -101,7 +101,7 @@ pub(super) async fn mark_in_bucket(
     in_bucket: &BTreeSet<ContentId>,
 ) -> Result<(), WriteError> {
     sqlx::query(
-        "UPDATE to_segment SET in_bucket = 1 WHERE space = ?1 AND version IN (
+        "UPDATE flush_queue SET in_bucket = 1 WHERE space = ?1 AND version IN (
              SELECT v.no FROM json_each(?2) AS restored
              CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(restored.value)
          )",
@@ -151,12 +151,12 @@ pub(super) async fn fill(
 
     let ids = ids_json(bodies.iter().map(|(id, _)| id));
     sqlx::query(
-        "INSERT INTO to_segment (space, version, since)
+        "INSERT INTO flush_queue (space, version, since)
          SELECT ?1, v.no, CAST(unixepoch('subsec') * 1000 AS INTEGER)
          FROM json_each(?2) AS filled
          CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(filled.value)
          WHERE true
-         ON CONFLICT (space, version) DO UPDATE SET again = 1, in_bucket = 0",
+         ON CONFLICT (space, version) DO UPDATE SET is_requeued = 1, in_bucket = 0",
     )
     .bind(space)
     .bind(ids.as_str())
@@ -222,8 +222,8 @@ pub(super) async fn drop_bodies(
 }
 
 pub(in crate::sqlite) const LOCATE: &str = "SELECT c.name, v.timestamp, v.id
-    FROM json_each(?2) AS asked
-    CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value)
+    FROM json_each(?2) AS requested
+    CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(requested.value)
     CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
     WHERE NOT v.always_shallow";
 

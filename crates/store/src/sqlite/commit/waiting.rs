@@ -3,11 +3,11 @@
 use engine::rows::WaitingWrites;
 use sqlx::SqliteConnection;
 
-use crate::sqlite::arrays::ids_json;
-use crate::sqlite::rows::write_rows;
-use crate::waiting::encode;
+use super::rows::write_rows;
+use crate::sql::commit::waiting::encode;
+use crate::sqlite::json::ids_json;
 
-pub(in crate::sqlite) const DELETE: &str = "DELETE FROM waiting WHERE space = ?1 AND id IN (SELECT unhex(value) FROM json_each(?2) AS asked)";
+pub(in crate::sqlite) const DELETE: &str = "DELETE FROM waiting WHERE space = ?1 AND id IN (SELECT unhex(value) FROM json_each(?2) AS requested)";
 
 pub(super) async fn write(
     connection: &mut SqliteConnection,

@@ -2,16 +2,16 @@
 
 use hosting::quota::QuotaLevel;
 use minca_record::content_id::ContentId;
-use store::{ChangeKind, Scope, SuspensionTarget};
+use store::{ChangeKind, Scope, Store, SuspensionTarget};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, account_of, add_pass, attach_and_lease, detach, pass_target, remove_pass,
 };
 use super::subscriptions::id;
-use super::{Database, holder, host_space, lease_for, new_space, space};
+use super::{holder, host_space, lease_for, new_space, space};
 
 /// Empties the outbox, and checks that it named exactly these spaces.
-pub(crate) async fn expect_changes(store: &dyn Database, expected: &[u32]) {
+pub(crate) async fn expect_changes(store: &dyn Store, expected: &[u32]) {
     let changes = store
         .control()
         .pending_changes(holder(1), None, 99)
@@ -24,7 +24,7 @@ pub(crate) async fn expect_changes(store: &dyn Database, expected: &[u32]) {
     assert_eq!(spaces, expected.iter().copied().map(space).collect());
 }
 
-pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Database) {
+pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Store) {
     let control = store.control();
     let is_pending = async |scope| control.has_pending(scope).await.unwrap();
     let (account, subscription) = (account_of(&space(1)), Scope::Subscription(id(1)));
@@ -68,7 +68,7 @@ pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Data
     assert!(!is_pending(subscription).await);
 }
 
-pub(crate) async fn operator_changes_need_no_lease(store: &dyn Database) {
+pub(crate) async fn operator_changes_need_no_lease(store: &dyn Store) {
     let control = store.control();
     assert!(!control.delete_space(&space(1)).await.unwrap());
     assert!(control.import_space(&new_space(1), 5).await.unwrap());
@@ -93,7 +93,7 @@ pub(crate) async fn operator_changes_need_no_lease(store: &dyn Database) {
     ));
 }
 
-pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &dyn Database) {
+pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &dyn Store) {
     let control = store.control();
     assert_eq!(control.request_flush().await.unwrap(), []);
     host_space(store, 1).await;

@@ -5,18 +5,18 @@ use engine::rows::VersionRow;
 use hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{ChangedPass, Lease, NewSpace, PassTarget, SubscriptionChange, WriteOutcome};
+use store::{ChangedPass, Lease, NewSpace, PassTarget, Store, SubscriptionChange, WriteOutcome};
 
 use super::model::{did, version};
 use super::subscriptions::id;
-use super::{Database, lease_for, new_space, space};
+use super::{lease_for, new_space, space};
 
 /// When an orphaned space may be deleted, unless a test sets another time.
 pub(crate) const DEFAULT_DELETE_AT: u64 = 5_000;
 
 /// Replaces or removes a subscription's carry space, creating the subscription if needed.
 pub(crate) async fn set_carry_space(
-    store: &dyn Database,
+    store: &dyn Store,
     subscription: u32,
     carry_space: Option<&NewSpace>,
     delete_at: u64,
@@ -59,12 +59,7 @@ pub(crate) fn account_of(carry_space: &ContentId) -> Did {
 }
 
 /// Attaches a carry space to a subscription, replacing any previous one.
-pub(crate) async fn attach(
-    store: &dyn Database,
-    subscription: u32,
-    carry_space: u32,
-    delete_at: u64,
-) {
+pub(crate) async fn attach(store: &dyn Store, subscription: u32, carry_space: u32, delete_at: u64) {
     set_carry_space(
         store,
         subscription,
@@ -76,7 +71,7 @@ pub(crate) async fn attach(
 
 /// Attaches a carry space to a subscription that has none, and returns the lease on its shard.
 pub(crate) async fn attach_and_lease(
-    store: &dyn Database,
+    store: &dyn Store,
     subscription: u32,
     carry_space: u32,
 ) -> Lease {
@@ -85,7 +80,7 @@ pub(crate) async fn attach_and_lease(
 }
 
 /// Detaches a subscription's carry space.
-pub(crate) async fn detach(store: &dyn Database, subscription: u32, delete_at: u64) {
+pub(crate) async fn detach(store: &dyn Store, subscription: u32, delete_at: u64) {
     set_carry_space(store, subscription, None, delete_at).await;
 }
 
@@ -122,7 +117,7 @@ pub(crate) fn pass_target(passed: u32) -> PassTarget {
 
 /// Applies a queued pass.
 pub(crate) async fn apply_pass(
-    store: &dyn Database,
+    store: &dyn Store,
     lease: &Lease,
     changed: &ChangedPass,
     target: Option<PassTarget>,
@@ -135,7 +130,7 @@ pub(crate) async fn apply_pass(
 
 /// Applies a pass for `target` in a carry space. A pass for the carry space itself is ignored.
 pub(crate) async fn add_pass(
-    store: &dyn Database,
+    store: &dyn Store,
     lease: &Lease,
     carry_space: u32,
     target: &PassTarget,
@@ -152,7 +147,7 @@ pub(crate) async fn add_pass(
 
 /// Applies the removal of a pass from a carry space.
 pub(crate) async fn remove_pass(
-    store: &dyn Database,
+    store: &dyn Store,
     lease: &Lease,
     carry_space: u32,
     passed: u32,
@@ -164,7 +159,7 @@ pub(crate) async fn remove_pass(
 }
 
 /// The sorted numbers of all hosted spaces.
-pub(crate) async fn hosted_numbers(store: &dyn Database) -> Vec<u32> {
+pub(crate) async fn hosted_numbers(store: &dyn Store) -> Vec<u32> {
     let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
     let number = |id| (0..).find(|number| space(*number) == id).unwrap();
     let mut numbers: Vec<u32> = hosted.iter().map(|row| number(row.space)).collect();

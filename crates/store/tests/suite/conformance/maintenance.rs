@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use hosting::quota::QuotaLevel;
-use store::{LeaderLease, RateLimit, Shard, StoreError, SubscriptionChange, are_references_known};
+use store::{
+    LeaderLease, RateLimit, Shard, Store, StoreError, SubscriptionChange, are_references_known,
+};
 
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
 use super::model::{commit, insert_batch};
 use super::subscriptions::{at_revision, id};
-use super::{AN_HOUR, Database, holder, space};
+use super::{AN_HOUR, holder, space};
 
 const NOW: u64 = 1_800_000_000;
 
-pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Database) {
+pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Store) {
     let acquire = async || {
         let leases = store
             .acquire_leases(holder(1), &[Shard::LEADER], AN_HOUR)
@@ -53,7 +55,7 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Database
     }
 }
 
-pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Database) {
+pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Store) {
     let are_known = async |now| are_references_known(store, now).await.unwrap();
     let lease = attach_and_lease(store, 1, 2).await;
     for (number, now) in [(7, NOW), (8, NOW + 10_000)] {
@@ -73,7 +75,7 @@ pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Datab
     }
 }
 
-pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &dyn Database) {
+pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &dyn Store) {
     let charge = async |key, now| {
         store
             .charge_rate_limit(&[key; 32], RateLimit::per_hour(3), now)

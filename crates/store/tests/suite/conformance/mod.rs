@@ -35,7 +35,7 @@ pub(crate) mod suspensions;
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
-use store::{AcquireOutcome, AuditStore, Holder, HostingStore, Lease, NewSpace, Store};
+use store::{AcquireOutcome, Holder, Lease, NewSpace, Store};
 
 /// Generates one test per check, each with its own store from `$new_store`.
 #[macro_export]
@@ -165,11 +165,6 @@ macro_rules! conformance_tests {
         }
     };
 }
-
-/// All store traits that a backend implements.
-pub(crate) trait Database: Store + HostingStore + AuditStore {}
-
-impl<D: Store + HostingStore + AuditStore> Database for D {}
 
 /// Long enough to outlast any test.
 pub(crate) const AN_HOUR: Duration = Duration::from_secs(3600);

@@ -7,13 +7,13 @@ use std::time::Duration;
 use engine::rows::{Batch, IngestMode, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Depth;
-use store::{Lease, SegmentReplacement, SuspensionTarget};
+use store::{Lease, SegmentReplacement, Store, SuspensionTarget};
 
 use super::files::batch_with_files;
 use super::files_model::file;
 use super::hosting_helpers::{account_of, add_pass, attach_and_lease, pass_target, remove_pass};
 use super::model::{Model, as_edit, commit, insert_batch, version};
-use super::{Database, new_space, space};
+use super::{new_space, space};
 
 /// The number of records in `notes`: enough to need several pruning steps.
 const PRUNABLE_RECORDS: u64 = 2_500;
@@ -31,7 +31,7 @@ fn system_version(number: u64) -> VersionRow {
 
 /// Sets up a carry space that holds versions of all kinds and was the target of a pass that has
 /// since been removed.
-async fn prunable_carry_space(store: &dyn Database, retain_until: u64) -> (Lease, Model) {
+async fn prunable_carry_space(store: &dyn Store, retain_until: u64) -> (Lease, Model) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     add_pass(store, &lease, 2, &pass_target(1)).await;
@@ -65,9 +65,7 @@ async fn prunable_carry_space(store: &dyn Database, retain_until: u64) -> (Lease
     (lease, model)
 }
 
-pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(
-    store: &dyn Database,
-) {
+pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(store: &dyn Store) {
     let (lease, mut model) = prunable_carry_space(store, 300).await;
     let space_id = space(1);
     let system_bytes: u64 = (10_000..10_003)
@@ -167,7 +165,7 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(
     assert_eq!(to_compact().await, []);
 }
 
-pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn Database) {
+pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn Store) {
     let (lease, model) = prunable_carry_space(store, 300).await;
     let space_id = space(1);
     let all = model.versions.len() as u64;
@@ -192,7 +190,7 @@ pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn
 }
 
 pub(crate) async fn data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let (lease, _) = prunable_carry_space(store, 300).await;
     let space_id = space(1);

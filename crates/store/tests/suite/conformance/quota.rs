@@ -5,14 +5,14 @@ use hosting::policy::Policy;
 use hosting::quota::{QuotaLevel, RequestedSpace};
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use store::{PassTarget, SubscriptionChange, Usage, remaining_quota};
+use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
 
 use super::hosting_helpers::{add_pass, attach_and_lease, hosted_numbers, pass_target};
 use super::model::{commit, insert_batch, version};
 use super::subscriptions::id;
-use super::{Database, new_space, space};
+use super::{new_space, space};
 
-async fn usage(store: &dyn Database, carry_space: u32) -> Usage {
+async fn usage(store: &dyn Store, carry_space: u32) -> Usage {
     store.usage(&space(carry_space)).await.unwrap()
 }
 
@@ -26,7 +26,7 @@ fn passed(number: u32, bytes: u64) -> RequestedSpace {
     }
 }
 
-pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn Database) {
+pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn Store) {
     assert_eq!(usage(store, 1).await, Usage::default());
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
@@ -87,7 +87,7 @@ pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn
     assert_eq!(usage(store, 1).await, expected);
 }
 
-pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &dyn Database) {
+pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &dyn Store) {
     let track = async |is_full, now| {
         store
             .track_quota_reached(&space(1), is_full, now)
@@ -103,7 +103,7 @@ pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(sto
 }
 
 pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_quota(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
@@ -158,7 +158,7 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
 }
 
 pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscriptions(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
@@ -192,7 +192,7 @@ pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscription
 }
 
 /// Sets a subscription's quota override.
-async fn set_quota(store: &dyn Database, subscription: u32, quota: Option<u64>) {
+async fn set_quota(store: &dyn Store, subscription: u32, quota: Option<u64>) {
     let existing = store.subscription(&id(subscription)).await.unwrap();
     let existing = existing.unwrap();
     let revision = existing.revision;
@@ -205,9 +205,7 @@ async fn set_quota(store: &dyn Database, subscription: u32, quota: Option<u64>) 
     store.write_subscription(&change).await.unwrap();
 }
 
-pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
-    store: &dyn Database,
-) {
+pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     for number in [6, 7, 8] {
         let is_waiting = number != 8;
@@ -254,7 +252,7 @@ pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
 }
 
 /// Collects the carry spaces to measure, in pages of two.
-async fn to_measure(store: &dyn Database, quota: Option<u64>) -> Vec<ContentId> {
+async fn to_measure(store: &dyn Store, quota: Option<u64>) -> Vec<ContentId> {
     let (mut found, mut after, mut pages) = (Vec::new(), None, 0);
     loop {
         let page = store.carry_spaces_to_measure(quota, after, 2).await;
@@ -270,7 +268,7 @@ async fn to_measure(store: &dyn Database, quota: Option<u64>) -> Vec<ContentId> 
     }
 }
 
-pub(crate) async fn carry_spaces_that_may_exceed_their_quota_are_measured(store: &dyn Database) {
+pub(crate) async fn carry_spaces_that_may_exceed_their_quota_are_measured(store: &dyn Store) {
     let mut lease = None;
     for number in 0..5 {
         lease = Some(attach_and_lease(store, number, number).await);

@@ -2,7 +2,7 @@
 
 use hosting::subscription::Subscription;
 use store::{
-    BackedUpSpace, NewSpace, PassTarget, SubscriptionChange, SuspensionTarget, WriteOutcome,
+    BackedUpSpace, NewSpace, PassTarget, Store, SubscriptionChange, SuspensionTarget, WriteOutcome,
 };
 
 use super::hosting_helpers::{
@@ -11,7 +11,7 @@ use super::hosting_helpers::{
 };
 use super::model::{commit, insert_batch};
 use super::subscriptions::id;
-use super::{Database, lease_for, new_space, space};
+use super::{lease_for, new_space, space};
 
 /// A backed-up space that was hosted for subscriptions, not for the operator.
 fn backed_up_space(number: u32) -> BackedUpSpace {
@@ -33,9 +33,7 @@ fn subscription_backup(number: u32, carry_space: u32) -> (Subscription, Option<N
     (subscription, Some(carry_space))
 }
 
-pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(
-    store: &dyn Database,
-) {
+pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(store: &dyn Store) {
     let lease = lease_for(store, space(1)).await;
     let all = [1, 6, 7, 8].map(backed_up_space);
     assert_eq!(
@@ -84,7 +82,7 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(
 }
 
 pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_it(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = lease_for(store, space(1)).await;
     store
@@ -107,7 +105,7 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
 }
 
 pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_restored(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let (existing, mut deleted_backup) = (subscription_backup(2, 2), subscription_backup(3, 3));
     let lease = attach_and_lease(store, 2, 2).await;

@@ -6,7 +6,7 @@ use hosting::pass::pass_key;
 use hosting::quota::QuotaLevel;
 use hosting::references::MAX_CARRY_SPACE_BYTES;
 use hosting::subscription::{Carry, Subscription};
-use store::{HostingState, StoreError, SubscriptionChange};
+use store::{HostingState, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{
     add_pass, attach, attach_and_lease, detach, hosted_numbers, pass_target, record_key,
@@ -14,23 +14,21 @@ use super::hosting_helpers::{
 };
 use super::model::{commit, did, insert_batch, version};
 use super::subscriptions::id;
-use super::{Database, new_space, space};
+use super::{new_space, space};
 
-async fn delete_at(store: &dyn Database, number: u32) -> Option<u64> {
+async fn delete_at(store: &dyn Store, number: u32) -> Option<u64> {
     let references = store.references(&space(number)).await.unwrap();
     references.unwrap().delete_at
 }
 
 /// The row of a hosted space.
-async fn hosted_row(store: &dyn Database, number: u32) -> store::HostedSpace {
+async fn hosted_row(store: &dyn Store, number: u32) -> store::HostedSpace {
     let rows = store.hosted_spaces(None, usize::MAX).await.unwrap();
     let row = rows.into_iter().find(|row| row.space == space(number));
     row.unwrap()
 }
 
-pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(
-    store: &dyn Database,
-) {
+pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     for carry_space in [1, 2] {
@@ -64,7 +62,7 @@ pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(
 }
 
 pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 1).await;
@@ -94,7 +92,7 @@ pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches
     assert_eq!(delete_at(store, 2).await, Some(300));
 }
 
-pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &dyn Database) {
+pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &dyn Store) {
     let carry = Carry {
         account: did(1),
         space: space(1),
@@ -122,7 +120,7 @@ pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &dy
 }
 
 pub(crate) async fn a_space_last_hosted_by_the_operator_is_retained_indefinitely(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -144,7 +142,7 @@ pub(crate) async fn a_space_last_hosted_by_the_operator_is_retained_indefinitely
 }
 
 pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty(
-    store: &dyn Database,
+    store: &dyn Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -165,7 +163,7 @@ pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty
     assert_eq!(opened.sums, []);
 }
 
-pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Database) {
+pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     let system_version = VersionRow {
@@ -256,7 +254,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Databas
     assert_eq!(policy_of(1).await, IngestPolicy { mode, ..system });
 }
 
-pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Database) {
+pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     let mut passed = pass_target(7);
@@ -284,7 +282,7 @@ pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Database) {
     assert_eq!(read_key().await, Some(did(0)));
 }
 
-pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &dyn Database) {
+pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &dyn Store) {
     let find =
         async |carry, key: String| store.space_by_pass_key(&space(carry), &key).await.unwrap();
     let lease = attach_and_lease(store, 1, 1).await;

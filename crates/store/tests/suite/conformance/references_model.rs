@@ -8,13 +8,13 @@ use minca_record::did::Did;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
-use store::{Lease, PassTarget, SpaceReferences, SuspensionTarget};
+use store::{Lease, PassTarget, SpaceReferences, Store, SuspensionTarget};
 
 use super::hosting_helpers::{
     account_of, add_pass, attach, detach, hosted_numbers, pass_target, remove_pass,
 };
 use super::subscriptions::id;
-use super::{Database, lease_for, new_space, space, space_subscriptions};
+use super::{lease_for, new_space, space, space_subscriptions};
 
 /// The number of test spaces. The first `CARRY_SPACES` of them also serve as carry spaces.
 const SPACES: u32 = 8;
@@ -109,8 +109,8 @@ impl Model {
             || self.is_referenced(space)
             || self.spaces_suspended.contains(&space)
             || self.being_deleted.contains(&space);
-        let keep_until = self.rows.get(&space).copied().flatten();
-        keep_until.filter(|_| !is_retained)
+        let retain_until = self.rows.get(&space).copied().flatten();
+        retain_until.filter(|_| !is_retained)
     }
 
     fn references(&self, number: u32) -> Option<SpaceReferences> {
@@ -157,8 +157,8 @@ impl Model {
 
     /// Extends a space's retention deadline after a reference was removed.
     fn retain_until(&mut self, space: u32, until: u64) {
-        if let Some(keep_until) = self.rows.get_mut(&space) {
-            *keep_until = Some(until).max(*keep_until);
+        if let Some(retain_until) = self.rows.get_mut(&space) {
+            *retain_until = Some(until).max(*retain_until);
         }
     }
 
@@ -205,7 +205,7 @@ impl Model {
         }
     }
 
-    async fn check(&self, store: &dyn Database, lease: &Lease, now: u64) {
+    async fn check(&self, store: &dyn Store, lease: &Lease, now: u64) {
         let expected: Vec<u32> = (0..SPACES)
             .filter(|number| self.is_hosted(*number))
             .collect();
@@ -238,7 +238,7 @@ fn random_quota_state(rng: &mut StdRng) -> QuotaLevel {
 
 /// Applies one random reference change to both the store and the model.
 async fn random_change(
-    store: &dyn Database,
+    store: &dyn Store,
     lease: &Lease,
     model: &mut Model,
     rng: &mut StdRng,
@@ -365,7 +365,7 @@ async fn random_change(
 
 /// Finishes a deletion that is in progress, or else tries to start one.
 async fn random_deletion(
-    store: &dyn Database,
+    store: &dyn Store,
     lease: &Lease,
     model: &mut Model,
     rng: &mut StdRng,
@@ -394,7 +394,7 @@ async fn random_deletion(
     }
 }
 
-pub(crate) async fn random_reference_changes_match_the_model(store: &dyn Database) {
+pub(crate) async fn random_reference_changes_match_the_model(store: &dyn Store) {
     let lease = lease_for(store, space(0)).await;
     let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();

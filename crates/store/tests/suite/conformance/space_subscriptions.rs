@@ -4,13 +4,13 @@ use hosting::quota::QuotaLevel;
 use hosting::references::Reference;
 use hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{NewSpace, StoreError, SubscriptionChange, WriteOutcome};
+use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
 };
 use super::model::{commit, insert_batch, version};
-use super::{Database, lease_for, new_space, space};
+use super::{lease_for, new_space, space};
 
 /// The id of a space's own subscription.
 pub(crate) fn space_subscription_id(number: u32) -> SubscriptionId {
@@ -33,7 +33,7 @@ pub(crate) fn with_pass(subscription: Subscription, has_pass: bool) -> Subscript
 
 /// Sets or removes the pass of a space's own subscription.
 async fn set_pass(
-    store: &dyn Database,
+    store: &dyn Store,
     id: SubscriptionId,
     target: Option<&NewSpace>,
     delete_at: u64,
@@ -53,7 +53,7 @@ async fn set_pass(
     assert_eq!(written, WriteOutcome::Written);
 }
 
-pub(crate) async fn subscribe(store: &dyn Database, number: u32) {
+pub(crate) async fn subscribe(store: &dyn Store, number: u32) {
     set_pass(
         store,
         space_subscription_id(number),
@@ -63,11 +63,11 @@ pub(crate) async fn subscribe(store: &dyn Database, number: u32) {
     .await;
 }
 
-pub(crate) async fn unsubscribe(store: &dyn Database, number: u32, delete_at: u64) {
+pub(crate) async fn unsubscribe(store: &dyn Store, number: u32, delete_at: u64) {
     set_pass(store, space_subscription_id(number), None, delete_at).await;
 }
 
-pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &dyn Database) {
+pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     subscribe(store, 7).await;
@@ -109,7 +109,7 @@ pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &
     assert_eq!(hosted_numbers(store).await, [7]);
 }
 
-pub(crate) async fn a_space_subscription_requires_the_constitution(store: &dyn Database) {
+pub(crate) async fn a_space_subscription_requires_the_constitution(store: &dyn Store) {
     let subscription = with_pass(Subscription::new(space_subscription_id(7), 0), true);
     let change = SubscriptionChange::new(&subscription, None);
     let written = store.write_subscription(&change).await;
@@ -129,9 +129,7 @@ pub(crate) async fn a_space_subscription_requires_the_constitution(store: &dyn D
     assert_eq!(hosted_numbers(store).await, [7]);
 }
 
-pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
-    store: &dyn Database,
-) {
+pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(store: &dyn Store) {
     subscribe(store, 7).await;
     let lease = lease_for(store, space(7)).await;
     commit(store, &lease, space(7), insert_batch(vec![version(1)])).await;
@@ -174,9 +172,7 @@ pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
     }
 }
 
-pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(
-    store: &dyn Database,
-) {
+pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(store: &dyn Store) {
     let subscription = Subscription {
         revision: 7,
         ..with_pass(Subscription::new(space_subscription_id(7), 0), true)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use store::postgres::{PostgresOptions, RESERVED_CONNECTIONS};
-use store::{PostgresStore, RecoveryStore, Shard, Topic};
+use store::{RecoveryStore, Shard, SqlStore, Topic};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
@@ -77,7 +77,7 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
     heartbeat(&*store, 1, &leases).await;
 
     let mut session = SqlSession::connect(&server).await;
-    session.run("BEGIN; LOCK TABLE host_facts").await;
+    session.run("BEGIN; LOCK TABLE host_properties").await;
     for _ in 0..8 {
         let store = Arc::clone(&store);
         tokio::spawn(async move { store.host_property("blocked").await });
@@ -93,7 +93,7 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
 #[tokio::test]
 async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
     let Fixture { server, .. } = setup().await;
-    let store = PostgresStore::open(&options(&server)).await.unwrap();
+    let store = SqlStore::open_postgres(&options(&server)).await.unwrap();
     let mut session = SqlSession::connect(&server).await;
     session.run("BEGIN; SELECT FROM watermark FOR UPDATE").await;
     // Polled until the server has its UPDATE, and never again.
@@ -126,7 +126,7 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
     let copy = copying.0.copy_in_raw("COPY versions FROM STDIN").await;
     let mut renewing = SqlSession::connect(&server).await;
     renewing
-        .run("BEGIN; UPDATE leases SET renewed = DEFAULT WHERE shard = 1")
+        .run("BEGIN; UPDATE leases SET renewed_at = DEFAULT WHERE shard = 1")
         .await;
 
     let take_over = async || -> Vec<_> {
@@ -161,7 +161,7 @@ async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
         expire(&*store, 1, &leases).await;
     }
 
-    server.run_sql("UPDATE workers SET renewed = renewed - interval '2 hours'");
+    server.run_sql("UPDATE workers SET renewed_at = renewed_at - interval '2 hours'");
     expire(&*store, 2, &[]).await;
     heartbeat(&*store, 3, &[]).await;
     assert!(!store.set_draining(holder(1), true).await.unwrap());

@@ -1,7 +1,7 @@
 //! Poolers, TLS, rotated secrets and a change of primary.
 
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresStore, Store};
+use store::{SqlStore, Store};
 use testkit::eventually;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 use testkit::postgres_server::{PgBouncer, Server};
@@ -43,7 +43,7 @@ async fn data_passes_over_tls_and_dropped_connections_are_closed() {
 #[tokio::test]
 async fn pgbouncer_works_in_session_mode_and_is_refused_in_the_others() {
     let server = Server::start();
-    let refusal = async |url: &str| PostgresStore::open(&options(url)).await.err().unwrap();
+    let refusal = async |url: &str| SqlStore::open_postgres(&options(url)).await.err().unwrap();
     let pooler = PgBouncer::start(&server, "");
     let url = pooler.url();
     round_trip(&url).await;
@@ -150,7 +150,7 @@ async fn an_interrupted_probe_leaves_no_row() {
         proxy.cut_at(step, Cut::After);
         assert!(fails_with(&*store, "was lost").await);
     }
-    let count = "SELECT count(*) FROM host_facts WHERE name LIKE 'probe%'";
+    let count = "SELECT count(*) FROM host_properties WHERE name LIKE 'probe%'";
     assert_eq!(
         server.psql(&server.url(), count).output().unwrap().stdout,
         b"0\n"

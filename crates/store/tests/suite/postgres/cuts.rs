@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use engine::rows::{Batch, VersionRow};
 use store::postgres::PostgresOptions;
-use store::{AcquireOutcome, Lease, NewSpace, SegmentRow, StoreError};
+use store::{AcquireOutcome, Lease, NewSpace, SegmentRow, Store, StoreError};
 
 use super::{SqlSession, batch_for, migrate_and_open, open_store};
 use crate::conformance::files_model::{file, version_files};
 use crate::conformance::model::{
     Model, as_edit, commit, did, insert_batch, stub, version, waiting_writes,
 };
-use crate::conformance::{AN_HOUR, Database, holder, host_space, lease_for, new_space, space};
+use crate::conformance::{AN_HOUR, holder, host_space, lease_for, new_space, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 
@@ -43,19 +43,19 @@ const CLEAR_TABLES: &str = "DO $$
             WHERE table_schema = 'public' AND column_name = 'space' LOOP
             EXECUTE format('DELETE FROM %I', name);
         END LOOP;
-        DELETE FROM host_facts;
+        DELETE FROM host_properties;
         DELETE FROM subscriptions;
         DELETE FROM accepted_requests;
         DELETE FROM rate_limits;
-        DELETE FROM audited_calls;
+        DELETE FROM audit_log;
         DELETE FROM carry_spaces;
         DELETE FROM changed_passes;
-        DELETE FROM forgotten_subscriptions;
+        DELETE FROM deleted_subscriptions;
     END $$";
 
 /// A store, and a proxy to its server that can cut connections.
 pub(crate) struct CutHarness {
-    store: Arc<dyn Database>,
+    store: Arc<dyn Store>,
     proxy: Proxy,
     session: SqlSession,
     _server: Server,
@@ -85,9 +85,9 @@ impl CutHarness {
     /// pass `check` after a retry.
     pub(crate) async fn assert_atomic<P>(
         &mut self,
-        prepare: impl AsyncFn(&dyn Database) -> P,
-        operation: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
-        check: impl AsyncFn(&dyn Database, &P),
+        prepare: impl AsyncFn(&dyn Store) -> P,
+        operation: impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
+        check: impl AsyncFn(&dyn Store, &P),
     ) {
         for cut in [Cut::Before, Cut::After] {
             let (changed_at, last) = self
@@ -103,9 +103,9 @@ impl CutHarness {
     /// after each transaction must also pass `check`.
     pub(crate) async fn assert_consistent<P>(
         &mut self,
-        prepare: impl AsyncFn(&dyn Database) -> P,
-        operation: impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
-        check: impl AsyncFn(&dyn Database, &P),
+        prepare: impl AsyncFn(&dyn Store) -> P,
+        operation: impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
+        check: impl AsyncFn(&dyn Store, &P),
     ) {
         for cut in [Cut::Before, Cut::After] {
             let (changed_at, last) = self
@@ -120,9 +120,9 @@ impl CutHarness {
     async fn cut_each_statement<P>(
         &mut self,
         cut: Cut,
-        prepare: &impl AsyncFn(&dyn Database) -> P,
-        operation: &impl AsyncFn(&dyn Database, &P) -> Result<(), StoreError>,
-        check: &impl AsyncFn(&dyn Database, &P),
+        prepare: &impl AsyncFn(&dyn Store) -> P,
+        operation: &impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
+        check: &impl AsyncFn(&dyn Store, &P),
     ) -> (Vec<u32>, u32) {
         let store = Arc::clone(&self.store);
         let options = PostgresOptions::new(&self.proxy.url(), 1, AN_HOUR).unwrap();
@@ -167,7 +167,7 @@ struct CommitFixture {
 }
 
 /// Stores `existing` versions in advance, besides those that lose or gain a body.
-async fn prepare_commit(store: &dyn Database, existing: u64) -> CommitFixture {
+async fn prepare_commit(store: &dyn Store, existing: u64) -> CommitFixture {
     let (mut models, mut lease) = ([Model::default(), Model::default()], None);
     for (number, model) in (0..).zip(&mut models) {
         let (space, acquired) = host_space(store, number).await;
@@ -248,7 +248,7 @@ async fn a_commit_that_splits_runs_is_atomic_when_cut() {
     cut_commits(minca_sync::run::MAX_RUN_ITEMS as u64).await;
 }
 
-async fn assert_hosted(store: &dyn Database, expected: Option<&NewSpace>) {
+async fn assert_hosted(store: &dyn Store, expected: Option<&NewSpace>) {
     let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let found = hosted.into_iter().map(|row| NewSpace {
         space: row.space,
@@ -290,7 +290,7 @@ async fn hosting_and_unhosting_are_atomic_when_cut() {
 
 #[tokio::test]
 async fn creating_and_announcing_a_store_writer_are_atomic_when_cut() {
-    let assert_writer = async |store: &dyn Database, lease: &Lease, announced| {
+    let assert_writer = async |store: &dyn Store, lease: &Lease, announced| {
         let found = store.store_writer(lease, &space(1), [6; 16]).await.unwrap();
         assert_eq!((found.id, found.announced), (WRITER, announced));
     };
@@ -400,7 +400,7 @@ async fn the_flush_state_can_be_refreshed_after_a_cut() {
 }
 
 /// Acquires a free lease for an hour.
-async fn acquire(store: &dyn Database, number: u8) -> Result<Lease, StoreError> {
+async fn acquire(store: &dyn Store, number: u8) -> Result<Lease, StoreError> {
     let shard = store.shard_of(&space(1));
     match store.acquire_lease(shard, holder(number), AN_HOUR).await? {
         AcquireOutcome::Acquired(lease) => Ok(lease),

@@ -34,7 +34,7 @@ async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeed
     session
         .run(
             "SELECT pg_terminate_backend(pid) FROM pg_locks
-              WHERE NOT granted AND relation = 'to_segment'::regclass",
+              WHERE NOT granted AND relation = 'flush_queue'::regclass",
         )
         .await;
     let result = committing.await.unwrap();
@@ -226,7 +226,10 @@ async fn a_server_at_its_connection_limit_is_unavailable() {
     let options = PostgresOptions::new(&url, 1, AN_HOUR).unwrap();
     let one = PgConnection::connect(&url).await.unwrap();
     let other = PgConnection::connect(&url).await.unwrap();
-    let refused = store::PostgresStore::open(&options).await.err().unwrap();
+    let refused = store::SqlStore::open_postgres(&options)
+        .await
+        .err()
+        .unwrap();
     assert!(refused.is_transient());
     assert!(
         refused.to_string().contains("too many connections"),

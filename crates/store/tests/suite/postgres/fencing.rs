@@ -13,7 +13,7 @@ use crate::conformance::{AN_HOUR, holder, host_space, lease_for_holder};
 /// Expires all leases without ending their terms.
 pub(crate) async fn expire_leases(session: &mut SqlSession) {
     session
-        .run("UPDATE leases SET runs_out = clock_timestamp()")
+        .run("UPDATE leases SET expires_at = clock_timestamp()")
         .await;
 }
 
@@ -117,7 +117,7 @@ async fn a_lease_renewed_in_the_future_is_taken_over_and_late_metadata_backups_a
     let (space, old) = host_space(&**store, 1).await;
     let mut session = SqlSession::connect(&fixture.server).await;
     session
-        .run("UPDATE leases SET renewed = renewed + '400 days', runs_out = runs_out + '400 days'")
+        .run("UPDATE leases SET renewed_at = renewed_at + '400 days', expires_at = expires_at + '400 days'")
         .await;
     let outcome = store.acquire_lease(old.shard, holder(2), AN_HOUR).await;
     let AcquireOutcome::Acquired(new) = outcome.unwrap() else {

@@ -20,12 +20,12 @@ mod subscription_cuts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::conformance::{AN_HOUR, Database};
+use crate::conformance::AN_HOUR;
 use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresStore, SpaceBatch};
+use store::{SpaceBatch, SqlStore, Store};
 use testkit::postgres_server::Server;
 
 /// A test store's unreserved connections, and its total.
@@ -34,7 +34,7 @@ const CONNECTIONS: u32 = UNRESERVED + store::postgres::RESERVED_CONNECTIONS;
 
 /// A store with its own server, which stops on drop.
 struct Fixture {
-    store: Arc<dyn Database>,
+    store: Arc<dyn Store>,
     server: Server,
 }
 
@@ -49,13 +49,13 @@ fn options(server: &Server) -> PostgresOptions {
 }
 
 /// Migrates the server's database with `shards` shards, and opens a store on it.
-async fn migrate_and_open(server: &Server, shards: u32) -> Arc<dyn Database> {
+async fn migrate_and_open(server: &Server, shards: u32) -> Arc<dyn Store> {
     migrate(&options(server), Some(shards)).await.unwrap();
     open_store(&options(server)).await
 }
 
-async fn open_store(options: &PostgresOptions) -> Arc<dyn Database> {
-    Arc::new(PostgresStore::open(options).await.unwrap())
+async fn open_store(options: &PostgresOptions) -> Arc<dyn Store> {
+    Arc::new(SqlStore::open_postgres(options).await.unwrap())
 }
 
 fn batch_for(space: ContentId, batch: Batch) -> [SpaceBatch; 1] {
@@ -79,7 +79,7 @@ impl SqlSession {
 
     /// Blocks every commit that inserts versions, after it has passed the fence.
     async fn block_commits(&mut self) {
-        self.run("BEGIN; LOCK TABLE to_segment").await;
+        self.run("BEGIN; LOCK TABLE flush_queue").await;
     }
 
     async fn unblock_commits(&mut self) {
@@ -90,7 +90,7 @@ impl SqlSession {
     async fn wait_for_blocked_commit(&mut self) {
         self.wait_until(
             "SELECT EXISTS (SELECT FROM pg_locks
-                            WHERE NOT granted AND relation = 'to_segment'::regclass)",
+                            WHERE NOT granted AND relation = 'flush_queue'::regclass)",
         )
         .await;
     }

@@ -29,7 +29,7 @@ use crate::conformance::hosting_helpers::{
 };
 use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
-use crate::conformance::{AN_HOUR, Database, holder, host_space, new_space, space};
+use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
 use testkit::postgres_server::Server;
 
 /// Runs every statement on spaces, using `count` versions starting at number `from`.
@@ -340,7 +340,7 @@ async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
 
 /// Runs every statement on references, using carry space number `from` with passes for the next
 /// `count` spaces.
-async fn exercise_hosting(store: &dyn Database, from: u32, count: u32) {
+async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
     let lease = attach_and_lease(store, from, from).await;
     let carry_space = space(from);
     let passed = from + 1..from + 1 + count;
@@ -452,7 +452,7 @@ async fn exercise_hosting(store: &dyn Database, from: u32, count: u32) {
 }
 
 /// Adds and removes a pass for a carry space, and then prunes its non-system collections.
-async fn exercise_pruning(store: &dyn Database, lease: &Lease, from: u32, count: u32) {
+async fn exercise_pruning(store: &dyn Store, lease: &Lease, from: u32, count: u32) {
     let (space_id, other) = (space(from), from + count + 2);
     attach_and_lease(store, other, other).await;
     add_pass(store, lease, other, &pass_target(from)).await;
@@ -519,25 +519,15 @@ async fn every_data_table_is_accessed_by_index() {
     }
 }
 
-/// The number of sequential scans that the migrations cause: one per index, plus the extras noted
-/// below.
+/// The number of sequential scans that the migrations cause: one per index.
 fn migration_scans(table: &str) -> i64 {
     match table {
-        "versions" => 3,
-        // One migration scans to validate and to backfill a column, one to find files, and one to
-        // validate again.
-        "spaces" => 14 + 4,
+        "spaces" => 14,
         "subscriptions" => 5,
-        // One migration finds files with uploaded parts.
-        "files" => 4 + 1,
-        // One migration validates a new column.
-        "carry_spaces" => 4 + 1,
-        "passes" => 3,
-        "outbox" => 4,
-        // One migration copies the write counts.
-        "leases" => 1 + 1,
-        "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" => 2,
-        "collections" | "accounts" | "notes" | "store_writers" | "replaced_segments" => 2,
+        "files" | "outbox" => 4,
+        "versions" | "carry_spaces" | "passes" => 3,
+        "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
+        "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,
     }
 }

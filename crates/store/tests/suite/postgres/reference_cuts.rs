@@ -2,7 +2,7 @@
 
 use hosting::quota::QuotaLevel;
 use hosting::subscription::Subscription;
-use store::{BackedUpSpace, Lease, StoreError, SubscriptionChange, SuspensionTarget};
+use store::{BackedUpSpace, Lease, Store, StoreError, SubscriptionChange, SuspensionTarget};
 
 use super::cuts::CutHarness;
 use crate::conformance::hosting_helpers::{
@@ -11,10 +11,10 @@ use crate::conformance::hosting_helpers::{
 };
 use crate::conformance::model::{commit, insert_batch};
 use crate::conformance::subscriptions::id;
-use crate::conformance::{Database, host_space, lease_for, new_space, space};
+use crate::conformance::{host_space, lease_for, new_space, space};
 
 /// Writes revision 2 of subscription 1, replacing or removing its carry space.
-async fn set_carry_space(store: &dyn Database, carry_space: Option<u32>) -> Result<(), StoreError> {
+async fn set_carry_space(store: &dyn Store, carry_space: Option<u32>) -> Result<(), StoreError> {
     let existing = store.subscription(&id(1)).await?;
     let replaces = existing.is_some().then_some(1);
     let carry_space = carry_space.map(new_space);
@@ -32,7 +32,7 @@ async fn set_carry_space(store: &dyn Database, carry_space: Option<u32>) -> Resu
 
 /// Sets up a subscription with carry space 1 and passes for spaces 6, 7 and 8. Space 8 is waiting
 /// for quota.
-async fn with_passes(store: &dyn Database) -> Lease {
+async fn with_passes(store: &dyn Store) -> Lease {
     let lease = attach_and_lease(store, 1, 1).await;
     for number in [6, 7, 8] {
         let mut target = pass_target(number);

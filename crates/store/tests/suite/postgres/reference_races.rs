@@ -9,7 +9,8 @@ use hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
-    Lease, PassTarget, SpaceBatch, StoreError, SubscriptionChange, SuspensionTarget, WriteOutcome,
+    Lease, PassTarget, SpaceBatch, Store, StoreError, SubscriptionChange, SuspensionTarget,
+    WriteOutcome,
 };
 
 use super::{migrate_and_open, open_store, options};
@@ -19,7 +20,7 @@ use crate::conformance::hosting_helpers::{
 use crate::conformance::model::{did, insert_batch};
 use crate::conformance::space_subscriptions::{space_subscription_id, with_pass};
 use crate::conformance::subscriptions::id;
-use crate::conformance::{Database, lease_for, new_space, space};
+use crate::conformance::{lease_for, new_space, space};
 use testkit::postgres_server::Server;
 
 /// The number of test spaces. The first `CARRY_SPACES` of them also serve as carry spaces.
@@ -28,11 +29,7 @@ const CARRY_SPACES: u32 = 3;
 const SUBSCRIPTIONS: u32 = 4;
 
 /// Runs one random operation, which must be valid in any state.
-async fn random_operation(
-    store: &dyn Database,
-    lease: &Lease,
-    seed: u64,
-) -> Result<(), StoreError> {
+async fn random_operation(store: &dyn Store, lease: &Lease, seed: u64) -> Result<(), StoreError> {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (number, carry_space) = (
         rng.random_range(0..SPACES),
@@ -158,7 +155,7 @@ fn ignore_not_hosted<T>(result: Result<T, StoreError>) -> Result<Option<T>, Stor
 }
 
 /// Asserts that a space is hosted exactly when it has a reference that is not suspended.
-async fn check(store: &dyn Database, lease: &Lease) {
+async fn check(store: &dyn Store, lease: &Lease) {
     let deleting = store.spaces_to_delete(lease.shard, 99).await.unwrap();
     for number in 0..SPACES {
         let Some(references) = store.references(&space(number)).await.unwrap() else {

@@ -2,7 +2,7 @@
 
 use minca_sync::shallow::Depth;
 use store::postgres::{Migrated, OpenError, PostgresOptions, migrate};
-use store::{PostgresReader, PostgresStore, StoreError};
+use store::{PostgresReader, SqlStore, StoreError};
 
 use super::{Fixture, SqlSession, open_store, options, setup};
 use crate::conformance::model::{Model, commit, insert_batch, version};
@@ -10,10 +10,13 @@ use crate::conformance::{AN_HOUR, host_space};
 use testkit::postgres_server::Server;
 
 /// The latest migration.
-const SCHEMA: i64 = 23;
+const SCHEMA: i64 = 5;
 
 async fn open_error(server: &Server) -> OpenError {
-    PostgresStore::open(&options(server)).await.err().unwrap()
+    SqlStore::open_postgres(&options(server))
+        .await
+        .err()
+        .unwrap()
 }
 
 #[tokio::test]
@@ -247,7 +250,7 @@ async fn a_setting_that_changes_while_the_store_is_open_makes_it_unavailable() {
 async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
     let url = "postgres://somebody:secret@localhost/there?host=/nonexistent";
     let options = PostgresOptions::new(url, 1, AN_HOUR).unwrap();
-    let error = PostgresStore::open(&options).await.err().unwrap();
+    let error = SqlStore::open_postgres(&options).await.err().unwrap();
     assert!(error.is_transient(), "{error}");
     let output = format!("{error} {error:?}");
     for secret in ["somebody", "secret", "nonexistent"] {
@@ -267,16 +270,16 @@ async fn a_reader_streams_a_consistent_snapshot() {
 }
 
 #[tokio::test]
-async fn migrating_to_the_cluster_schema_requires_a_stop_and_keeps_the_write_counts() {
+async fn an_incompatible_migration_is_refused_while_a_worker_holds_a_lease() {
     let server = Server::start();
     let mut session = SqlSession::connect(&server).await;
     let migrations = sqlx::migrate!("../../migrations/postgres");
-    migrations.run_to(20, &mut session.0).await.unwrap();
-    server.run_sql("INSERT INTO leases (shard, term, runs_out, writes) VALUES (0, 1, now(), 7)");
-    server.run_sql("UPDATE leases SET holder = 'a running worker', runs_out = 'infinity'");
+    // The initial migrations declare no compatibility.
+    migrations.run_to(4, &mut session.0).await.unwrap();
+    server.run_sql("INSERT INTO leases (shard, term, expires_at) VALUES (0, 1, 'infinity')");
+    server.run_sql("UPDATE leases SET holder = 'a running worker'");
     let refused = migrate(&options(&server), Some(1)).await.unwrap_err();
     assert!(refused.to_string().contains("stop all"), "{refused}");
     server.run_sql("UPDATE leases SET holder = NULL");
-    assert_eq!(migrate(&options(&server), Some(1)).await.unwrap().from, 20);
-    assert!(session.is_true("SELECT writes = 7 FROM shard_writes").await);
+    assert_eq!(migrate(&options(&server), Some(1)).await.unwrap().from, 4);
 }

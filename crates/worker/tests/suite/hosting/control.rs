@@ -9,8 +9,9 @@ use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    ClusterStore, Control, ControlError, Holder, NewSpace, PostgresStore, Scope, Shard,
-    SpaceRefStore, Store, SubscriptionChange, SubscriptionStore, SuspensionTarget,
+    BackupStore, ClusterStore, Control, ControlError, Holder, NewSpace, Scope, Shard,
+    SpaceRefStore, SpaceStore, SqlStore, Store, SubscriptionChange, SubscriptionStore,
+    SuspensionStore, SuspensionTarget,
 };
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
@@ -25,7 +26,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const SHARDS: u32 = 4;
 
 struct Cluster {
-    store: Arc<PostgresStore>,
+    store: Arc<SqlStore>,
     control: Control,
     bucket: FlakyBucket<dyn ObjectBackend>,
     options: PostgresOptions,
@@ -38,7 +39,7 @@ impl Cluster {
         let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
         let options = PostgresOptions::new(&server.url(), 8, HOUR).unwrap();
         migrate(&options, Some(SHARDS)).await.unwrap();
-        let store = Arc::new(PostgresStore::open(&options).await.unwrap());
+        let store = Arc::new(SqlStore::open_postgres(&options).await.unwrap());
         Cluster {
             control: Control::new(store.clone()),
             store,
@@ -50,7 +51,7 @@ impl Cluster {
     }
 
     async fn worker(&self, id: u8) -> TestWorker {
-        let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
+        let store = Arc::new(SqlStore::open_postgres(&self.options).await.unwrap());
         let stores = Stores {
             spaces: store.clone(),
             hosting: Some(Hosting {

@@ -19,7 +19,7 @@ use minca_record::signing::SigningKey;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use store::{
-    Holder, HostingStore, NewSpace, SpaceRefStore, SqliteStore, Store, StoreMetrics,
+    Holder, HostingStore, NewSpace, QuotaStore, SpaceStore, SqlStore, Store, StoreMetrics,
     SubscriptionChange, SubscriptionStore, WriteOutcome,
 };
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ pub(crate) fn config() -> WorkerConfig {
 /// A host with subscriptions.
 pub(crate) struct Fixture {
     pub(crate) host: TestWorker,
-    pub(crate) store: Arc<SqliteStore>,
+    pub(crate) store: Arc<SqlStore>,
     store_metrics: StoreMetrics,
 }
 
@@ -74,7 +74,7 @@ impl Fixture {
     ) -> Fixture {
         let store = Arc::new(open(&folder, "db").await);
         let store_metrics = StoreMetrics::register(&instrumentation::Registry::new()).unwrap();
-        let instrumented = store_metrics.instrument(Arc::clone(&store));
+        let instrumented = store.with_middleware(Arc::new(store_metrics.clone()));
         let hosting = has_hosting.then(|| Hosting {
             store: Arc::clone(&instrumented) as Arc<dyn HostingStore>,
             policy: Policy::free(None),

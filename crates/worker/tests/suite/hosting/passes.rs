@@ -8,7 +8,7 @@ use minca_access::record_keys;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
-use store::{Store, SubscriptionStore};
+use store::{SpaceStore, SubscriptionStore, VersionStore};
 
 use super::fixture::{Account, Fixture, new_record, seal};
 use testkit::accounts;

@@ -8,7 +8,7 @@ use engine::rows::IngestMode;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
-use store::{SpaceRefStore, Store};
+use store::{CompactionStore, SpaceRefStore, VersionStore};
 
 use super::fixture::{Account, Fixture, wait_until};
 use crate::support::objects;
@@ -72,7 +72,7 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     );
 
     // A month later.
-    let due = "UPDATE spaces SET delete_at = 1, keep_until = 1 WHERE delete_at IS NOT NULL";
+    let due = "UPDATE spaces SET delete_at = 1, retain_until = 1 WHERE delete_at IS NOT NULL";
     fixture.change_schema(due.to_owned()).await;
     wait_until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
     wait_until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;

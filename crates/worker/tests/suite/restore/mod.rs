@@ -18,7 +18,7 @@ use fixture::{
     start_restoring_with_bucket, wait_until_restored,
 };
 use minca_record::files::ChunkList;
-use store::{Holder, Shard, Store};
+use store::{ClusterStore, Holder, RestoreStore, Shard, Store};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{VersionSigner, key, space, version_id};
@@ -212,7 +212,7 @@ async fn run_until_crash(steps: usize) -> (tempfile::TempDir, LostData, bool) {
     let store = Arc::new(Faults::wrap(Arc::new(open(&folder, "new").await)));
     store.middleware.steps_left.store(steps, Ordering::SeqCst);
     let (bucket, holder) = (objects(&folder).await, Holder([7; 16]));
-    let dying = Arc::clone(&store) as Arc<dyn Store>;
+    let dying = Arc::clone(&store.handle);
     let host = TestWorker::start_in(folder, config(), dying, holder, bucket).await;
     let is_killed = tokio::select! {
         () = store.middleware.killed.notified() => true,

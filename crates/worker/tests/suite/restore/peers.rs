@@ -8,7 +8,7 @@ use engine::rows::RowQuery;
 use link::{ConnectionId, ToFront};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
-use store::{Shard, Store};
+use store::Shard;
 use worker::WorkerConfig;
 
 use super::fixture::{

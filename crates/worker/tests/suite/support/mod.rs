@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::signer;
 
-use ::store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SqliteStore};
+use ::store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SqlStore};
 use bucket::{Bucket, FolderStore, ObjectBackend};
 use bytes::Bytes;
 use instrumentation::Registry;
@@ -101,7 +101,7 @@ impl TestWorker {
     ) -> TestWorker {
         let store = Arc::new(Faults::wrap(stores.spaces));
         let stores = Stores {
-            spaces: Arc::clone(&store) as Arc<dyn ::store::Store>,
+            spaces: Arc::clone(&store.handle),
             ..stores
         };
         let bucket = Bucket::new(objects, "").unwrap();
@@ -120,7 +120,7 @@ impl TestWorker {
         .unwrap();
         TestWorker {
             worker,
-            control: ::store::Control::new(store.clone()),
+            control: ::store::Control::new(store.handle.clone()),
             front: Front::new(front),
             store,
             folder,
@@ -185,10 +185,10 @@ pub async fn objects(folder: &tempfile::TempDir) -> Arc<dyn ObjectBackend> {
 }
 
 /// A database in a folder.
-pub async fn open(folder: &tempfile::TempDir, database: &str) -> SqliteStore {
+pub async fn open(folder: &tempfile::TempDir, database: &str) -> SqlStore {
     let database = folder.path().join(database);
     std::fs::create_dir_all(&database).unwrap();
-    SqliteStore::open(&database).await.unwrap()
+    SqlStore::open_sqlite(&database).await.unwrap()
 }
 
 pub fn files(folder: PathBuf) -> Vec<PathBuf> {

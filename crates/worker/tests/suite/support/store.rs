@@ -1,9 +1,10 @@
 //! Fault injection for a real store.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use store::{InstrumentedStore, Middleware, Operation, Store, StoreError, StoreResult};
+use store::{Middleware, Next, Operation, Store, StoreError, StoreResult};
 use testkit::eventually;
 use tokio::sync::{Notify, Semaphore};
 
@@ -36,8 +37,9 @@ pub struct Faults {
 
 impl Faults {
     pub fn wrap(store: Arc<dyn Store>) -> FaultyStore {
-        let middleware = Faults::new();
-        InstrumentedStore { store, middleware }
+        let middleware = Arc::new(Faults::new());
+        let handle = store.with_middleware(middleware.clone());
+        FaultyStore { handle, middleware }
     }
 
     fn new() -> Faults {
@@ -105,19 +107,28 @@ const CRASH_POINTS: [&str; 9] = [
     "finish_deleting_files",
 ];
 
-pub type FaultyStore = InstrumentedStore<Faults>;
+/// A store handle, with the faults that are injected into it.
+pub struct FaultyStore {
+    pub handle: Arc<dyn Store>,
+    pub middleware: Arc<Faults>,
+}
 
+impl Deref for FaultyStore {
+    type Target = dyn Store;
+
+    fn deref(&self) -> &dyn Store {
+        &*self.handle
+    }
+}
+
+#[async_trait::async_trait]
 impl Middleware for Faults {
-    async fn call<T: Send>(
-        &self,
-        step: Operation,
-        operation: impl Future<Output = StoreResult<T>> + Send,
-    ) -> StoreResult<T> {
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
         let is_set = |flag: &AtomicBool| flag.load(Ordering::SeqCst);
         let panics =
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
-        match step.name {
+        match operation.name {
             "open_space" => panics(&self.panics_at_open),
             "read_policy" if is_set(&self.fails_lookups) => return failed(),
             "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
@@ -137,9 +148,9 @@ impl Middleware for Faults {
             }
             _ => {}
         }
-        match CRASH_POINTS.contains(&step.name) {
-            true => self.step(operation).await,
-            false => operation.await,
+        match CRASH_POINTS.contains(&operation.name) {
+            true => self.step(next).await,
+            false => next.await,
         }
     }
 }

@@ -1,0 +1,246 @@
+//! Control changes, passed from any process to the workers through the database.
+//!
+//! A transaction that changes how a space is hosted also adds a row to the outbox. The shard's owner
+//! disconnects the affected peers, triggers its jobs and deletes the row. Flush requests and the bucket
+//! pause are counters that workers acknowledge. Notifications only reduce latency: workers also poll.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+use tokio::sync::RwLockReadGuard;
+use tokio::time::{sleep, timeout};
+
+use crate::error::{StoreError, StoreResult};
+use crate::model::{FlushStatus, HostedSpace, NewSpace, Scope, Topic};
+use crate::traits::Store;
+
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For commands that wait for the bucket. Shorter than the admin client's timeout.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(240);
+
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why a control operation did not complete. Every operation can be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    /// The change is durable, but a worker did not confirm it in time.
+    #[error(
+        "the change is committed and will be applied, but a worker has not confirmed it yet: \
+         repeat the request to wait for it"
+    )]
+    Pending,
+    /// A worker could not back up a space. It keeps retrying.
+    #[error("the flush to the bucket is incomplete; see the workers' logs for the cause")]
+    FlushFailed,
+    /// A running restore may have listed the bucket before the imported segments arrived.
+    #[error("the space is still being restored from the bucket: try again when that has finished")]
+    Restoring,
+    /// The database failed. The change may or may not be committed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Commits control changes and waits until the workers concerned, in any process, have applied them.
+#[derive(Clone)]
+pub struct Control {
+    store: Arc<dyn Store>,
+    apply_timeout: Duration,
+}
+
+impl Control {
+    /// A handle that waits up to 10 s for a change to a space, and 4 minutes for a flush or a pause.
+    pub fn new(store: Arc<dyn Store>) -> Control {
+        Control {
+            store,
+            apply_timeout: APPLY_TIMEOUT,
+        }
+    }
+
+    /// Sets how long to wait for a change to a space.
+    pub fn with_timeout(self, apply_timeout: Duration) -> Control {
+        Control {
+            apply_timeout,
+            ..self
+        }
+    }
+
+    /// Tells the workers to read the outbox now. Does not wait for them.
+    pub async fn notify(&self) {
+        self.publish(Topic::Control).await;
+    }
+
+    /// Sends a notification. A failure only costs latency, because listeners also poll.
+    pub async fn publish(&self, topic: Topic) {
+        if let Err(error) = self.store.notify(topic).await {
+            tracing::debug!(%error, "a notification could not be sent");
+        }
+    }
+
+    /// Waits until the committed changes in `scope` are applied. Other shards' owners may be down.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`] on timeout.
+    pub async fn wait_applied(&self, scope: Scope) -> Result<(), ControlError> {
+        let check = || async { Ok((!self.store.has_pending(scope).await?).then_some(())) };
+        // A repeated request must not wake every worker.
+        if let Ok(Some(())) = check().await {
+            return Ok(());
+        }
+        self.wait(Topic::Control, self.apply_timeout, check).await
+    }
+
+    /// At most `limit` hosted spaces with ids after `after`.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn hosted_spaces(
+        &self,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreResult<Vec<HostedSpace>> {
+        self.store.hosted_spaces(after, limit).await
+    }
+
+    /// Hosts a space for the operator, or changes its read key and disconnects its peers.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`], or the store's.
+    pub async fn host_space(&self, space: &NewSpace) -> Result<HostedSpace, ControlError> {
+        let hosted = self.store.add_space(space).await?;
+        self.wait_applied(Scope::Space(space.space)).await?;
+        Ok(hosted)
+    }
+
+    /// Stops hosting a space for the operator, and disconnects its peers unless a subscription
+    /// references it. Its data is kept. Returns false if the operator was not hosting it.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`], or the store's.
+    pub async fn unhost_space(&self, space: ContentId) -> Result<bool, ControlError> {
+        let is_removed = self.store.remove_space(&space).await?;
+        self.wait_applied(Scope::Space(space)).await?;
+        Ok(is_removed)
+    }
+
+    /// Like [`Control::unhost_space`], and starts deleting the space's data. Returns false if the
+    /// space is unknown or a subscription references it.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`], or the store's.
+    pub async fn delete(&self, space: ContentId) -> Result<bool, ControlError> {
+        let is_deleting = self.store.delete_space(&space).await?;
+        self.wait_applied(Scope::Space(space)).await?;
+        Ok(is_deleting)
+    }
+
+    /// Hosts a space and starts restoring it from the bucket. Its peers have to reconnect. `now` is in
+    /// seconds since 1970.
+    ///
+    /// # Errors
+    /// [`ControlError::Restoring`], [`ControlError::Pending`], or the store's.
+    pub async fn import(&self, space: &NewSpace, now: u64) -> Result<(), ControlError> {
+        if !self.store.import_space(space, now).await? {
+            return Err(ControlError::Restoring);
+        }
+        self.wait_applied(Scope::Space(space.space)).await
+    }
+
+    /// Backs up everything committed before this call, in all shards.
+    ///
+    /// # Errors
+    /// [`ControlError::FlushFailed`], [`ControlError::Pending`], or the store's.
+    pub async fn flush(&self) -> Result<(), ControlError> {
+        let requests = self.store.request_flush().await?;
+        let check = || async {
+            let current = self.store.flush_status().await?;
+            let all_reached = |counter: fn(&FlushStatus) -> i64| {
+                requests.iter().all(|request| {
+                    let status = current.iter().find(|status| status.shard == request.shard);
+                    status.is_some_and(|status| counter(status) >= request.requested)
+                })
+            };
+            Ok(all_reached(|status| status.attempted)
+                .then(|| all_reached(|status| status.succeeded)))
+        };
+        let is_flushed = self.wait(Topic::Maintenance, BUCKET_TIMEOUT, check).await?;
+        is_flushed.then_some(()).ok_or(ControlError::FlushFailed)
+    }
+
+    /// Suspends compaction, deletion and scrubbing; backups continue. Returns once no live worker has a
+    /// compaction or deletion step in progress.
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`], or the store's.
+    pub async fn pause(&self) -> Result<(), ControlError> {
+        self.set_paused(true).await
+    }
+
+    /// Ends a [`Control::pause`].
+    ///
+    /// # Errors
+    /// [`ControlError::Pending`], or the store's.
+    pub async fn resume(&self) -> Result<(), ControlError> {
+        self.set_paused(false).await
+    }
+
+    /// A permit for one step that rewrites or deletes objects, or `None` while paused. This process's
+    /// worker acknowledges a pause only after all permits are dropped.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn maintenance_permit(&self) -> StoreResult<Option<RwLockReadGuard<'_, ()>>> {
+        let store = &self.store;
+        let Ok(permit) = store.maintenance_lock().try_read() else {
+            return Ok(None);
+        };
+        // Never cached: a pause does not wait for a worker whose registration has expired.
+        Ok((!store.pause_state().await?.is_paused).then_some(permit))
+    }
+
+    async fn set_paused(&self, is_paused: bool) -> Result<(), ControlError> {
+        let version = self.store.set_paused(is_paused).await?;
+        let check = || async {
+            let behind = self.store.workers_behind(version).await?;
+            let cluster = self.store.cluster_snapshot().await?;
+            Ok(behind
+                .iter()
+                .all(|id| cluster.worker(*id).is_none())
+                .then_some(()))
+        };
+        self.wait(Topic::Maintenance, BUCKET_TIMEOUT, check).await
+    }
+
+    /// Notifies `topic`, then polls `check` with backoff until it has a result.
+    async fn wait<T, F>(
+        &self,
+        topic: Topic,
+        limit: Duration,
+        check: impl Fn() -> F,
+    ) -> Result<T, ControlError>
+    where
+        F: Future<Output = StoreResult<Option<T>>>,
+    {
+        let mut last_error = None;
+        let poll = async {
+            self.publish(topic).await;
+            let mut delay = Duration::from_millis(1);
+            loop {
+                sleep(delay).await;
+                match check().await {
+                    Ok(Some(result)) => return result,
+                    other => last_error = other.err(),
+                }
+                delay = (delay * 3 / 2).min(MAX_POLL_INTERVAL);
+            }
+        };
+        timeout(limit, poll).await.map_err(|_| {
+            tracing::warn!(
+                error = last_error.map(tracing::field::display),
+                "a worker has not confirmed a control change; check `holdfast admin cluster`"
+            );
+            ControlError::Pending
+        })
+    }
+}

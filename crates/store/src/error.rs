@@ -1,0 +1,92 @@
+//! The store's errors. Their messages are fixed, because a database's own could contain a path, a
+//! login or a value.
+
+/// The result of a store operation.
+pub type StoreResult<T> = Result<T, StoreError>;
+
+/// The failure of a store operation.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The lease's term is over. Nothing was written, and the former owner must stop.
+    #[error("the shard's lease was taken over: its term is no longer current")]
+    Fenced,
+    /// The database has no row for the space.
+    #[error("the space is not hosted here")]
+    NotHosted,
+    /// The space is being deleted and cannot be hosted again until that has finished.
+    #[error("the space's earlier data is still being deleted: try again later")]
+    Deleting,
+    /// The database did not respond or cannot serve requests. Worth retrying.
+    #[error("the database is unavailable: {0}")]
+    Unavailable(String),
+    /// This operation failed, for example in a deadlock, while others may succeed. Worth retrying.
+    #[error("the database aborted an operation: {0}")]
+    Aborted(String),
+    /// The stored data is invalid. Retrying will not help.
+    #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
+    Corrupt(String),
+    /// The schema is older than this program's, or newer and not declared compatible with it.
+    #[error("the database schema is at version {found}, but this release uses version {known}{}", schema_remedy(*.found, *.known))]
+    UnknownSchema {
+        /// The last migration applied to the database.
+        found: i64,
+        /// The last migration of this program.
+        known: i64,
+    },
+}
+
+/// The reason why one batch of a group commit was rejected. The other batches are unaffected.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum BatchError {
+    /// The space is not hosted.
+    #[error("the space is not hosted here")]
+    NotHosted,
+    /// The batch contradicts the stored state. None of it was written.
+    #[error("the batch conflicts with the stored state: {0}")]
+    Conflict(String),
+}
+
+/// The end of the message of [`StoreError::UnknownSchema`].
+fn schema_remedy(found: i64, known: i64) -> &'static str {
+    match found > known {
+        true => "; they are incompatible: run a newer release, or restore an earlier backup",
+        false => "",
+    }
+}
+
+pub(crate) fn corrupt(cause: &str) -> StoreError {
+    StoreError::Corrupt(cause.to_owned())
+}
+
+pub(crate) fn unavailable(cause: &str) -> StoreError {
+    StoreError::Unavailable(cause.to_owned())
+}
+
+/// Translates an error that comes from the driver rather than the database.
+pub(crate) fn driver_error(error: &sqlx::Error) -> StoreError {
+    match error {
+        sqlx::Error::PoolTimedOut => {
+            unavailable("all connections are busy; check the disk's latency and load")
+        }
+        sqlx::Error::PoolClosed => unavailable("the store is closed"),
+        sqlx::Error::Io(error) => unavailable(&format!(
+            "I/O failed: {error}; check the disk and this process's limits"
+        )),
+        sqlx::Error::WorkerCrashed => {
+            unavailable("a connection's thread crashed; restart the host if this persists")
+        }
+        sqlx::Error::Configuration(error) => {
+            unavailable(&format!("a connection could not be set up: {error}"))
+        }
+        sqlx::Error::RowNotFound => corrupt("a required row is missing"),
+        sqlx::Error::ColumnDecode { .. }
+        | sqlx::Error::Decode(_)
+        | sqlx::Error::ColumnNotFound(_) => {
+            corrupt("a column is missing or has an unexpected type")
+        }
+        sqlx::Error::Encode(_) => corrupt("a value cannot be encoded for its column"),
+        _ => unavailable(
+            "the database driver failed unexpectedly; restart the host and report this as a bug",
+        ),
+    }
+}

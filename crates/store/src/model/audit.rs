@@ -1,0 +1,38 @@
+//! Entries of the audit log of the operator's state-changing calls.
+
+/// How long an audit entry is retained, in seconds: one year.
+pub const AUDIT_RETENTION_SECONDS: u64 = 365 * 24 * 60 * 60;
+
+/// An operator call that is about to be executed. It may contain identifiers, because only the
+/// operator can read the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditedCall {
+    /// The start time, in seconds since 1970.
+    pub at: u64,
+    /// The name of the call.
+    pub call: String,
+    /// The subscription, account, space or address that the call concerns, if any.
+    pub subject: Option<String>,
+    /// The call's arguments, if its name is not descriptive enough.
+    pub detail: Option<String>,
+}
+
+/// The result of an audited call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallOutcome {
+    /// The end time, in seconds since 1970.
+    pub at: u64,
+    /// The cause of the failure, or `None` on success.
+    pub error: Option<String>,
+}
+
+/// An entry of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditEntry {
+    /// The entry's number. Later calls have higher numbers.
+    pub number: u64,
+    /// The call.
+    pub call: AuditedCall,
+    /// `None` while the call is in progress, or if the host stopped before it finished.
+    pub outcome: Option<CallOutcome>,
+}

@@ -1,0 +1,113 @@
+//! The state of the bucket: metadata backups, segments and their store writers (05 §16.2–16.4).
+
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+
+use super::{HostedSpace, NewSpace};
+
+/// A space that has a metadata backup in the bucket and must be restored from there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackedUpSpace {
+    /// The space, with the read key to use until its access history is restored.
+    pub space: NewSpace,
+    /// The revision of the metadata backup.
+    pub revision: u64,
+    /// The time of the last write according to the bucket, in seconds since 1970.
+    pub last_written_at: u64,
+    /// Whether the operator references the space.
+    pub by_operator: bool,
+}
+
+/// A space whose metadata backup may be out of date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingMetadata {
+    /// The space's current row.
+    pub row: HostedSpace,
+    /// Whether anything references the space, even if it is suspended. If not, the backup must be
+    /// deleted.
+    pub is_referenced: bool,
+}
+
+/// The extent of a space's unflushed versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlushBacklog {
+    /// The sequence number of the oldest.
+    pub first: u64,
+    /// The sequence number of the newest. Versions committed later get higher ones.
+    pub last: u64,
+    /// The size of the oldest version's envelope and body, in bytes.
+    pub first_bytes: u64,
+}
+
+/// This host's store writer for one space and lease term (05 §16.2, 08 §14.4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreWriter {
+    /// The id, which appears in the bucket as 32 hex digits.
+    pub id: [u8; 16],
+    /// The counter of its last segment; 0 before the first.
+    pub last_counter: u64,
+    /// Whether `host/writers/…` in the bucket lists it.
+    pub announced: bool,
+}
+
+/// A segment in the bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentRow {
+    /// The store writer whose prefix contains the segment.
+    pub writer: [u8; 16],
+    /// The position among that store writer's segments, starting at 1.
+    pub counter: u64,
+    /// The file name, `<counter>-<hash>.seg`.
+    pub name: String,
+    /// The size of the file, in bytes.
+    pub bytes: u64,
+    /// The ids of the versions in the segment.
+    pub versions: Vec<ContentId>,
+}
+
+/// The location of a segment in the bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SegmentKey {
+    /// The store writer whose prefix contains the segment.
+    pub writer: [u8; 16],
+    /// The position among that store writer's segments.
+    pub counter: u64,
+    /// The file name.
+    pub name: String,
+}
+
+impl From<&SegmentRow> for SegmentKey {
+    fn from(row: &SegmentRow) -> SegmentKey {
+        SegmentKey {
+            writer: row.writer,
+            counter: row.counter,
+            name: row.name.clone(),
+        }
+    }
+}
+
+/// The age of the oldest changes that the bucket does not reflect yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BackupLag {
+    /// The age of the oldest unflushed commit.
+    pub flush: Duration,
+    /// The age of the oldest change that needs compaction, such as a dropped body.
+    pub compaction: Duration,
+    /// The longest time that a file has been waiting for a device to upload it, in whole seconds.
+    pub file_fetch: Duration,
+    /// The number of such files, up to the requested limit.
+    pub files_to_fetch: u64,
+}
+
+/// The result of a compaction (05 §16.4 "Compaction").
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SegmentReplacement {
+    /// The uploaded segments, which contain everything retained from the old ones.
+    pub new: Vec<SegmentRow>,
+    /// The segments to delete, whether or not they were recorded.
+    pub old: Vec<SegmentKey>,
+    /// Versions that were pruned, or whose bodies were dropped, and that no segment now contains in
+    /// the old form.
+    pub dropped: Vec<ContentId>,
+}

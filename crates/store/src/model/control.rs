@@ -1,0 +1,64 @@
+//! The records behind [`Control`](crate::Control): outbox rows, flush requests and the pause.
+
+use hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use super::{HostingState, Shard};
+
+/// The spaces whose changes a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// One space.
+    Space(ContentId),
+    /// An account's carry spaces and the spaces that their passes name.
+    Account(Did),
+    /// The spaces that a subscription references or has just detached.
+    Subscription(SubscriptionId),
+}
+
+/// The kind of an outbox row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// The space's hosting state or its pending passes may have changed.
+    Hosting = 0,
+    /// The operator may have replaced the read key.
+    ReadKey = 1,
+    /// The space is scheduled for restore or deletion, which invalidates its state in memory.
+    Reset = 2,
+}
+
+/// An outbox row, with the current state of its space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceChange {
+    /// Identifies the row. Never reused.
+    pub id: i64,
+    /// The changed space.
+    pub space: ContentId,
+    /// How it changed.
+    pub kind: ChangeKind,
+    /// `None` if the space is not hosted.
+    pub state: Option<HostingState>,
+}
+
+/// The progress of a shard's flush requests, which are numbered from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlushStatus {
+    /// The shard.
+    pub shard: Shard,
+    /// The latest request.
+    pub requested: i64,
+    /// The latest request that an owner has finished, successfully or not.
+    pub attempted: i64,
+    /// The latest request that succeeded.
+    pub succeeded: i64,
+}
+
+/// The state of `holdfast bucket pause`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PauseState {
+    /// Whether bucket maintenance is paused.
+    pub is_paused: bool,
+    /// Incremented by every pause and resume.
+    pub version: i64,
+}

@@ -1,0 +1,36 @@
+//! Files that whole versions reference (05 §16.6).
+
+use std::collections::BTreeMap;
+
+use minca_record::files::FileRef;
+
+/// The progress of a file's upload to the bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileUpload {
+    /// The store writer whose prefix contains the file.
+    pub writer: [u8; 16],
+    /// The bucket's multipart upload id, or `None` for a single PUT.
+    pub upload: Option<String>,
+    /// The uploaded parts: the bucket's tag for each part index.
+    pub parts: BTreeMap<u32, String>,
+}
+
+/// A file that is completely stored in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StoredFile {
+    /// The file's id and size.
+    pub named: FileRef,
+    /// The store writer whose prefix contains the file.
+    pub writer: [u8; 16],
+}
+
+/// A file whose objects must be deleted from the bucket.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DroppedFile {
+    /// The file's id and size.
+    pub named: FileRef,
+    /// The store writer whose prefix contains the file.
+    pub writer: [u8; 16],
+    /// The id of a multipart upload that must be aborted first.
+    pub upload: Option<String>,
+}

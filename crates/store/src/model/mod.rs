@@ -1,0 +1,40 @@
+//! The data types of the store's API. They know nothing about SQL.
+
+mod audit;
+mod backup;
+mod clock;
+mod cluster;
+mod control;
+mod file;
+mod lease;
+mod notification;
+mod rate_limit;
+mod recovery;
+mod reference;
+mod space;
+mod subscription;
+
+pub use audit::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome};
+pub use backup::{
+    BackedUpSpace, BackupLag, FlushBacklog, PendingMetadata, SegmentKey, SegmentReplacement,
+    SegmentRow, StoreWriter,
+};
+pub use clock::ClockState;
+pub use cluster::{ClusterSnapshot, LeaseStatus, WorkerInfo, WorkerLoad, WorkerStatus};
+pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
+pub use file::{DroppedFile, FileUpload, StoredFile};
+pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
+pub use notification::{Listener, Topic};
+pub use rate_limit::RateLimit;
+pub use recovery::{RollbackDetector, Watermark};
+pub use reference::{
+    ChangedPass, HostingState, PassTarget, SpaceReferences, SuspensionTarget, Usage,
+    referencing_subscription,
+};
+pub use space::{
+    HostedSpace, NewSpace, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
+};
+pub use subscription::{AcceptedRequest, OverdueSubscription, SubscriptionChange, WriteOutcome};
+
+pub(crate) use notification::Notifier;
+pub(crate) use recovery::CounterRow;

@@ -1,0 +1,52 @@
+//! Rate limits that all processes share, using the generic cell rate algorithm (GCRA).
+
+use std::time::Duration;
+
+use crate::codec::to_integer;
+
+// In microseconds, like `rate_limits.refilled_at`.
+const SECOND: i64 = 1_000_000;
+const HOUR: i64 = 3_600 * SECOND;
+const DAY: i64 = 24 * HOUR;
+
+/// A number of requests per period. All of them may come in one burst.
+#[derive(Clone, Copy, Debug)]
+pub struct RateLimit {
+    count: u32,
+    period: i64,
+}
+
+impl RateLimit {
+    /// `count` requests an hour, and at least one.
+    pub fn per_hour(count: u32) -> RateLimit {
+        RateLimit {
+            count,
+            period: HOUR,
+        }
+    }
+
+    /// `count` requests a day, and at least one.
+    pub fn per_day(count: u32) -> RateLimit {
+        RateLimit { count, period: DAY }
+    }
+
+    /// In microseconds: the time, the cost of a request, and the bounds between which
+    /// `refilled_at` throttles. A later value is ignored, because only a wrong clock can produce it.
+    pub(crate) fn parameters(self, now: u64) -> [i64; 4] {
+        let now = to_integer(now).saturating_mul(SECOND);
+        let cost = self.period / i64::from(self.count.max(1));
+        [
+            now,
+            cost,
+            now.saturating_add(self.period - cost),
+            now.saturating_add(2 * self.period),
+        ]
+    }
+
+    /// The time until the next request is allowed, if the key is throttled.
+    pub(crate) fn wait(self, refilled_at: Option<i64>, now: u64) -> Option<Duration> {
+        let [_, _, low, high] = self.parameters(now);
+        let refilled_at = refilled_at.filter(|at| low < *at && *at <= high)?;
+        Some(Duration::from_micros(refilled_at.abs_diff(low)))
+    }
+}

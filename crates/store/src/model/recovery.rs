@@ -1,0 +1,108 @@
+//! Detection of a database rollback.
+//!
+//! A store remembers the counters it has committed. If the database ever shows a lower one, it has
+//! lost commits, and the store fails from then on: all state derived from it must be discarded.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::Shard;
+use crate::codec::to_integer;
+use crate::error::{StoreResult, unavailable};
+
+/// The position of a database in its history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Watermark {
+    /// Incremented before each change to the bucket. 0 if the database has never been served.
+    pub checkpoint: u64,
+    /// The number of recoveries begun.
+    pub epoch: u64,
+    /// Whether a recovery is unfinished. No host may serve until it has finished.
+    pub is_recovering: bool,
+}
+
+/// Remembers the committed counters that one store has seen.
+#[derive(Debug, Default)]
+pub struct RollbackDetector {
+    seen: Mutex<Counters>,
+    has_tripped: AtomicBool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Counters {
+    checkpoint: i64,
+    epoch: Option<i64>,
+    /// By shard.
+    writes: HashMap<i64, i64>,
+}
+
+/// The checkpoint, the epoch, and one shard with its write count.
+pub(crate) type CounterRow = (i64, i64, Option<i64>, Option<i64>);
+
+impl RollbackDetector {
+    /// From now on, treats a lower checkpoint or a different epoch as a rollback.
+    pub fn arm(&self, watermark: Watermark) {
+        self.record_checkpoint(to_integer(watermark.checkpoint));
+        self.seen.lock().epoch = Some(to_integer(watermark.epoch));
+    }
+
+    /// Whether a rollback was detected. The store must then be closed and reopened.
+    pub fn has_tripped(&self) -> bool {
+        self.has_tripped.load(Ordering::Relaxed)
+    }
+
+    /// Trips unless `is_current`, and fails once tripped.
+    pub(crate) fn ensure(&self, is_current: bool) -> StoreResult<()> {
+        if !is_current {
+            self.has_tripped.store(true, Ordering::Relaxed);
+        }
+        match self.has_tripped() {
+            true => Err(unavailable(
+                "it was rolled back to an earlier state; the host recovers automatically",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Compares the result of `query` with the counters seen before the query started.
+    pub(crate) async fn check(
+        &self,
+        query: impl Future<Output = StoreResult<Vec<CounterRow>>>,
+    ) -> StoreResult<()> {
+        let mut seen = self.seen.lock().clone();
+        if seen == Counters::default() {
+            return Ok(());
+        }
+        let rows = query.await?;
+        for (shard, writes) in rows.iter().filter_map(|row| row.2.zip(row.3)) {
+            if seen.writes.get(&shard) <= Some(&writes) {
+                seen.writes.remove(&shard);
+            }
+        }
+        let is_current = rows.first().is_some_and(|(checkpoint, epoch, ..)| {
+            *checkpoint >= seen.checkpoint && seen.epoch.is_none_or(|seen| seen == *epoch)
+        });
+        self.ensure(is_current && seen.writes.is_empty())
+    }
+
+    /// The lowest write count that a query started after this call may find.
+    pub(crate) fn writes(&self, shard: Shard) -> i64 {
+        let seen = self.seen.lock();
+        seen.writes.get(&shard.0.into()).copied().unwrap_or(0)
+    }
+
+    /// Call only after the commit.
+    pub(crate) fn record_writes(&self, shard: Shard, writes: i64) {
+        let mut seen = self.seen.lock();
+        let highest = seen.writes.entry(shard.0.into()).or_default();
+        *highest = writes.max(*highest);
+    }
+
+    /// Call only after the commit.
+    pub(crate) fn record_checkpoint(&self, checkpoint: i64) {
+        let mut seen = self.seen.lock();
+        seen.checkpoint = checkpoint.max(seen.checkpoint);
+    }
+}

@@ -1,0 +1,100 @@
+//! The references that keep a space hosted, and their effects (08 §11).
+
+use std::net::IpAddr;
+
+use engine::rows::IngestPolicy;
+use hosting::quota::RequestedSpace;
+use hosting::references::Reference;
+use hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use super::NewSpace;
+
+/// A record of a carry space that may be a pass and has changed since it was last processed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangedPass {
+    /// The carry space.
+    pub carry_space: ContentId,
+    /// The record's key.
+    pub key: String,
+    /// The record's current version.
+    pub version: ContentId,
+}
+
+/// The space that a valid pass references.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PassTarget {
+    /// The space, with its constitution's read key.
+    pub space: NewSpace,
+    /// Whether the pass must wait for free quota. Ignored if the pass is already active, or if the
+    /// space was restored and is still unclaimed.
+    pub is_waiting: bool,
+}
+
+/// The storage used by a carry space and the spaces that its passes reference.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The size of the carry space itself, in bytes.
+    pub carry_space_bytes: u64,
+    /// The spaces that its passes reference, in the order they were first seen.
+    pub passed: Vec<RequestedSpace>,
+}
+
+/// The references to a space, and their effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpaceReferences {
+    /// Whether the space is hosted.
+    pub is_hosted: bool,
+    /// Whether the operator references the space.
+    pub by_operator: bool,
+    /// The references by subscriptions, each with whether it is waiting for quota.
+    pub by_subscriptions: Vec<(Reference, bool)>,
+    /// Whether the operator suspended the space.
+    pub is_suspended: bool,
+    /// Whether only `sys.*` records are accepted.
+    pub is_frozen: bool,
+    /// Whether new files are refused because every referencing subscription is at its quota.
+    pub are_files_paused: bool,
+    /// When the space may be deleted unless it is referenced again, in seconds since 1970.
+    pub delete_at: Option<u64>,
+}
+
+/// The conditions under which a space is hosted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostingState {
+    /// The current read key of a private space.
+    pub read_key: Option<Did>,
+    /// The writes that the space accepts.
+    pub policy: IngestPolicy,
+}
+
+impl HostingState {
+    /// Whether two states are equal apart from the space's size.
+    pub fn is_equivalent(&self, other: &HostingState) -> bool {
+        self.read_key == other.read_key && self.policy.is_same_kind(&other.policy)
+    }
+}
+
+/// The target of a suspension. Its data is kept, and is served again when the suspension ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SuspensionTarget {
+    /// An account: its carry spaces reference nothing, and it cannot attach one.
+    Account(Did),
+    /// A space: it is treated as not hosted.
+    Space(ContentId),
+    /// A client address: its connections are refused.
+    Address(IpAddr),
+}
+
+/// The subscription that a reference to `space` belongs to, or `None` for the operator's.
+pub fn referencing_subscription(
+    reference: &Reference,
+    space: &ContentId,
+) -> Option<SubscriptionId> {
+    match reference {
+        Reference::CarrySpace(id) | Reference::Pass(id) => Some(*id),
+        Reference::SelfFunded => Some(SubscriptionId::Space(*space)),
+        Reference::Operator => None,
+    }
+}

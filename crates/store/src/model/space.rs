@@ -1,0 +1,105 @@
+//! Hosted spaces and their commit batches.
+
+use std::sync::Arc;
+
+use engine::rows::Batch;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+/// A space to be hosted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// Canonical JSON of the constitution, without the `id` member.
+    pub constitution: Vec<u8>,
+    /// The read key that admits readers to a private space. It is the constitution's, unless the
+    /// operator supplied a later one.
+    pub read_key: Option<Did>,
+}
+
+impl From<&Constitution> for NewSpace {
+    fn from(constitution: &Constitution) -> NewSpace {
+        NewSpace {
+            space: constitution.id(),
+            constitution: constitution.canonical(),
+            read_key: constitution.read_key().copied(),
+        }
+    }
+}
+
+/// A hosted space and its counters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostedSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// Canonical JSON of the constitution, without the `id` member.
+    pub constitution: Vec<u8>,
+    /// The current read key of a private space.
+    pub read_key: Option<Did>,
+    /// Incremented by every change that the metadata backup must reflect (08 §14.1).
+    pub revision: u64,
+    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
+    pub bytes: u64,
+    /// The number of stored versions, including stubs.
+    pub versions: u64,
+    /// Bytes of the stored files and their chunk lists, plus the uploaded parts of incomplete
+    /// files.
+    pub file_bytes: u64,
+    /// Whether the operator references the space.
+    pub by_operator: bool,
+}
+
+/// The information that a front-end needs to verify a reader's proof (04 §5.3, §6.3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadPolicy {
+    /// The current read key of a private space; `None` for a public one.
+    pub read_key: Option<Did>,
+}
+
+/// One space's batch in a group commit.
+#[derive(Clone, Debug)]
+pub struct SpaceBatch {
+    /// The space to write to.
+    pub space: ContentId,
+    /// The changes.
+    pub batch: Arc<Batch>,
+}
+
+/// A hosted space and its restore state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpaceStatus {
+    /// The space's row.
+    pub row: HostedSpace,
+    /// Whether a restore is pending, in which case the stored data is incomplete.
+    pub needs_restore: bool,
+}
+
+/// The counters of a space that a scrub verifies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpaceCounters {
+    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
+    pub bytes: u64,
+    /// The number of stored versions, including stubs.
+    pub versions: u64,
+    /// Versions whose current form is in no segment yet.
+    pub unflushed: Vec<ContentId>,
+}
+
+/// The size of the whole host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Spaces in the database, including those that await deletion.
+    pub spaces: u64,
+    /// Bytes of their versions.
+    pub record_bytes: u64,
+    /// Bytes of their files.
+    pub file_bytes: u64,
+    /// Subscriptions that are paid or free.
+    pub active: u64,
+    /// Subscriptions in their grace period.
+    pub grace: u64,
+    /// Subscriptions that have ended or were never paid.
+    pub lapsed: u64,
+}

@@ -1,0 +1,73 @@
+//! Changes to subscriptions, and the signed requests that cause them (08 §4 to §8).
+
+use hosting::request::ReplayKey;
+use hosting::subscription::{Subscription, SubscriptionId};
+
+use super::NewSpace;
+
+/// An accepted signed request that changes state. It is stored to detect replays (08 §5.3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcceptedRequest {
+    /// The request's identity.
+    pub key: ReplayKey,
+    /// The current time, in seconds since 1970.
+    pub now: u64,
+    /// When the entry expires, in seconds since 1970.
+    pub expires_at: u64,
+}
+
+/// A change to a subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct SubscriptionChange<'a> {
+    /// The new state of the subscription.
+    pub subscription: &'a Subscription,
+    /// The revision that it replaces, which must be lower. `None` for a new subscription.
+    pub replaces: Option<u64>,
+    /// The signed request that caused the change, if any.
+    pub request: Option<&'a AcceptedRequest>,
+    /// The space that the subscription references directly: its carry space, or the space itself if
+    /// that pays for itself. Required when the carry space or pass changes. Otherwise harmless: the
+    /// carry space's passes are processed again.
+    pub space: Option<&'a NewSpace>,
+    /// Whether the change comes from a backup. The space is then restored, unless it already has a
+    /// row.
+    pub is_from_bucket: bool,
+    /// When spaces that lose their last reference may be deleted, in seconds since 1970.
+    pub delete_at: u64,
+}
+
+impl<'a> SubscriptionChange<'a> {
+    /// A change that has no signed request and does not affect the referenced spaces.
+    pub fn new(subscription: &'a Subscription, replaces: Option<u64>) -> SubscriptionChange<'a> {
+        SubscriptionChange {
+            subscription,
+            replaces,
+            request: None,
+            space: None,
+            is_from_bucket: false,
+            delete_at: 0,
+        }
+    }
+}
+
+/// The outcome of
+/// [`SubscriptionStore::write_subscription`](crate::SubscriptionStore::write_subscription).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteOutcome {
+    /// The subscription and the request were written.
+    Written,
+    /// Nothing was written, because the request had already been accepted.
+    Replayed,
+    /// Nothing was written, because the subscription changed after it was read. Read it again and
+    /// retry.
+    Conflict,
+}
+
+/// A subscription that the sweep must process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OverdueSubscription {
+    /// The subscription's id.
+    pub id: SubscriptionId,
+    /// The end of the paid period, in seconds since 1970.
+    pub paid_until: u64,
+}

@@ -1,0 +1,107 @@
+//! Runs the shared code's statements on Postgres.
+
+use sqlx::postgres::PgArguments;
+use sqlx::query::Query;
+use sqlx::{PgConnection, Postgres};
+
+use super::error::store_error;
+use super::pool::{Pool, Traffic};
+use crate::error::StoreResult;
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Param, Params, Repeated, SqlType, Value, column};
+use crate::sql::row::Row;
+
+type PgQuery = Query<'static, Postgres, PgArguments>;
+
+pub(super) async fn fetch(
+    connection: &mut PgConnection,
+    sql: Sql,
+    params: Params<'_>,
+) -> StoreResult<Vec<Row>> {
+    let rows = build(sql, params).fetch_all(connection).await;
+    Ok(rows
+        .map_err(store_error)?
+        .into_iter()
+        .map(Row::Postgres)
+        .collect())
+}
+
+pub(super) async fn execute(
+    connection: &mut PgConnection,
+    sql: Sql,
+    params: Params<'_>,
+) -> StoreResult<u64> {
+    let result = build(sql, params).execute(connection).await;
+    Ok(result.map_err(store_error)?.rows_affected())
+}
+
+pub(super) async fn fetch_pooled(
+    pool: &Pool,
+    traffic: Traffic,
+    sql: Sql,
+    params: Params<'_>,
+) -> StoreResult<Vec<Row>> {
+    pool.with_connection(traffic, async move |connection| {
+        fetch(connection, sql, params).await
+    })
+    .await
+}
+
+pub(super) async fn execute_pooled(
+    pool: &Pool,
+    traffic: Traffic,
+    sql: Sql,
+    params: Params<'_>,
+) -> StoreResult<u64> {
+    pool.with_connection(traffic, async move |connection| {
+        execute(connection, sql, params).await
+    })
+    .await
+}
+
+/// Every integer is sent as a `bigint`. Postgres compares it with narrower indexed columns, and
+/// casts it on assignment.
+fn build(sql: Sql, params: Params<'_>) -> PgQuery {
+    let query = sqlx::query(sql.for_postgres());
+    params
+        .iter()
+        .fold(query, |query, param| match param.to_param() {
+            Param::Scalar(SqlType::Bool, value) => query.bind(as_bool(&value)),
+            Param::Scalar(SqlType::Integer, value) => query.bind(as_integer(&value)),
+            Param::Scalar(SqlType::Text, value) => query.bind(as_text(&value)),
+            Param::Scalar(SqlType::Bytes, value) => query.bind(as_bytes(&value)),
+            Param::Array(SqlType::Bool, values) => query.bind(column(&values, as_bool)),
+            Param::Array(SqlType::Integer, values) => query.bind(column(&values, as_integer)),
+            Param::Array(SqlType::Text, values) => query.bind(column(&values, as_text)),
+            Param::Array(SqlType::Bytes, values) => query.bind(column(&values, as_bytes)),
+            Param::Repeated(Repeated { space, count }) => query.bind(vec![space; count]),
+        })
+}
+
+fn as_bool(value: &Value<'_>) -> Option<bool> {
+    match value {
+        Value::Bool(value) => Some(*value),
+        _ => None,
+    }
+}
+
+fn as_integer(value: &Value<'_>) -> Option<i64> {
+    match value {
+        Value::Integer(value) => Some(*value),
+        _ => None,
+    }
+}
+
+fn as_text<'a>(value: &'a Value<'_>) -> Option<&'a str> {
+    match value {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn as_bytes<'a>(value: &'a Value<'_>) -> Option<&'a [u8]> {
+    match value {
+        Value::Bytes(bytes) => Some(bytes),
+        _ => None,
+    }
+}

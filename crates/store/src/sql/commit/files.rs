@@ -1,0 +1,142 @@
+//! The lifecycle of a row in `files`, and how a commit advances it.
+
+use minca_record::files::FileRef;
+
+use crate::error::{StoreResult, corrupt};
+
+/// A file's contribution to its space's `file_bytes`: the file and its chunk list once stored, and
+/// the uploaded `part_bytes` before that.
+pub(crate) fn counted_bytes(file: &FileRef, stage: Stage, part_bytes: i64) -> i64 {
+    match stage {
+        // At most 2^31 bytes plus the chunk list.
+        Stage::Stored => i64::try_from(file.size_with_list()).unwrap_or(i64::MAX),
+        Stage::ToFetch => part_bytes,
+        Stage::WrongSize | Stage::Dropped | Stage::Deleting => 0,
+    }
+}
+
+/// A file's lifecycle stage. The discriminants are the values of `files.stage`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Referenced, but not completely uploaded.
+    ToFetch = 0,
+    /// Referenced, and complete in the bucket.
+    Stored = 1,
+    /// The same id is stored with a different size, so this size is wrong.
+    WrongSize = 2,
+    /// Unreferenced, with objects in the bucket.
+    Dropped = 3,
+    /// Being deleted from the bucket, even if it is referenced again.
+    Deleting = 4,
+}
+
+impl Stage {
+    pub(crate) fn decode(number: i64) -> StoreResult<Stage> {
+        Ok(match number {
+            0 => Stage::ToFetch,
+            1 => Stage::Stored,
+            2 => Stage::WrongSize,
+            3 => Stage::Dropped,
+            4 => Stage::Deleting,
+            _ => return Err(corrupt("a file has an unknown stage")),
+        })
+    }
+
+    /// The stage after the upload completes.
+    pub(crate) fn after_upload(self) -> Stage {
+        match self {
+            Stage::ToFetch | Stage::WrongSize | Stage::Stored => Stage::Stored,
+            Stage::Dropped => Stage::Dropped,
+            Stage::Deleting => Stage::Deleting,
+        }
+    }
+
+    /// The column value.
+    pub(crate) fn number(self) -> i16 {
+        self as i16
+    }
+}
+
+/// The columns of `files` that a commit needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileRow {
+    /// The number of versions that reference the file.
+    pub(crate) ref_count: i64,
+    pub(crate) stage: Stage,
+    /// The upload is complete.
+    pub(crate) is_complete: bool,
+    /// The bucket may contain objects of the file.
+    pub(crate) is_upload_started: bool,
+    /// Bytes of the uploaded parts of an incomplete upload.
+    pub(crate) part_bytes: i64,
+}
+
+/// A file whose reference count a commit changes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TouchedFile {
+    pub(crate) named: FileRef,
+    /// The number of new references.
+    pub(crate) added: i64,
+    /// The number of removed references.
+    pub(crate) removed: i64,
+    /// The row before the commit, if there is one.
+    pub(crate) row: Option<FileRow>,
+    /// Whether the same id is stored with a different size.
+    pub(crate) is_wrong_size: bool,
+}
+
+/// The changes that a commit makes to a space's files.
+#[derive(Debug, Default)]
+pub(crate) struct ChangedFiles {
+    /// Rows to write, with their new reference counts and stages.
+    pub(crate) written: Vec<(FileRef, i64, Stage)>,
+    /// Rows to delete: unreferenced files without objects in the bucket.
+    pub(crate) deleted: Vec<FileRef>,
+    /// The change in the space's number of file references.
+    pub(crate) refs: i64,
+    /// The change in the space's `file_bytes`.
+    pub(crate) bytes: i64,
+}
+
+impl ChangedFiles {
+    pub(crate) fn compute(touched: &[TouchedFile]) -> ChangedFiles {
+        let mut changed = ChangedFiles::default();
+        for file in touched {
+            let before = file.row.map_or(0, |row| row.ref_count);
+            let ref_count = before + file.added - file.removed;
+            let stage = file.next_stage(ref_count);
+            changed.refs += ref_count - before;
+            let counted = |stage| {
+                let part_bytes = file.row.map_or(0, |row| row.part_bytes);
+                counted_bytes(&file.named, stage, part_bytes)
+            };
+            changed.bytes += stage.map_or(0, counted);
+            changed.bytes -= file.row.map_or(0, |row| counted(row.stage));
+            match stage {
+                Some(stage) => changed.written.push((file.named, ref_count, stage)),
+                None => changed.deleted.push(file.named),
+            }
+        }
+        changed
+    }
+}
+
+impl TouchedFile {
+    /// The stage at the given reference count, or `None` if the row must be deleted.
+    fn next_stage(&self, ref_count: i64) -> Option<Stage> {
+        let Some(row) = self.row else {
+            return Some(match self.is_wrong_size {
+                true => Stage::WrongSize,
+                false => Stage::ToFetch,
+            });
+        };
+        match row.stage {
+            Stage::Deleting => Some(Stage::Deleting),
+            _ if ref_count == 0 => row.is_upload_started.then_some(Stage::Dropped),
+            // Deletion has not started, so the objects are intact.
+            Stage::Dropped if row.is_complete => Some(Stage::Stored),
+            Stage::Dropped => Some(Stage::ToFetch),
+            stage => Some(stage),
+        }
+    }
+}

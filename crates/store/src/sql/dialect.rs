@@ -1,0 +1,110 @@
+//! The text of a statement for each database.
+//!
+//! Write a statement once, as a `&str` in Postgres syntax with `$1` parameters. SQLite understands
+//! most of that, and [`SQLITE_REWRITES`] lists the other constructs that may be used. If that is not
+//! enough, or the databases need different query plans, use [`Sql::PerDatabase`].
+
+use std::borrow::Cow;
+
+use sqlx::{AssertSqlSafe, SqlSafeStr, SqlStr};
+
+/// Postgres constructs and their SQLite equivalents. They are replaced literally and in order.
+#[rustfmt::skip]
+const SQLITE_REWRITES: &[(&str, &str)] = &[
+    // The current time: a `timestamptz` is milliseconds since 1970 in SQLite.
+    ("clock_timestamp()", "CAST(unixepoch('subsec') * 1000 AS INTEGER)"),
+    ("extract(epoch FROM now())::bigint", "unixepoch()"),
+    // The arguments must not be NULL, which Postgres skips and SQLite propagates.
+    ("greatest(", "max("),
+    ("least(", "min("),
+    // Both databases then join the tables in the order written.
+    ("INNER JOIN", "CROSS JOIN"),
+    // Only the Postgres planner needs this barrier.
+    (" AS MATERIALIZED", " AS"),
+    // SQLite has a single writer.
+    (" FOR UPDATE", ""),
+    // In SQLite, `constitution` is a column of `spaces`.
+    (" JOIN constitutions USING (space)", ""),
+    ("NOT starts_with(c.name, 'sys.')", "c.name NOT GLOB 'sys.*'"),
+    ("starts_with(c.name, 'sys.')", "c.name GLOB 'sys.*'"),
+    // Arrays of ids, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
+    ("unnest($1::bigint[], $2::bytea[]) AS requested (space, id)", "(SELECT $1 AS space, unhex(value) AS id FROM json_each($2)) AS requested"),
+    ("unnest($1::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($1)) AS requested"),
+    ("unnest($2::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($2)) AS requested"),
+    ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
+    ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),
+    ("= ANY ($3)", "IN (SELECT unhex(value) FROM json_each($3))"),
+    // `/*sqlite …*/` is a comment in Postgres and part of the statement in SQLite, for planner hints.
+    ("/*sqlite ", ""),
+    ("*/", ""),
+];
+
+/// A statement. It never contains input, which is always bound as parameters.
+#[derive(Clone, Debug)]
+pub(crate) enum Sql {
+    /// Postgres syntax that [`SQLITE_REWRITES`] can translate.
+    Portable(Cow<'static, str>),
+    /// Both receive the same parameters and return the same columns. The SQLite text may have
+    /// several statements, in place of a Postgres `WITH` that writes to several tables.
+    PerDatabase {
+        postgres: &'static str,
+        sqlite: &'static str,
+    },
+}
+
+impl Sql {
+    /// A portable statement that was assembled from constants.
+    pub(crate) fn generated(text: String) -> Sql {
+        Sql::Portable(text.into())
+    }
+
+    pub(crate) fn for_postgres(self) -> SqlStr {
+        match self {
+            Sql::Portable(text) => to_sql_str(text),
+            Sql::PerDatabase { postgres, .. } => postgres.into_sql_str(),
+        }
+    }
+
+    pub(crate) fn for_sqlite(self) -> SqlStr {
+        match self {
+            Sql::Portable(mut text) => {
+                for (postgres, sqlite) in SQLITE_REWRITES {
+                    if text.contains(postgres) {
+                        text = text.replace(postgres, sqlite).into();
+                    }
+                }
+                to_sql_str(text)
+            }
+            Sql::PerDatabase { sqlite, .. } => sqlite.into_sql_str(),
+        }
+    }
+}
+
+fn to_sql_str(text: Cow<'static, str>) -> SqlStr {
+    match text {
+        Cow::Borrowed(text) => text.into_sql_str(),
+        Cow::Owned(text) => AssertSqlSafe(text).into_sql_str(),
+    }
+}
+
+impl From<&'static str> for Sql {
+    fn from(text: &'static str) -> Sql {
+        Sql::Portable(text.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_portable_statement_is_rewritten_only_for_sqlite() {
+        let text =
+            "SELECT 1 FROM a INNER JOIN b /*sqlite INDEXED BY c*/ WHERE id = ANY ($1) FOR UPDATE";
+        assert_eq!(Sql::from(text).for_postgres().as_str(), text);
+        assert_eq!(
+            Sql::from(text).for_sqlite().as_str(),
+            "SELECT 1 FROM a CROSS JOIN b INDEXED BY c WHERE id IN (SELECT unhex(value) FROM json_each($1))"
+        );
+    }
+}

@@ -1,0 +1,169 @@
+//! The store's implementation, shared by SQLite and Postgres.
+//!
+//! [`operations`] implements each store trait once, on [`SqlStore`]. It reaches the database through
+//! a [`Backend`], using statements in the portable subset that [`dialect`] describes.
+
+pub(crate) mod backend;
+pub(crate) mod collection_name;
+pub(crate) mod commit;
+pub(crate) mod dialect;
+pub(crate) mod operations;
+pub(crate) mod param;
+pub(crate) mod row;
+pub(crate) mod schema;
+mod transaction;
+
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use tokio::sync::RwLock;
+
+use crate::error::{StoreError, StoreResult, unavailable};
+use crate::middleware::{Middleware, Next, Operation};
+use crate::model::{LeaderLease, Lease};
+use backend::{Access, Backend, Fence, TransactionKind};
+use dialect::Sql;
+use param::Params;
+use row::FromRow;
+use transaction::Transaction;
+
+/// A store on SQLite or Postgres. Clones share their connections.
+///
+/// Create one with [`SqlStore::open_sqlite`] or [`SqlStore::open_postgres`].
+#[derive(Clone)]
+pub struct SqlStore {
+    backend: Arc<dyn Backend>,
+    /// Innermost first.
+    middleware: Vec<Arc<dyn Middleware>>,
+    maintenance_lock: Arc<RwLock<()>>,
+    /// Set in the handle of the leader's jobs.
+    leader: Option<LeaderLease>,
+}
+
+impl SqlStore {
+    pub(crate) fn new(backend: impl Backend + 'static) -> SqlStore {
+        SqlStore {
+            backend: Arc::new(backend),
+            middleware: Vec::new(),
+            maintenance_lock: Arc::default(),
+            leader: None,
+        }
+    }
+
+    /// Runs the body of a trait method under the backend's timeout and the middleware.
+    async fn run<T: Send>(
+        &self,
+        operation: Operation,
+        body: impl Future<Output = StoreResult<T>> + Send,
+    ) -> StoreResult<T> {
+        let mut output = None;
+        let body = Box::pin(async {
+            output = Some(body.await?);
+            Ok(())
+        });
+        self.wrap(operation, body).await?;
+        output.ok_or_else(|| unavailable("a middleware skipped the operation"))
+    }
+
+    fn wrap<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {
+        let innermost = self.backend.with_timeout(body);
+        let layers = self.middleware.iter();
+        layers.fold(innermost, |next, layer| layer.call(operation, next))
+    }
+
+    // Single statements, each in its own implicit transaction.
+
+    async fn read_all<T: FromRow>(
+        &self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<Vec<T>> {
+        let sql = sql.into();
+        row::all(self.backend.fetch(Access::Read, sql, params).await?)
+    }
+
+    async fn read_optional<T: FromRow>(
+        &self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<Option<T>> {
+        Ok(self.read_all(sql, params).await?.pop())
+    }
+
+    async fn read_one<T: FromRow>(
+        &self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<T> {
+        row::required(self.read_optional(sql, params).await?)
+    }
+
+    /// Returns the number of affected rows.
+    async fn write(&self, sql: impl Into<Sql>, params: Params<'_>) -> StoreResult<u64> {
+        self.backend.execute(sql.into(), params).await
+    }
+
+    async fn write_returning<T: FromRow>(
+        &self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<Vec<T>> {
+        let sql = sql.into();
+        row::all(self.backend.fetch(Access::Write, sql, params).await?)
+    }
+
+    // Transactions.
+
+    /// Begins a transaction that needs no lease.
+    async fn begin(&self, kind: TransactionKind) -> StoreResult<Transaction<'_>> {
+        let inner = self.backend.begin(kind, None).await?;
+        Ok(Transaction::new(inner, self.backend.shards()))
+    }
+
+    /// Begins a transaction during which `lease` stays current, and locks the rows of `spaces`.
+    async fn begin_fenced(
+        &self,
+        kind: TransactionKind,
+        lease: &Lease,
+        spaces: &[ContentId],
+    ) -> StoreResult<Transaction<'_>> {
+        let fence = Some(Fence { lease, spaces });
+        let inner = self.backend.begin(kind, fence).await?;
+        Ok(Transaction::new(inner, self.backend.shards()))
+    }
+
+    /// Begins a fenced write to one space of the lease's shard. Also returns the space's number.
+    async fn begin_for_space(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> StoreResult<(Transaction<'_>, i64)> {
+        self.begin_for_space_as(TransactionKind::Plain, lease, space)
+            .await
+    }
+
+    async fn begin_for_space_as(
+        &self,
+        kind: TransactionKind,
+        lease: &Lease,
+        space: &ContentId,
+    ) -> StoreResult<(Transaction<'_>, i64)> {
+        let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
+        let error = match tx.fenced_space(space).await? {
+            None => StoreError::NotHosted,
+            Some((_, shard)) if shard != lease.shard => StoreError::Fenced,
+            Some((number, _)) => return Ok((tx, number)),
+        };
+        tx.roll_back().await?;
+        Err(error)
+    }
+
+    /// Begins a write to the hosting tables. It is fenced if this is the leader's handle.
+    async fn begin_hosting(&self) -> StoreResult<Transaction<'_>> {
+        let kind = TransactionKind::ChangeReferences;
+        match &self.leader {
+            Some(leader) => self.begin_fenced(kind, leader.lease(), &[]).await,
+            None => self.begin(kind).await,
+        }
+    }
+}

@@ -1,0 +1,500 @@
+//! [`BackupStore`]: metadata backups (08 §14.1), the flush queue and segments (05 §16.2–16.4).
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use engine::rows::StoredVersion;
+use minca_record::content_id::ContentId;
+
+use super::spaces::select_spaces;
+use crate::codec;
+use crate::error::{StoreError, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{
+    BackupLag, FlushBacklog, HostedSpace, Lease, PendingMetadata, SegmentKey, SegmentRow, Shard,
+    StoreWriter,
+};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Params, Repeated};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::BackupStore;
+
+/// A space is queued for compaction each time a store writer has written this many segments.
+const SEGMENTS_PER_COMPACTION: u64 = 64;
+
+/// Selects the [`PendingMetadata`] of the spaces that match `$filter`.
+macro_rules! select_pending_metadata {
+    ($filter:literal) => {
+        select_spaces!(
+            "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
+                OR EXISTS (SELECT 1 FROM passes p WHERE p.space = s.id AND p.is_waiting = false))",
+            where $filter
+        )
+    };
+}
+
+pub(crate) const PENDING_METADATA_OF_SHARD: &str = select_pending_metadata!(
+    "s.shard = $1 AND s.backup_revision <> s.revision ORDER BY s.space LIMIT $2"
+);
+
+const PENDING_METADATA_OF_SPACE: &str =
+    select_pending_metadata!("s.id = $1 AND s.backup_revision <> s.revision");
+
+/// A former owner may just have overwritten a newer backup, so the current owner must rewrite it.
+/// SQLite has no other owner.
+const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
+    postgres: "WITH outdated AS (
+            UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
+            RETURNING shard, id
+        )
+        INSERT INTO outbox (shard, space, kind) SELECT shard, id, 0 FROM outdated",
+    sqlite: "",
+};
+
+pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND is_hosted AND unflushed_since IS NOT NULL
+    ORDER BY unflushed_since, space LIMIT $2";
+
+/// Reads the first entry of three indexes in each shard, and counts up to `$2` files to fetch. The
+/// inner limits make Postgres use an index for each space's files. SQLite has only shard 0.
+pub(crate) const LAG: Sql = Sql::PerDatabase {
+    postgres: "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
+        SELECT
+            greatest(extract(epoch FROM clock_timestamp() - min(flush.since)) * 1000, 0)::bigint,
+            greatest(extract(epoch FROM clock_timestamp() - min(compaction.since)) * 1000, 0)::bigint,
+            greatest(extract(epoch FROM clock_timestamp())::bigint - min(file_fetch.since), 0),
+            (SELECT count(*) FROM (
+                SELECT FROM requested
+                CROSS JOIN LATERAL (
+                    SELECT space FROM spaces
+                    WHERE shard = requested.shard AND is_hosted AND files_to_fetch_since IS NOT NULL
+                    ORDER BY files_to_fetch_since, space LIMIT $2
+                ) s
+                CROSS JOIN LATERAL (
+                    SELECT FROM files WHERE space = s.space AND stage = 0
+                    ORDER BY since, id, size LIMIT $2
+                ) file
+                LIMIT $2
+            ) counted)
+        FROM requested
+        LEFT JOIN LATERAL (
+            SELECT unflushed_since AS since FROM spaces
+            WHERE shard = requested.shard AND is_hosted AND unflushed_since IS NOT NULL
+            ORDER BY unflushed_since, space LIMIT 1
+        ) flush ON true
+        LEFT JOIN LATERAL (
+            SELECT needs_compaction_since AS since FROM spaces
+            WHERE shard = requested.shard AND is_hosted AND needs_compaction_since IS NOT NULL
+                AND restore_priority IS NULL
+            ORDER BY needs_compaction_since, space LIMIT 1
+        ) compaction ON true
+        LEFT JOIN LATERAL (
+            SELECT files_to_fetch_since AS since FROM spaces
+            WHERE shard = requested.shard AND is_hosted AND files_to_fetch_since IS NOT NULL
+            ORDER BY files_to_fetch_since, space LIMIT 1
+        ) file_fetch ON true",
+    sqlite: "SELECT
+            coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
+                SELECT unflushed_since FROM spaces
+                WHERE shard = 0 AND is_hosted AND unflushed_since IS NOT NULL
+                ORDER BY unflushed_since, space LIMIT 1
+            ), 0), 0),
+            coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
+                SELECT needs_compaction_since FROM spaces
+                WHERE shard = 0 AND is_hosted AND needs_compaction_since IS NOT NULL
+                    AND restore_priority IS NULL
+                ORDER BY needs_compaction_since, space LIMIT 1
+            ), 0), 0),
+            coalesce(max(unixepoch() - (
+                SELECT files_to_fetch_since FROM spaces
+                WHERE shard = 0 AND is_hosted AND files_to_fetch_since IS NOT NULL
+                ORDER BY files_to_fetch_since, space LIMIT 1
+            ), 0), 0),
+            (SELECT count(*) FROM (
+                SELECT 1 FROM spaces s INDEXED BY spaces_with_files_to_fetch
+                CROSS JOIN files f INDEXED BY files_to_fetch ON f.space = s.space AND f.stage = 0
+                WHERE s.shard = 0 AND s.is_hosted AND s.files_to_fetch_since IS NOT NULL
+                LIMIT $2
+            ) AS counted)
+        WHERE 0 IN (SELECT value FROM json_each($1))",
+};
+
+/// During a restore, versions that were read from the bucket are not part of the backlog.
+const BACKLOG: Sql = Sql::PerDatabase {
+    postgres: "SELECT v.no,
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
+            octet_length(v.envelope) + coalesce(octet_length(v.body), 0)
+        FROM spaces s CROSS JOIN LATERAL
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1) q
+        JOIN versions v ON v.space = s.space AND v.no = q.version
+        WHERE s.id = $1",
+    sqlite: "SELECT v.no,
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
+            octet_length(v.envelope) + coalesce(octet_length(v.body), 0)
+        FROM spaces s CROSS JOIN versions v ON v.no =
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1)
+        WHERE s.id = $1",
+};
+
+/// The no-op update makes `RETURNING` yield an existing row.
+const UPSERT_WRITER: &str =
+    "INSERT INTO store_writers AS w (space, term, writer) VALUES ($1, $2, $3)
+    ON CONFLICT (space, term) DO UPDATE SET term = w.term
+    RETURNING writer, last_counter, announced";
+
+/// An earlier store writer may have uploaded segments without recording them. Compaction finds them.
+const COMPACT_AFTER_TAKEOVER: &str = "UPDATE spaces
+    SET needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
+    WHERE space = $1 AND EXISTS (SELECT 1 FROM store_writers WHERE space = $1 AND term < $2)";
+
+const QUEUE_COMPACTION: &str = "UPDATE spaces
+    SET needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
+    WHERE space = $1";
+
+const WRITERS: &str =
+    "SELECT w.writer FROM spaces s INNER JOIN store_writers w ON w.space = s.space
+    WHERE s.id = $1 ORDER BY w.term";
+
+/// Also advances the store writer's counter, and cancels any pending deletion of the same object.
+const INSERT_SEGMENT: Sql = Sql::PerDatabase {
+    postgres: "WITH writer AS (
+            UPDATE store_writers SET last_counter = greatest(last_counter, $3)
+            WHERE space = $1 AND writer = $2
+        ), cancelled AS (
+            DELETE FROM replaced_segments WHERE space = $1 AND writer = $2 AND counter = $3 AND name = $4
+        )
+        INSERT INTO segments (space, writer, counter, name, bytes, versions)
+        VALUES ($1, $2, $3, $4, $5, $6)",
+    sqlite: "UPDATE store_writers SET last_counter = max(last_counter, $3)
+        WHERE space = $1 AND writer = $2;
+        DELETE FROM replaced_segments WHERE space = $1 AND writer = $2 AND counter = $3 AND name = $4;
+        INSERT INTO segments (space, writer, counter, name, bytes, versions)
+        VALUES ($1, $2, $3, $4, $5, $6)",
+};
+
+/// Removes versions from the flush queue. A requeued version only loses its flag, and so stays for
+/// one more segment. So does a row that a concurrent commit has locked. In Postgres both writes see
+/// the rows as they were before the statement, so the order does not matter.
+const DEQUEUE: Sql = Sql::PerDatabase {
+    postgres: "WITH flushed AS MATERIALIZED (
+            SELECT q.space, q.version FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
+            JOIN versions v ON v.space = requested.space AND v.id = requested.id
+            JOIN flush_queue q ON q.space = v.space AND q.version = v.no
+            FOR UPDATE OF q SKIP LOCKED
+        ), dequeued AS (
+            DELETE FROM flush_queue q USING flushed
+            WHERE q.space = flushed.space AND q.version = flushed.version AND NOT q.is_requeued
+        )
+        UPDATE flush_queue q SET is_requeued = false FROM flushed
+        WHERE q.space = flushed.space AND q.version = flushed.version AND q.is_requeued",
+    sqlite: "DELETE FROM flush_queue WHERE space = $1 AND NOT is_requeued AND version IN (
+            SELECT v.no FROM json_each($2) AS requested
+            CROSS JOIN versions v ON v.space = $1 AND v.id = unhex(requested.value)
+        );
+        UPDATE flush_queue SET is_requeued = false WHERE space = $1 AND is_requeued AND version IN (
+            SELECT v.no FROM json_each($2) AS requested
+            CROSS JOIN versions v ON v.space = $1 AND v.id = unhex(requested.value)
+        )",
+};
+
+const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces SET unflushed_since = (
+        SELECT since FROM flush_queue
+        WHERE space = $1 AND (spaces.restore_priority IS NULL OR NOT in_bucket)
+        ORDER BY version LIMIT 1
+    ) WHERE space = $1";
+
+const SEGMENTS: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
+    FROM spaces s INNER JOIN segments g ON g.space = s.space
+    WHERE s.id = $1 ORDER BY g.writer, g.counter";
+
+const SEGMENT_KEYS: &str = "SELECT g.writer, g.counter, g.name
+    FROM spaces s INNER JOIN segments g ON g.space = s.space
+    WHERE s.id = $1 ORDER BY g.writer, g.counter";
+
+#[async_trait]
+impl BackupStore for SqlStore {
+    async fn pending_metadata_backups(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreResult<Vec<PendingMetadata>> {
+        let op = Operation::new("pending_metadata_backups", "backup").with_kind(Read);
+        self.run(
+            op,
+            self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit]),
+        )
+        .await
+    }
+
+    async fn pending_metadata_backup(
+        &self,
+        space: &ContentId,
+    ) -> StoreResult<Option<PendingMetadata>> {
+        let op = Operation::new("pending_metadata_backup", "backup").with_kind(Read);
+        self.run(op, self.read_optional(PENDING_METADATA_OF_SPACE, &[space]))
+            .await
+    }
+
+    async fn mark_metadata_backed_up(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        revision: u64,
+    ) -> StoreResult<()> {
+        let op = Operation::new("mark_metadata_backed_up", "backup").with_kind(Space);
+        self.run(op, async {
+            let begun = self.begin_for_space(lease, space).await;
+            if matches!(begun, Err(StoreError::Fenced)) {
+                self.write(INVALIDATE_METADATA, &[space, &revision]).await?;
+            }
+            let (mut tx, number) = begun?;
+            let sql = "UPDATE spaces SET backup_revision = $2 WHERE space = $1";
+            tx.execute(sql, &[&number, &revision]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+        let op = Operation::new("spaces_to_flush", "backup").with_kind(Read);
+        self.run(op, self.read_all(TO_FLUSH, &[&shard, &limit]))
+            .await
+    }
+
+    async fn backup_lag(&self, shards: &[Shard], max_files: usize) -> StoreResult<BackupLag> {
+        let op = Operation::new("backup_lag", "backup").with_kind(Read);
+        let lag = self
+            .run(op, self.read_optional(LAG, &[&shards, &max_files]))
+            .await?;
+        Ok(lag.unwrap_or_default())
+    }
+
+    async fn unflushed_versions(
+        &self,
+        space: &ContentId,
+        max_bytes: usize,
+    ) -> StoreResult<Vec<StoredVersion>> {
+        let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
+        self.run(op, self.backend.unflushed_versions(space, max_bytes))
+            .await
+    }
+
+    async fn flush_backlog(&self, space: &ContentId) -> StoreResult<Option<FlushBacklog>> {
+        let op = Operation::new("flush_backlog", "backup").with_kind(Read);
+        self.run(op, self.read_optional(BACKLOG, &[space])).await
+    }
+
+    async fn store_writer(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        new_id: [u8; 16],
+    ) -> StoreResult<StoreWriter> {
+        let op = Operation::new("store_writer", "backup").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let params: Params = &[&number, &lease.term, &new_id];
+            let writer: StoreWriter = tx.fetch_one(UPSERT_WRITER, params).await?;
+            if !writer.announced {
+                tx.execute(COMPACT_AFTER_TAKEOVER, &[&number, &lease.term])
+                    .await?;
+            }
+            tx.commit().await?;
+            Ok(writer)
+        })
+        .await
+    }
+
+    async fn store_writers(&self, space: &ContentId) -> StoreResult<Vec<[u8; 16]>> {
+        let op = Operation::new("store_writers", "backup").with_kind(Read);
+        self.run(op, self.read_all(WRITERS, &[space])).await
+    }
+
+    async fn mark_writer_announced(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        writer: [u8; 16],
+    ) -> StoreResult<()> {
+        let op = Operation::new("mark_writer_announced", "backup").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "UPDATE store_writers SET announced = true WHERE space = $1 AND writer = $2";
+            if tx.execute(sql, &[&number, &writer]).await? == 0 {
+                return Err(corrupt("the space has no such store writer"));
+            }
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn record_segment(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        segment: &SegmentRow,
+    ) -> StoreResult<()> {
+        let op = Operation::new("record_segment", "backup").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, mut number) = self.begin_for_space(lease, space).await?;
+            if is_recorded(&mut tx, number, segment).await? {
+                // A retry. The versions may have changed since, so they must not be dequeued again.
+                return tx.roll_back().await;
+            }
+            insert_segment(&mut tx, number, segment).await?;
+            if segment.counter.is_multiple_of(SEGMENTS_PER_COMPACTION) {
+                tx.execute(QUEUE_COMPACTION, &[&number]).await?;
+            }
+            let ids = &segment.versions;
+            let flushed: Params = &[&Repeated::new(number, ids), ids];
+            if self.backend.has_concurrent_writers() {
+                // Dequeue in a separate transaction, so that commits do not wait for the space's
+                // row meanwhile. A failure at worst flushes some versions twice, or leaves a stale
+                // `unflushed_since`, which `refresh_flush_state` repairs.
+                tx.commit().await?;
+                let unlocked = self
+                    .begin_fenced(TransactionKind::Plain, lease, &[])
+                    .await?;
+                unlocked.execute_and_commit(DEQUEUE, flushed).await?;
+                (tx, number) = self.begin_for_space(lease, space).await?;
+            } else {
+                tx.execute(DEQUEUE, flushed).await?;
+            }
+            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn refresh_flush_state(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let op = Operation::new("refresh_flush_state", "backup").with_kind(Backup);
+        self.run(op, async {
+            // Otherwise `record_segment` is atomic and leaves nothing to repair.
+            if self.backend.has_concurrent_writers() {
+                let (tx, number) = self.begin_for_space(lease, space).await?;
+                tx.execute_and_commit(REFRESH_UNFLUSHED_SINCE, &[&number])
+                    .await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentRow>> {
+        let op = Operation::new("segments", "backup").with_kind(Read);
+        self.run(op, self.read_all(SEGMENTS, &[space])).await
+    }
+
+    async fn segment_keys(&self, space: &ContentId) -> StoreResult<Vec<SegmentKey>> {
+        let op = Operation::new("segment_keys", "backup").with_kind(Read);
+        self.run(op, self.read_all(SEGMENT_KEYS, &[space])).await
+    }
+}
+
+async fn is_recorded(
+    tx: &mut Transaction<'_>,
+    space: i64,
+    segment: &SegmentRow,
+) -> StoreResult<bool> {
+    let sql = "SELECT name FROM segments WHERE space = $1 AND writer = $2 AND counter = $3";
+    let params: Params = &[&space, &segment.writer, &segment.counter];
+    match tx.fetch_optional::<String>(sql, params).await? {
+        None => Ok(false),
+        Some(name) if name == segment.name => Ok(true),
+        Some(_) => Err(corrupt(
+            "a different segment is already recorded with the same counter",
+        )),
+    }
+}
+
+pub(super) async fn insert_segment(
+    tx: &mut Transaction<'_>,
+    space: i64,
+    segment: &SegmentRow,
+) -> StoreResult<()> {
+    let SegmentRow {
+        writer,
+        counter,
+        name,
+        bytes,
+        versions,
+    } = segment;
+    let versions: Vec<u8> = versions.iter().flat_map(|id| *id.digest()).collect();
+    tx.execute(
+        INSERT_SEGMENT,
+        &[&space, writer, counter, name, bytes, &versions],
+    )
+    .await?;
+    Ok(())
+}
+
+impl FromRow for PendingMetadata {
+    fn from_row(row: Row) -> StoreResult<PendingMetadata> {
+        Ok(PendingMetadata {
+            is_referenced: row.get(8)?,
+            row: HostedSpace::from_row(row)?,
+        })
+    }
+}
+
+impl FromRow for BackupLag {
+    fn from_row(row: Row) -> StoreResult<BackupLag> {
+        Ok(BackupLag {
+            flush: Duration::from_millis(row.get(0)?),
+            compaction: Duration::from_millis(row.get(1)?),
+            file_fetch: Duration::from_secs(row.get(2)?),
+            files_to_fetch: row.get(3)?,
+        })
+    }
+}
+
+impl FromRow for FlushBacklog {
+    fn from_row(row: Row) -> StoreResult<FlushBacklog> {
+        Ok(FlushBacklog {
+            first: row.get(0)?,
+            last: row.get(1)?,
+            first_bytes: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for StoreWriter {
+    fn from_row(row: Row) -> StoreResult<StoreWriter> {
+        Ok(StoreWriter {
+            id: row.get(0)?,
+            last_counter: row.get(1)?,
+            announced: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for SegmentKey {
+    fn from_row(row: Row) -> StoreResult<SegmentKey> {
+        Ok(SegmentKey {
+            writer: row.get(0)?,
+            counter: row.get(1)?,
+            name: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for SegmentRow {
+    fn from_row(row: Row) -> StoreResult<SegmentRow> {
+        let ids = row.get::<&[u8]>(4)?.chunks(32).map(codec::id);
+        Ok(SegmentRow {
+            writer: row.get(0)?,
+            counter: row.get(1)?,
+            name: row.get(2)?,
+            bytes: row.get(3)?,
+            versions: ids.collect::<Result<_, _>>()?,
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! [`ClockStore`]: the state of the retention clock.
+
+use async_trait::async_trait;
+
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::ClockState;
+use crate::sql::SqlStore;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::traits::ClockStore;
+
+/// The database's time, in seconds since 1970.
+pub(super) const NOW: Sql = Sql::PerDatabase {
+    postgres: "SELECT extract(epoch FROM clock_timestamp())::bigint",
+    sqlite: "SELECT unixepoch()",
+};
+
+const SELECT: &str = "SELECT version, uptime, period_end, trusted, candidate, high_water, observed
+    FROM retention_clock WHERE id = 1";
+
+const SWAP: &str = "INSERT INTO retention_clock
+        (id, version, uptime, period_end, trusted, candidate, high_water, observed)
+    VALUES (1, $1, $2, $3, $4, $5, $6, $7)
+    ON CONFLICT (id) DO UPDATE SET version = $1, uptime = $2, period_end = $3, trusted = $4,
+        candidate = $5, high_water = $6, observed = $7
+    WHERE retention_clock.version = $1 - 1";
+
+/// Deadlines, which may lie up to one confirmation period in the future.
+const CLAMP_DEADLINES: [&str; 2] = [
+    "UPDATE spaces SET retain_until = $1 WHERE retain_until > $1",
+    "UPDATE spaces SET delete_at = $1 WHERE delete_at > $1",
+];
+
+const CLAMP_PAST_TIMES: [&str; 3] = [
+    "UPDATE files SET since = $1 WHERE stage >= 3 AND since > $1",
+    "UPDATE spaces SET files_to_delete_since = $1 WHERE files_to_delete_since > $1",
+    "UPDATE host_properties SET value = CAST(CAST($1 AS bigint) AS text)
+     WHERE CASE WHEN name = 'billing_mode' AND value <> 'free' THEN CAST(value AS bigint) > $1 END",
+];
+
+const CLAMP_SCHEDULES: [Sql; 2] = [
+    Sql::PerDatabase {
+        postgres: "UPDATE spaces SET scrubbed_at = to_timestamp($1) WHERE scrubbed_at > to_timestamp($1)",
+        sqlite: "UPDATE spaces SET scrubbed_at = $1 WHERE scrubbed_at > $1",
+    },
+    Sql::PerDatabase {
+        postgres: "UPDATE spaces SET needs_compaction_since = to_timestamp($1)
+            WHERE needs_compaction_since > to_timestamp($1)",
+        sqlite: "UPDATE spaces SET needs_compaction_since = $1 * 1000
+            WHERE needs_compaction_since > $1 * 1000",
+    },
+];
+
+#[async_trait]
+impl ClockStore for SqlStore {
+    async fn read_clock(&self) -> StoreResult<(ClockState, u64)> {
+        let op = Operation::new("read_clock", "maintenance");
+        self.run(op, async {
+            let now = self.read_one(NOW, &[]).await?;
+            if let Some(state) = self.read_optional(SELECT, &[]).await? {
+                return Ok((state, now));
+            }
+            let newest = "SELECT max(created_at) FROM subscriptions";
+            let newest = self.read_one(newest, &[]).await?;
+            Ok((ClockState::initial(now, newest), now))
+        })
+        .await
+    }
+
+    async fn swap_clock(&self, next: &ClockState) -> StoreResult<bool> {
+        let op = Operation::new("swap_clock", "maintenance");
+        let version = next.version + 1;
+        let params: Params = &[
+            &version,
+            &next.uptime,
+            &next.period_end,
+            &next.trusted,
+            &next.candidate,
+            &next.high_water,
+            &next.observed,
+        ];
+        Ok(self.run(op, self.write(SWAP, params)).await? == 1)
+    }
+
+    async fn clamp_timestamps(&self, now: i64) -> StoreResult<()> {
+        let op = Operation::new("clamp_timestamps", "maintenance");
+        self.run(op, async {
+            let latest_deadline = now.saturating_add(ClockState::PERIOD);
+            for sql in CLAMP_DEADLINES {
+                self.write(sql, &[&latest_deadline]).await?;
+            }
+            for sql in CLAMP_PAST_TIMES
+                .map(Sql::from)
+                .into_iter()
+                .chain(CLAMP_SCHEDULES)
+            {
+                self.write(sql, &[&now]).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl FromRow for ClockState {
+    fn from_row(row: Row) -> StoreResult<ClockState> {
+        Ok(ClockState {
+            version: row.get(0)?,
+            uptime: row.get(1)?,
+            period_end: row.get(2)?,
+            trusted: row.get(3)?,
+            candidate: row.get(4)?,
+            high_water: row.get(5)?,
+            observed: row.get(6)?,
+        })
+    }
+}

@@ -1,0 +1,562 @@
+//! [`FileStore`]: the upload, lookup and deletion of files. The numbers in `files.stage` are the
+//! values of [`Stage`].
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use engine::rows::{PendingFile, PendingFiles, part_bytes};
+use minca_record::content_id::ContentId;
+use minca_record::files::{FileId, FileRef};
+
+use crate::codec;
+use crate::error::{StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read};
+use crate::model::{DroppedFile, FileUpload, Lease, Shard, StoredFile};
+use crate::sql::SqlStore;
+use crate::sql::commit::files::{Stage, counted_bytes};
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Params, Repeated, column};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::FileStore;
+
+/// One row per file, or a single row without a file. The last column lists the uploaded parts,
+/// separated by commas.
+pub(crate) const TO_FETCH: Sql = Sql::PerDatabase {
+    postgres: "SELECT s.file_bytes, f.id, f.size, f.since, (
+            SELECT string_agg(p.part::text, ',') FROM file_parts p
+            WHERE p.space = s.space AND p.id = f.id AND p.size = f.size
+        )
+        FROM spaces s
+        LEFT JOIN LATERAL (
+            SELECT id, size, since FROM files
+            WHERE space = s.space AND stage = 0 AND (since, id, size) < ($2, $3, $4)
+            ORDER BY since DESC, id DESC, size DESC LIMIT $5
+        ) f ON true
+        WHERE s.id = $1 AND s.is_hosted
+        ORDER BY f.since DESC, f.id DESC, f.size DESC",
+    sqlite: "SELECT s.file_bytes, f.id, f.size, f.since, (
+            SELECT group_concat(p.part) FROM file_parts p
+            WHERE p.space = f.space AND p.id = f.id AND p.size = f.size
+        )
+        FROM spaces s
+        LEFT JOIN files f
+            ON f.space = s.space AND f.stage = 0 AND (f.since, f.id, f.size) < ($2, $3, $4)
+        WHERE s.id = $1 AND s.is_hosted
+        ORDER BY f.since DESC, f.id DESC, f.size DESC LIMIT $5",
+};
+
+/// Resolves the cursor once, then reads one page from the index.
+pub(crate) const WITHHELD: Sql = Sql::PerDatabase {
+    postgres: "WITH target AS MATERIALIZED (
+            SELECT s.space, coalesce(
+                (SELECT a.no FROM versions a WHERE a.space = s.space AND a.id = $2), 0
+            ) AS after
+            FROM spaces s WHERE s.id = $1 AND s.is_hosted
+        )
+        SELECT v.id FROM target
+        CROSS JOIN LATERAL (
+            SELECT w.space, w.version FROM withheld_versions w
+            WHERE w.space = target.space AND w.version > target.after
+            ORDER BY w.version LIMIT $3
+        ) page
+        JOIN versions v ON v.space = page.space AND v.no = page.version
+        ORDER BY page.version",
+    sqlite: "SELECT v.id FROM spaces s
+        CROSS JOIN withheld_versions w ON w.space = s.space AND w.version > coalesce(
+            (SELECT a.no FROM versions a WHERE a.space = s.space AND a.id = $2), 0
+        )
+        CROSS JOIN versions v ON v.no = w.version
+        WHERE s.id = $1 AND s.is_hosted
+        ORDER BY w.version LIMIT $3",
+};
+
+/// One row per part, or a single row without a part. The stage is checked after the lookup by key,
+/// so that Postgres does not scan the index of files to fetch.
+pub(crate) const UPLOAD: &str = "WITH found AS MATERIALIZED (
+        SELECT f.space, f.id, f.size, f.stage, f.writer, f.upload
+        FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2 AND f.size = $3
+        WHERE s.id = $1
+    )
+    SELECT f.writer, f.upload, p.part, p.tag
+    FROM found f LEFT JOIN file_parts p ON p.space = f.space AND p.id = f.id AND p.size = f.size
+    WHERE f.stage = 0 AND f.writer IS NOT NULL";
+
+// In the next statements, `$1` to `$3` are a file's key: space, id and size.
+
+const UPLOAD_STATE: &str =
+    "SELECT stage, upload, part_bytes FROM files WHERE space = $1 AND id = $2 AND size = $3";
+
+const DELETE_PARTS: &str = "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3";
+
+const BEGIN_UPLOAD: &str = "UPDATE files SET writer = $4, upload = $5, part_bytes = 0
+    WHERE space = $1 AND id = $2 AND size = $3";
+
+const INSERT_PART: &str = "INSERT INTO file_parts (space, id, size, part, tag)
+    VALUES ($1, $2, $3, $4, $5) ON CONFLICT (space, id, size, part) DO NOTHING";
+
+const UPDATE_PART: &str = "UPDATE file_parts SET tag = $5
+    WHERE space = $1 AND id = $2 AND size = $3 AND part = $4";
+
+const ADD_PART_BYTES: &str = "UPDATE files SET part_bytes = part_bytes + $4
+    WHERE space = $1 AND id = $2 AND size = $3";
+
+/// Writes a complete file at stage `$4`. An id has only one true size, so if the file is now stored
+/// (`$6`), its other sizes are no longer fetched. Returns their `part_bytes`. Postgres first finds
+/// them by id alone, so that it does not scan the index of files to fetch.
+const FINISH_UPLOAD: Sql = Sql::PerDatabase {
+    postgres: "WITH parts AS (
+            DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
+        ), same_id AS MATERIALIZED (
+            SELECT space, id, size, stage FROM files WHERE space = $1 AND id = $2
+        ), wrong_sizes AS (
+            UPDATE files f SET stage = 2, since = extract(epoch FROM now())::bigint
+            FROM same_id o
+            WHERE f.space = o.space AND f.id = o.id AND f.size = o.size
+                AND o.size <> $3 AND o.stage = 0 AND $6
+            RETURNING f.part_bytes
+        ), completed AS (
+            INSERT INTO files (space, id, size, ref_count, stage, since, is_complete, writer)
+            VALUES ($1, $2, $3, 0, $4, extract(epoch FROM now())::bigint, true, $5)
+            ON CONFLICT (space, id, size) DO UPDATE SET
+                stage = excluded.stage,
+                since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END,
+                is_complete = true, writer = excluded.writer, upload = NULL, part_bytes = 0
+        )
+        SELECT part_bytes FROM wrong_sizes",
+    sqlite: "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3;
+        INSERT INTO files (space, id, size, ref_count, stage, since, is_complete, writer)
+        VALUES ($1, $2, $3, 0, $4, unixepoch(), true, $5)
+        ON CONFLICT (space, id, size) DO UPDATE SET
+            stage = excluded.stage,
+            since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END,
+            is_complete = true, writer = excluded.writer, upload = NULL, part_bytes = 0;
+        UPDATE files SET stage = 2, since = unixepoch()
+        WHERE space = $1 AND id = $2 AND size <> $3 AND stage = 0 AND $6
+        RETURNING part_bytes",
+};
+
+pub(crate) const STORED_FILE: &str = "SELECT f.id, f.size, f.writer
+    FROM spaces s INNER JOIN files f /*sqlite INDEXED BY files_stored*/
+        ON f.space = s.space AND f.id = $2 AND f.stage = 1
+    WHERE s.id = $1 AND s.is_hosted";
+
+pub(crate) const STORED_FILES: Sql = Sql::PerDatabase {
+    postgres: "SELECT f.id, f.size, f.writer
+        FROM spaces s CROSS JOIN LATERAL (
+            SELECT id, size, writer FROM files
+            WHERE space = s.space AND id > $2 AND stage = 1 ORDER BY id LIMIT $3
+        ) f
+        WHERE s.id = $1 AND s.is_hosted ORDER BY f.id",
+    sqlite: "SELECT f.id, f.size, f.writer
+        FROM spaces s CROSS JOIN files f INDEXED BY files_stored
+            ON f.space = s.space AND f.id > $2 AND f.stage = 1
+        WHERE s.id = $1 AND s.is_hosted ORDER BY f.id LIMIT $3",
+};
+
+/// `since = 0` makes the deletion due at once.
+const MARK_LOST: &str = "UPDATE files SET stage = 4, since = 0, is_complete = false
+    WHERE space = $1 AND id = $2 AND stage = 1 RETURNING id, size, writer";
+
+pub(crate) const SPACES_WITH_DROPPED_FILES: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND is_hosted AND files_to_delete_since <= $2
+    ORDER BY files_to_delete_since, space LIMIT $3";
+
+pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {
+    postgres: "WITH due AS MATERIALIZED (
+            SELECT space, id, size FROM files WHERE space = $1 AND stage >= 3 AND since <= $2
+            ORDER BY since, id, size LIMIT $3
+        )
+        UPDATE files f SET stage = 4, is_complete = false FROM due
+        WHERE f.space = due.space AND f.id = due.id AND f.size = due.size
+        RETURNING f.id, f.size, f.writer, f.upload",
+    sqlite: "UPDATE files SET stage = 4, is_complete = false
+        WHERE space = $1 AND (id, size) IN (
+            SELECT id, size FROM files WHERE space = $1 AND stage >= 3 AND since <= $2
+            ORDER BY since, id, size LIMIT $3
+        )
+        RETURNING id, size, writer, upload",
+};
+
+/// For a space that is being deleted: the referenced files that have objects in the bucket.
+const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
+    postgres: "WITH due AS MATERIALIZED (
+            SELECT f.space, f.id, f.size FROM spaces s
+            JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
+            WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
+        )
+        UPDATE files f SET stage = 4, is_complete = false FROM due
+        WHERE f.space = due.space AND f.id = due.id AND f.size = due.size
+        RETURNING f.id, f.size, f.writer, f.upload",
+    sqlite: "UPDATE files SET stage = 4, is_complete = false
+        WHERE space = $1 AND (id, size) IN (
+            SELECT f.id, f.size FROM spaces s
+            CROSS JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
+            WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
+        )
+        RETURNING id, size, writer, upload",
+};
+
+/// Affects only files that are being deleted and were not uploaded again since. An unreferenced
+/// file loses its row, and a referenced one is fetched again.
+pub(crate) const FINISH_DELETING: Sql = Sql::PerDatabase {
+    postgres: "WITH found AS MATERIALIZED (
+            SELECT f.space, f.id, f.size, f.ref_count, f.stage, f.is_complete
+            FROM unnest($1::bigint[], $2::bytea[], $3::bigint[]) AS requested (space, id, size)
+            JOIN files f ON f.space = requested.space AND f.id = requested.id AND f.size = requested.size
+        ), parts AS (
+            DELETE FROM file_parts p USING found
+            WHERE p.space = found.space AND p.id = found.id AND p.size = found.size
+                AND found.stage = 4
+        ), unreferenced AS (
+            DELETE FROM files f USING found
+            WHERE f.space = found.space AND f.id = found.id AND f.size = found.size
+                AND found.stage = 4 AND NOT found.is_complete AND found.ref_count = 0
+        )
+        UPDATE files f SET stage = 0, since = extract(epoch FROM now())::bigint,
+            writer = NULL, upload = NULL, part_bytes = 0
+        FROM found
+        WHERE f.space = found.space AND f.id = found.id AND f.size = found.size
+            AND found.stage = 4 AND NOT found.is_complete AND found.ref_count > 0",
+    sqlite: "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
+            AND (SELECT stage FROM files WHERE space = $1 AND id = $2 AND size = $3) = 4;
+        DELETE FROM files WHERE space = $1 AND id = $2 AND size = $3
+            AND stage = 4 AND NOT is_complete AND ref_count = 0;
+        UPDATE files SET stage = 0, since = unixepoch(), writer = NULL, upload = NULL, part_bytes = 0
+        WHERE space = $1 AND id = $2 AND size = $3 AND stage = 4 AND NOT is_complete",
+};
+
+/// Adds `$2` to a space's `file_bytes` and `$3` to its `file_refs`, and refreshes the times of its
+/// oldest files to delete and to fetch.
+pub(crate) const UPDATE_SPACE: &str = "UPDATE spaces SET
+        file_bytes = file_bytes + $2,
+        file_refs = file_refs + $3,
+        files_to_delete_since =
+            (SELECT since FROM files WHERE space = $1 AND stage >= 3 ORDER BY since LIMIT 1),
+        files_to_fetch_since =
+            (SELECT since FROM files WHERE space = $1 AND stage = 0 ORDER BY since LIMIT 1)
+    WHERE space = $1";
+
+#[async_trait]
+impl FileStore for SqlStore {
+    async fn files_to_fetch(
+        &self,
+        space: &ContentId,
+        after: Option<&PendingFile>,
+        limit: usize,
+    ) -> StoreResult<PendingFiles> {
+        let op = Operation::new("files_to_fetch", "files").with_kind(Read);
+        self.run(op, async {
+            let (since, id, size): (_, &[u8], _) = match after {
+                Some(file) => (file.wanted_since, file.named.id.as_bytes(), file.named.size),
+                // Longer than any id, so it sorts after every file.
+                None => (u64::MAX, &[0xff; 33], u64::MAX),
+            };
+            let rows: Vec<Row> = self
+                .read_all(TO_FETCH, &[space, &since, &id, &size, &limit])
+                .await?;
+            let mut pending = PendingFiles::default();
+            for row in rows {
+                pending.stored_bytes = row.get(0)?;
+                if !row.is_null(1)? {
+                    pending.files.push(PendingFile {
+                        named: decode_file_ref(&row, 1)?,
+                        wanted_since: row.get(3)?,
+                        stored_parts: parse_parts(row.get(4)?)?,
+                    });
+                }
+            }
+            Ok(pending)
+        })
+        .await
+    }
+
+    async fn withheld_versions(
+        &self,
+        space: &ContentId,
+        after: Option<&ContentId>,
+        limit: usize,
+    ) -> StoreResult<Vec<ContentId>> {
+        let op = Operation::new("withheld_versions", "files").with_kind(Read);
+        self.run(op, self.read_all(WITHHELD, &[space, &after, &limit]))
+            .await
+    }
+
+    async fn file_upload(
+        &self,
+        space: &ContentId,
+        file: &FileRef,
+    ) -> StoreResult<Option<FileUpload>> {
+        let op = Operation::new("file_upload", "files").with_kind(Read);
+        self.run(op, async {
+            let rows: Vec<Row> = self
+                .read_all(UPLOAD, &[space, &file.id, &file.size])
+                .await?;
+            let Some(first) = rows.first() else {
+                return Ok(None);
+            };
+            let mut upload = FileUpload {
+                writer: first.get(0)?,
+                upload: first.get(1)?,
+                parts: BTreeMap::new(),
+            };
+            for row in &rows {
+                if let Some(index) = row.get(2)? {
+                    upload.parts.insert(index, row.get(3)?);
+                }
+            }
+            Ok(Some(upload))
+        })
+        .await
+    }
+
+    async fn begin_file_upload(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
+        writer: [u8; 16],
+        upload: Option<&str>,
+    ) -> StoreResult<bool> {
+        let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let key: Params = &[&number, &file.id, &file.size];
+            let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+            let Some(state) = state.filter(|state| state.stage == Stage::ToFetch) else {
+                tx.roll_back().await?;
+                return Ok(false);
+            };
+            tx.execute(DELETE_PARTS, key).await?;
+            tx.execute(
+                BEGIN_UPLOAD,
+                &[&number, &file.id, &file.size, &writer, &upload],
+            )
+            .await?;
+            if state.part_bytes > 0 {
+                add_file_bytes(&mut tx, number, -state.part_bytes).await?;
+            }
+            tx.commit().await?;
+            Ok(true)
+        })
+        .await
+    }
+
+    async fn record_file_part(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
+        upload: &str,
+        index: u32,
+        tag: &str,
+    ) -> StoreResult<bool> {
+        let op = Operation::new("record_file_part", "files").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let key: Params = &[&number, &file.id, &file.size];
+            let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+            let is_current = state.is_some_and(|state| {
+                state.stage == Stage::ToFetch && state.upload.as_deref() == Some(upload)
+            });
+            if !is_current {
+                tx.roll_back().await?;
+                return Ok(false);
+            }
+            let part: Params = &[&number, &file.id, &file.size, &index, &tag];
+            if tx.execute(INSERT_PART, part).await? == 0 {
+                tx.execute(UPDATE_PART, part).await?;
+            } else {
+                let bytes = codec::to_integer(part_bytes(file, index));
+                tx.execute(ADD_PART_BYTES, &[&number, &file.id, &file.size, &bytes])
+                    .await?;
+                add_file_bytes(&mut tx, number, bytes).await?;
+            }
+            tx.commit().await?;
+            Ok(true)
+        })
+        .await
+    }
+
+    async fn finish_file_upload(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        file: &FileRef,
+        writer: [u8; 16],
+    ) -> StoreResult<bool> {
+        let op = Operation::new("finish_file_upload", "files").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let key: Params = &[&number, &file.id, &file.size];
+            let before: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
+            let stage = match before.as_ref().map(|before| before.stage) {
+                Some(Stage::Stored) => return tx.roll_back().await.map(|()| true),
+                Some(stage) => stage.after_upload(),
+                None => Stage::Dropped,
+            };
+            let is_stored = stage == Stage::Stored;
+            let params: Params = &[
+                &number,
+                &file.id,
+                &file.size,
+                &stage.number(),
+                &writer,
+                &is_stored,
+            ];
+            let wrong_sizes: Vec<i64> = tx.fetch_all(FINISH_UPLOAD, params).await?;
+            let old_bytes = before.map_or(0, |old| counted_bytes(file, old.stage, old.part_bytes));
+            let released = old_bytes + wrong_sizes.iter().sum::<i64>();
+            add_file_bytes(&mut tx, number, counted_bytes(file, stage, 0) - released).await?;
+            tx.commit().await?;
+            Ok(is_stored)
+        })
+        .await
+    }
+
+    async fn stored_file(&self, space: &ContentId, id: &FileId) -> StoreResult<Option<StoredFile>> {
+        let op = Operation::new("stored_file", "files").with_kind(Read);
+        self.run(op, self.read_optional(STORED_FILE, &[space, id]))
+            .await
+    }
+
+    async fn stored_files(
+        &self,
+        space: &ContentId,
+        after: Option<FileId>,
+        limit: usize,
+    ) -> StoreResult<Vec<StoredFile>> {
+        let op = Operation::new("stored_files", "files").with_kind(Read);
+        let after: &[u8] = after.as_ref().map_or(&[], |id| id.as_bytes());
+        self.run(op, self.read_all(STORED_FILES, &[space, &after, &limit]))
+            .await
+    }
+
+    async fn mark_file_lost(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        id: &FileId,
+    ) -> StoreResult<()> {
+        let op = Operation::new("mark_file_lost", "files").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let lost: Vec<StoredFile> = tx.fetch_all(MARK_LOST, &[&number, id]).await?;
+            let size = |file: &StoredFile| counted_bytes(&file.named, Stage::Stored, 0);
+            let bytes: i64 = lost.iter().map(size).sum();
+            add_file_bytes(&mut tx, number, -bytes).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn spaces_with_dropped_files(
+        &self,
+        shard: Shard,
+        cutoff: u64,
+        limit: usize,
+    ) -> StoreResult<Vec<ContentId>> {
+        let op = Operation::new("spaces_with_dropped_files", "maintenance").with_kind(Read);
+        let params: Params = &[&shard, &cutoff, &limit];
+        self.run(op, self.read_all(SPACES_WITH_DROPPED_FILES, params))
+            .await
+    }
+
+    async fn begin_deleting_files(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        cutoff: u64,
+        limit: usize,
+    ) -> StoreResult<Vec<DroppedFile>> {
+        let op = Operation::new("begin_deleting_files", "maintenance").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let params: Params = &[&number, &cutoff, &limit];
+            let mut files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
+            if files.is_empty() {
+                files = tx.fetch_all(BEGIN_DELETING_REFERENCED, params).await?;
+            }
+            tx.commit().await?;
+            Ok(files)
+        })
+        .await
+    }
+
+    async fn finish_deleting_files(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        files: &[FileRef],
+    ) -> StoreResult<()> {
+        let op = Operation::new("finish_deleting_files", "maintenance").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let columns: Params = &[
+                &Repeated::new(number, files),
+                &column(files, |file| file.id),
+                &column(files, |file| file.size),
+            ];
+            tx.execute_batch(FINISH_DELETING, columns).await?;
+            add_file_bytes(&mut tx, number, 0).await?;
+            tx.commit().await
+        })
+        .await
+    }
+}
+
+/// Runs [`UPDATE_SPACE`], which must follow every change of a file's stage.
+async fn add_file_bytes(tx: &mut Transaction<'_>, space: i64, bytes: i64) -> StoreResult<()> {
+    tx.execute(UPDATE_SPACE, &[&space, &bytes, &0_i64]).await?;
+    Ok(())
+}
+
+struct UploadState {
+    stage: Stage,
+    upload: Option<String>,
+    part_bytes: i64,
+}
+
+impl FromRow for UploadState {
+    fn from_row(row: Row) -> StoreResult<UploadState> {
+        Ok(UploadState {
+            stage: Stage::decode(row.get(0)?)?,
+            upload: row.get(1)?,
+            part_bytes: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for StoredFile {
+    fn from_row(row: Row) -> StoreResult<StoredFile> {
+        Ok(StoredFile {
+            named: decode_file_ref(&row, 0)?,
+            writer: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for DroppedFile {
+    fn from_row(row: Row) -> StoreResult<DroppedFile> {
+        Ok(DroppedFile {
+            named: decode_file_ref(&row, 0)?,
+            writer: row.get(2)?,
+            upload: row.get(3)?,
+        })
+    }
+}
+
+/// Decodes `id, size`, starting at column `first`.
+fn decode_file_ref(row: &Row, first: usize) -> StoreResult<FileRef> {
+    codec::file_ref(row.get(first)?, row.get(first + 1)?)
+}
+
+/// Parses and sorts a comma-separated list of part indexes.
+fn parse_parts(list: Option<&str>) -> StoreResult<Vec<u32>> {
+    let parts = list.into_iter().flat_map(|list| list.split(','));
+    let parts: Result<Vec<u32>, _> = parts.map(str::parse).collect();
+    let mut parts = parts.map_err(|_| corrupt("a file's part list is malformed"))?;
+    parts.sort_unstable();
+    Ok(parts)
+}

@@ -1,0 +1,135 @@
+//! [`Store`] and [`MaintenanceStore`]: host properties, totals and derived handles.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use hosting::policy::Policy;
+
+use crate::error::StoreResult;
+use crate::middleware::OperationKind::{Commit, Read, Space};
+use crate::middleware::{Middleware, Operation};
+use crate::model::{LeaderLease, Totals};
+use crate::sql::SqlStore;
+use crate::sql::param::Params;
+use crate::sql::row::{self, FromRow, Row};
+use crate::traits::{ControlStore, HostingStore, MaintenanceStore, Store};
+
+/// The no-op update makes `RETURNING` yield an existing row.
+const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+    ON CONFLICT (name) DO UPDATE SET value = host_properties.value
+    RETURNING value";
+
+/// Keeps the earlier time, which also corrects one recorded by a clock that was ahead.
+const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
+    VALUES ('pass_backlog_since', CAST($1 AS text))
+    ON CONFLICT (name) DO UPDATE SET value = CASE
+        WHEN CAST(host_properties.value AS bigint) < $1 THEN host_properties.value
+        ELSE excluded.value END
+    RETURNING CAST(value AS bigint)";
+
+const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_backlog_since'";
+
+/// Scans `spaces` and `subscriptions` once each. The filters mirror `Subscription::state`. `$1` is
+/// when charging began; `$2` and `$3` are the earliest ends of an active subscription and of one in
+/// its grace period.
+const TOTALS: &str = "SELECT s.*, u.*
+    FROM (
+        SELECT count(*) AS spaces, CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
+            CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes
+        FROM spaces
+    ) s, (
+        SELECT count(*) FILTER (WHERE ends >= $2) AS active,
+            count(*) FILTER (WHERE ends < $2 AND ends >= $3) AS grace,
+            count(*) FILTER (WHERE ends < $2 AND ends < $3) AS lapsed
+        FROM (
+            SELECT CASE WHEN created_at < $1 AND paid_until < $1 THEN $1 ELSE paid_until END AS ends
+            FROM subscriptions
+        ) terms
+    ) u";
+
+#[async_trait]
+impl Store for SqlStore {
+    fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<dyn Store> {
+        let mut store = self.clone();
+        store.middleware.push(middleware);
+        Arc::new(store)
+    }
+
+    fn control(&self) -> &dyn ControlStore {
+        self
+    }
+
+    async fn host_property(&self, name: &str) -> StoreResult<Option<String>> {
+        let op = Operation::new("host_property", "control").with_kind(Read);
+        let sql = "SELECT value FROM host_properties WHERE name = $1";
+        self.run(op, self.read_optional(sql, &[&name])).await
+    }
+
+    async fn init_host_property(&self, name: &str, value: &str) -> StoreResult<String> {
+        let op = Operation::new("init_host_property", "control").with_kind(Space);
+        self.run(op, async {
+            let mut stored = self
+                .write_returning(INIT_PROPERTY, &[&name, &value])
+                .await?;
+            row::required(stored.pop())
+        })
+        .await
+    }
+
+    async fn probe(&self) -> StoreResult<()> {
+        let op = Operation::new("probe", "probe").with_kind(Commit);
+        self.run(op, self.backend.probe()).await
+    }
+
+    async fn close(&self) {
+        self.backend.close().await;
+    }
+}
+
+impl HostingStore for SqlStore {}
+
+#[async_trait]
+impl MaintenanceStore for SqlStore {
+    fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore> {
+        Arc::new(SqlStore {
+            leader: Some(leader),
+            ..self.clone()
+        })
+    }
+
+    async fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreResult<Option<u64>> {
+        let op = Operation::new("track_pass_backlog", "maintenance");
+        self.run(op, async {
+            let mut tx = self.begin_hosting().await?;
+            let since = match seen_at {
+                Some(now) => tx.fetch_optional(RECORD_BACKLOG, &[&now]).await?,
+                None => tx.fetch_optional(CLEAR_BACKLOG, &[]).await?,
+            };
+            tx.commit().await?;
+            Ok(since)
+        })
+        .await
+    }
+
+    async fn totals(&self, policy: &Policy, now: u64) -> StoreResult<Totals> {
+        let op = Operation::new("totals", "maintenance");
+        let active_from = if policy.is_free { 0 } else { now };
+        // A subscription that was never paid has no grace period.
+        let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
+        let params: Params = &[&policy.charges_since, &active_from, &grace_from];
+        self.run(op, self.read_one(TOTALS, params)).await
+    }
+}
+
+impl FromRow for Totals {
+    fn from_row(row: Row) -> StoreResult<Totals> {
+        Ok(Totals {
+            spaces: row.get(0)?,
+            record_bytes: row.get(1)?,
+            file_bytes: row.get(2)?,
+            active: row.get(3)?,
+            grace: row.get(4)?,
+            lapsed: row.get(5)?,
+        })
+    }
+}

@@ -1,0 +1,30 @@
+//! The store traits, implemented on [`SqlStore`](super::SqlStore). Each module has the statements,
+//! row mapping and control flow of one subject.
+//!
+//! In statements, `spaces.id` is a space's 32-byte id and `space` is its number in this database,
+//! except in `passes`, `suspensions` and `outbox`, where `space` is the id.
+
+pub(crate) mod attachments;
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod clock;
+pub(crate) mod cluster;
+pub(crate) mod compaction;
+pub(crate) mod control;
+pub(crate) mod files;
+pub(crate) mod host;
+pub(crate) mod hosting_state;
+pub(crate) mod outbox;
+pub(crate) mod passes;
+pub(crate) mod prune;
+pub(crate) mod quota;
+pub(crate) mod rate_limits;
+pub(crate) mod recovery;
+pub(crate) mod references;
+pub(crate) mod restore;
+pub(crate) mod scrub;
+pub(crate) mod spaces;
+pub(crate) mod subscription_row;
+pub(crate) mod subscriptions;
+pub(crate) mod suspensions;
+pub(crate) mod versions;

@@ -1,0 +1,247 @@
+//! [`PassStore`]: the queue of changed passes, and the spaces that valid passes reference.
+
+use async_trait::async_trait;
+use hosting::constants::PASSES;
+use minca_record::content_id::ContentId;
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
+
+use super::hosting_state;
+use crate::codec;
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::{ChangedPass, Lease, NewSpace, PassTarget, Shard};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::PassStore;
+
+/// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
+/// single carry space.
+pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
+    postgres:
+        "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
+        SELECT s.shard, s.id, r.key, v.id
+        FROM unnest($1::bytea[]) AS requested (id)
+        JOIN spaces s USING (id)
+        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
+        JOIN versions v ON v.space = c.space AND v.collection = c.collection
+        JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
+        WHERE s.deleting_since IS NULL
+        ORDER BY v.timestamp, v.id
+        ON CONFLICT (carry_space, key)
+        DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
+    sqlite: "INSERT INTO changed_passes (carry_space, key, version)
+        SELECT s.id, r.key, v.id
+        FROM spaces s
+        CROSS JOIN collections c ON c.space = s.space AND c.name = $2
+        CROSS JOIN versions v INDEXED BY versions_by_item
+            ON v.space = c.space AND v.collection = c.collection
+        CROSS JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
+        WHERE s.id = $1 AND s.deleting_since IS NULL
+        ORDER BY v.timestamp, v.id
+        ON CONFLICT (carry_space, key)
+        DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
+};
+
+/// Skips carry spaces that are not hosted, because they cannot be opened.
+pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
+    postgres: "SELECT queued.carry_space, queued.key, queued.version
+        FROM changed_passes queued JOIN spaces s ON s.id = queued.carry_space
+        WHERE queued.shard = $1 AND s.is_hosted ORDER BY queued.change LIMIT $2",
+    sqlite: "SELECT queued.carry_space, queued.key, queued.version
+        FROM changed_passes queued CROSS JOIN spaces s ON s.id = queued.carry_space
+        WHERE $1 = 0 AND s.is_hosted ORDER BY queued.change LIMIT $2",
+};
+
+pub(crate) const CHANGED_IN_CARRY_SPACE: &str =
+    "SELECT carry_space, key, version FROM changed_passes
+    WHERE carry_space = $1 AND (SELECT is_hosted FROM spaces WHERE id = $1)
+    ORDER BY change LIMIT $2";
+
+pub(crate) const SPACE_BY_KEY: &str =
+    "SELECT space, constitution FROM passes WHERE carry_space = $1 AND key = $2
+    UNION ALL
+    SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
+    LIMIT 1";
+
+/// The space that a record currently references, or NULL. No row unless the carry space is attached.
+const CURRENT_TARGET: &str = "SELECT p.space FROM carry_spaces c
+    LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
+
+/// Removes a processed change from the queue; a requeued one only loses its flag. Selects false if a
+/// newer version of the record is queued.
+const DEQUEUE: Sql = Sql::PerDatabase {
+    postgres: "WITH dequeued AS (
+            DELETE FROM changed_passes
+            WHERE carry_space = $1 AND key = $2 AND version = $3 AND NOT is_requeued
+        ), unflagged AS (
+            UPDATE changed_passes SET is_requeued = false
+            WHERE carry_space = $1 AND key = $2 AND version = $3 AND is_requeued
+        )
+        SELECT NOT EXISTS (
+            SELECT FROM changed_passes WHERE carry_space = $1 AND key = $2 AND version <> $3
+        )",
+    sqlite: "DELETE FROM changed_passes
+        WHERE carry_space = $1 AND key = $2 AND version = $3 AND NOT is_requeued;
+        UPDATE changed_passes SET is_requeued = false
+        WHERE carry_space = $1 AND key = $2 AND version = $3;
+        SELECT NOT EXISTS (
+            SELECT 1 FROM changed_passes WHERE carry_space = $1 AND key = $2 AND version <> $3
+        )",
+};
+
+const DELETE_PASS: &str =
+    "DELETE FROM passes WHERE carry_space = $1 AND key = $2 RETURNING is_waiting";
+
+const RETAIN_SPACE: &str = "UPDATE spaces
+    SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
+
+/// An existing pass keeps its position and never returns to waiting. A pass for an unclaimed space
+/// does not wait either, because that space was within the quota before the restore.
+const UPSERT_PASS: &str = "INSERT INTO passes AS p
+        (carry_space, key, space, is_waiting, read_key, constitution)
+    VALUES ($1, $2, $3, $4 AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND is_unclaimed), $5, $6)
+    ON CONFLICT (carry_space, key) DO UPDATE SET is_waiting = p.is_waiting AND excluded.is_waiting";
+
+#[async_trait]
+impl PassStore for SqlStore {
+    async fn changed_passes(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ChangedPass>> {
+        let op = Operation::new("changed_passes", "subscriptions");
+        self.run(op, self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]))
+            .await
+    }
+
+    async fn changed_passes_in(
+        &self,
+        carry_space: &ContentId,
+        limit: usize,
+    ) -> StoreResult<Vec<ChangedPass>> {
+        let op = Operation::new("changed_passes_in", "subscriptions");
+        self.run(
+            op,
+            self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit]),
+        )
+        .await
+    }
+
+    async fn apply_pass(
+        &self,
+        lease: &Lease,
+        changed: &ChangedPass,
+        target: Option<&PassTarget>,
+        delete_at: u64,
+    ) -> StoreResult<()> {
+        self.run(Operation::new("apply_pass", "subscriptions"), async {
+            let ChangedPass {
+                carry_space,
+                key,
+                version,
+            } = changed;
+            self.check_shard(lease, carry_space)?;
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            let row = tx
+                .fetch_optional(CURRENT_TARGET, &[carry_space, key])
+                .await?;
+            let Some(old_space): Option<Option<ContentId>> = row else {
+                return tx.roll_back().await;
+            };
+            let new_space = target.map(|target| target.space.space);
+            let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
+            affected.dedup();
+            // Lock the carry space's row too, so that no commit queues a change concurrently.
+            let locked = tx
+                .lock_spaces(&[&[*carry_space], &affected[..]].concat())
+                .await?;
+            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+            if !is_latest {
+                return tx.roll_back().await;
+            }
+            if old_space.is_some() && old_space != new_space {
+                let was_waiting = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
+                if was_waiting == Some(false) {
+                    tx.execute(RETAIN_SPACE, &[&old_space, &delete_at, key])
+                        .await?;
+                }
+            }
+            if let Some(target) = target {
+                upsert(&mut tx, carry_space, key, &target.space, target.is_waiting).await?;
+            }
+            hosting_state::recompute(&mut tx, &affected, &locked).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn space_by_pass_key(
+        &self,
+        carry_space: &ContentId,
+        key: &str,
+    ) -> StoreResult<Option<NewSpace>> {
+        let op = Operation::new("space_by_pass_key", "subscriptions");
+        self.run(op, self.read_optional(SPACE_BY_KEY, &[carry_space, &key]))
+            .await
+    }
+}
+
+/// Records that the pass at `key` references `space`.
+pub(super) async fn upsert(
+    tx: &mut Transaction<'_>,
+    carry_space: &ContentId,
+    key: &str,
+    space: &NewSpace,
+    is_waiting: bool,
+) -> StoreResult<()> {
+    let NewSpace {
+        space,
+        constitution,
+        read_key,
+    } = space;
+    let params: Params = &[
+        carry_space,
+        &key,
+        space,
+        &is_waiting,
+        read_key,
+        constitution,
+    ];
+    tx.execute(UPSERT_PASS, params).await?;
+    Ok(())
+}
+
+/// Queues all passes of an attached carry space.
+pub(super) async fn queue_all(tx: &mut Transaction<'_>, carry_space: ContentId) -> StoreResult<()> {
+    tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &PASSES])
+        .await?;
+    Ok(())
+}
+
+impl FromRow for ChangedPass {
+    fn from_row(row: Row) -> StoreResult<ChangedPass> {
+        Ok(ChangedPass {
+            carry_space: row.get(0)?,
+            key: row.get(1)?,
+            version: row.get(2)?,
+        })
+    }
+}
+
+/// Decodes an id and a constitution. The read key is the constitution's.
+impl FromRow for NewSpace {
+    fn from_row(row: Row) -> StoreResult<NewSpace> {
+        let constitution: Vec<u8> = row.get(1)?;
+        let parsed = json::from_slice(&constitution, MAX_MESSAGE_DEPTH).ok();
+        let members = parsed.as_ref().and_then(|value| value.as_object());
+        let read_key = members.and_then(|members| members.get("readKey")?.as_str());
+        Ok(NewSpace {
+            space: row.get(0)?,
+            read_key: read_key.map(codec::did).transpose()?,
+            constitution,
+        })
+    }
+}

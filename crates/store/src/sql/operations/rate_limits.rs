@@ -1,0 +1,61 @@
+//! [`RateLimitStore`]: GCRA state that all processes share. Stored times are in microseconds.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::RateLimit;
+use crate::sql::SqlStore;
+use crate::traits::RateLimitStore;
+
+const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
+
+/// Changes no row if the key is throttled. `$2` to `$5` are [`RateLimit::parameters`].
+const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 + $3)
+    ON CONFLICT (key) DO UPDATE SET refilled_at = $3 + CASE
+        WHEN rate_limits.refilled_at BETWEEN $2 AND $5 THEN rate_limits.refilled_at ELSE $2 END
+    WHERE rate_limits.refilled_at <= $4 OR rate_limits.refilled_at > $5";
+
+/// `$1` is in seconds. A row over two days ahead was written by a wrong clock.
+const PRUNE: &str =
+    "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
+
+#[async_trait]
+impl RateLimitStore for SqlStore {
+    async fn charge_rate_limit(
+        &self,
+        key: &[u8; 32],
+        limit: RateLimit,
+        now: u64,
+    ) -> StoreResult<Option<Duration>> {
+        let op = Operation::new("charge_rate_limit", "rate_limit");
+        self.run(op, async {
+            let [time, cost, low, high] = limit.parameters(now);
+            loop {
+                let refilled_at = self.read_optional(SELECT, &[key]).await?;
+                if let Some(wait) = limit.wait(refilled_at, now) {
+                    return Ok(Some(wait));
+                }
+                if self
+                    .write(CHARGE, &[key, &time, &cost, &low, &high])
+                    .await?
+                    == 1
+                {
+                    return Ok(None);
+                }
+            }
+        })
+        .await
+    }
+
+    async fn prune_rate_limits(&self, now: u64) -> StoreResult<u64> {
+        let op = Operation::new("prune_rate_limits", "rate_limit");
+        self.run(op, async {
+            let tx = self.begin_hosting().await?;
+            tx.execute_and_commit(PRUNE, &[&now]).await
+        })
+        .await
+    }
+}

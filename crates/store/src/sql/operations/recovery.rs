@@ -1,0 +1,161 @@
+//! [`RecoveryStore`]: the watermark, and the steps of recovering from a database rollback.
+
+use async_trait::async_trait;
+use minca_record::content_id::ContentId;
+
+use super::hosting_state;
+use crate::codec;
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::{BackedUpSpace, CounterRow, Lease, RollbackDetector, Watermark};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::param::{Params, column};
+use crate::sql::row::{FromRow, Row};
+use crate::traits::RecoveryStore;
+
+/// Selects the input of [`RollbackDetector::check`].
+pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
+    FROM watermark w LEFT JOIN shard_writes l ON l.shard >= 0 WHERE w.one";
+
+const ADVANCE: &str =
+    "UPDATE watermark SET checkpoint = checkpoint + 1 WHERE one RETURNING checkpoint";
+
+/// An upsert needs the primary key, which `pg_restore` creates only after loading the data. So a
+/// recovery cannot begin on a half-loaded dump.
+const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
+    VALUES (true, $2, $1 + 1, true)
+    ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
+        checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
+    WHERE w.epoch = $1";
+
+/// The next holder gets a new term, and with it store writers whose counters were never used.
+/// The condition makes Postgres lock the rows in shard order, as heartbeats do.
+const REVOKE_LEASES: &str = "UPDATE leases SET holder = NULL WHERE shard >= 0";
+
+/// Includes spaces that are not hosted, in case they are hosted again.
+const INVALIDATE_SHARD: [&str; 2] = [
+    "UPDATE spaces SET restore_priority = 0 WHERE shard = $1 AND restore_priority IS NULL",
+    "DELETE FROM replaced_segments WHERE space IN (SELECT space FROM spaces WHERE shard = $1)",
+];
+
+/// A backup that exists after its deletion was recorded is newer, whatever its revision.
+const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
+        revision = $2, backup_revision = $2, read_key = $3, by_operator = $4, is_unclaimed = NOT $4,
+        restore_priority = coalesce(restore_priority, 0)
+    WHERE id = $1 AND (revision < $2 OR (backup_revision = revision AND NOT is_hosted))
+    RETURNING deleting_since IS NOT NULL";
+
+#[async_trait]
+impl RecoveryStore for SqlStore {
+    fn detector(&self) -> &RollbackDetector {
+        self.backend.detector()
+    }
+
+    async fn watermark(&self) -> StoreResult<Watermark> {
+        let op = Operation::new("watermark", "recovery");
+        let sql = "SELECT checkpoint, epoch, recovering FROM watermark WHERE one";
+        self.run(op, self.read_one(sql, &[])).await
+    }
+
+    async fn check_counters(&self) -> StoreResult<()> {
+        let op = Operation::new("check_counters", "recovery");
+        self.run(op, self.detector().check(self.read_all(COUNTERS, &[])))
+            .await
+    }
+
+    async fn advance_checkpoint(&self) -> StoreResult<u64> {
+        self.run(Operation::new("advance_checkpoint", "recovery"), async {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            self.detector().check(tx.fetch_all(COUNTERS, &[])).await?;
+            let checkpoint = tx.increment_and_commit(ADVANCE).await?;
+            self.detector().record_checkpoint(checkpoint);
+            codec::count(checkpoint)
+        })
+        .await
+    }
+
+    async fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreResult<()> {
+        self.run(Operation::new("begin_recovery", "recovery"), async {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            if tx.execute(BEGIN_RECOVERY, &[&epoch, &checkpoint]).await? == 1 {
+                tx.execute(REVOKE_LEASES, &[]).await?;
+            }
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn invalidate_shard(&self, lease: &Lease) -> StoreResult<()> {
+        self.run(Operation::new("invalidate_shard", "recovery"), async {
+            let mut tx = self
+                .begin_fenced(TransactionKind::Plain, lease, &[])
+                .await?;
+            for sql in INVALIDATE_SHARD {
+                tx.execute(sql, &[&lease.shard]).await?;
+            }
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn update_stale_spaces(
+        &self,
+        lease: &Lease,
+        spaces: &[BackedUpSpace],
+    ) -> StoreResult<Vec<ContentId>> {
+        self.run(Operation::new("update_stale_spaces", "recovery"), async {
+            let ids = column(spaces, |backup| backup.space.space);
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let (mut updated, mut deleting) = (Vec::new(), Vec::new());
+            for backup in spaces {
+                let id = backup.space.space;
+                if tx.fenced_space(&id).await?.is_none() {
+                    continue;
+                }
+                let params: Params = &[
+                    &id,
+                    &backup.revision,
+                    &backup.space.read_key,
+                    &backup.by_operator,
+                ];
+                match tx.fetch_optional(UPDATE_STALE_SPACE, params).await? {
+                    Some(true) => deleting.push(id),
+                    Some(false) => updated.push(id),
+                    None => {}
+                }
+            }
+            hosting_state::recompute_locked(&mut tx, &updated).await?;
+            tx.commit().await?;
+            Ok(deleting)
+        })
+        .await
+    }
+
+    async fn finish_recovery(&self, epoch: u64) -> StoreResult<()> {
+        self.run(Operation::new("finish_recovery", "recovery"), async {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let sql = "UPDATE watermark SET recovering = false WHERE epoch = $1";
+            tx.execute(sql, &[&epoch]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+}
+
+impl FromRow for Watermark {
+    fn from_row(row: Row) -> StoreResult<Watermark> {
+        Ok(Watermark {
+            checkpoint: row.get(0)?,
+            epoch: row.get(1)?,
+            is_recovering: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for CounterRow {
+    fn from_row(row: Row) -> StoreResult<CounterRow> {
+        Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
+    }
+}

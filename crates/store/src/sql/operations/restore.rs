@@ -1,0 +1,160 @@
+//! [`RestoreStore`]: spaces that must be restored from the bucket.
+
+use async_trait::async_trait;
+use hosting::pass::pass_key;
+use minca_record::content_id::ContentId;
+
+use super::hosting_state;
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{BackedUpSpace, Lease, Shard};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Params, Repeated, column};
+use crate::sql::transaction::Transaction;
+use crate::traits::RestoreStore;
+
+/// Inserts the rows of unknown spaces, and with `$2` also schedules hosted ones. Affects one row per
+/// scheduled space.
+const SCHEDULE: Sql = Sql::PerDatabase {
+    postgres: "WITH written AS (
+            INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
+                read_key, revision, backup_revision, restore_priority)
+            SELECT id, $1, true, by_operator, NOT by_operator, pass_key,
+                read_key, revision, revision, restore_priority
+            FROM unnest($3::bytea[], $4::boolean[], $5::text[], $6::text[], $7::bigint[], $8::bigint[])
+                AS backup (id, by_operator, pass_key, read_key, revision, restore_priority)
+            ORDER BY id
+            ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+            WHERE $2 AND s.is_hosted
+            RETURNING s.space, s.id
+        ), inserted AS (
+            INSERT INTO constitutions (space, constitution)
+            SELECT written.space, backup.constitution
+            FROM unnest($3::bytea[], $9::bytea[]) AS backup (id, constitution) JOIN written USING (id)
+            ON CONFLICT (space) DO NOTHING
+        )
+        SELECT FROM written",
+    sqlite: "INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
+            read_key, revision, backup_revision, restore_priority, constitution, scrubbed_at)
+        VALUES ($3, $1, true, $4, NOT $4, $5, $6, $7, $7, $8, $9, unixepoch())
+        ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+        WHERE $2 AND is_hosted",
+};
+
+const RESET_IN_BUCKET: Sql = Sql::PerDatabase {
+    postgres: "UPDATE flush_queue q SET in_bucket = false
+        FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)
+        WHERE q.space = s.space AND q.in_bucket",
+    sqlite: "UPDATE flush_queue SET in_bucket = false
+        WHERE in_bucket AND space = (SELECT space FROM spaces WHERE id = $1)",
+};
+
+pub(crate) const TO_RESTORE: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND is_hosted AND restore_priority IS NOT NULL
+    ORDER BY restore_priority DESC, space DESC LIMIT $2";
+
+pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
+        SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
+        INNER JOIN versions v ON v.space = requested.space AND v.id = requested.id
+    )
+    INSERT INTO dropped_bodies (space, version, since)
+    SELECT space, no, clock_timestamp() FROM selected WHERE true
+    ON CONFLICT (space, version) DO NOTHING";
+
+/// Queues a compaction, to clean up after earlier terms. The contents of restored files are still
+/// unverified, so their space's last scrub is backdated by a week, which makes the next one due.
+const MARK_RESTORED: Sql = Sql::PerDatabase {
+    postgres: "UPDATE spaces SET restore_priority = NULL, needs_compaction_since = clock_timestamp(),
+            unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
+            scrubbed_at = CASE WHEN file_bytes > 0
+                THEN least(scrubbed_at, clock_timestamp() - interval '7 days') ELSE scrubbed_at END
+        WHERE space = $1",
+    sqlite: "UPDATE spaces SET restore_priority = NULL,
+            needs_compaction_since = CAST(unixepoch('subsec') * 1000 AS INTEGER),
+            unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
+            scrubbed_at = CASE WHEN file_bytes > 0
+                THEN min(scrubbed_at, unixepoch() - 604800) ELSE scrubbed_at END
+        WHERE space = $1",
+};
+
+#[async_trait]
+impl RestoreStore for SqlStore {
+    async fn schedule_restores(
+        &self,
+        lease: &Lease,
+        spaces: &[BackedUpSpace],
+        include_hosted: bool,
+    ) -> StoreResult<u64> {
+        let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
+        self.run(op, async {
+            let ids = column(spaces, |backup| backup.space.space);
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let params: Params = &[
+                &lease.shard,
+                &include_hosted,
+                &ids,
+                &column(spaces, |backup| backup.by_operator),
+                &column(&ids, pass_key),
+                &column(spaces, |backup| backup.space.read_key),
+                &column(spaces, |backup| backup.revision),
+                &column(spaces, |backup| backup.last_written_at),
+                &column(spaces, |backup| &backup.space.constitution),
+            ];
+            let scheduled = tx.execute_batch(SCHEDULE, params).await?;
+            if include_hosted {
+                reset_in_bucket(&mut tx, &ids).await?;
+            }
+            // Some of the spaces may already be referenced or suspended.
+            hosting_state::recompute_locked(&mut tx, &ids).await?;
+            tx.commit().await?;
+            Ok(scheduled)
+        })
+        .await
+    }
+
+    async fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+        let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
+        self.run(op, self.read_all(TO_RESTORE, &[&shard, &limit]))
+            .await
+    }
+
+    async fn record_dropped_bodies(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        versions: &[ContentId],
+    ) -> StoreResult<()> {
+        let op = Operation::new("record_dropped_bodies", "recovery").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let params: Params = &[&Repeated::new(number, versions), &versions];
+            tx.execute(RECORD_DROPPED_BODIES, params).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn mark_restored(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let op = Operation::new("mark_restored", "recovery").with_kind(Space);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(MARK_RESTORED, &[&number]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+}
+
+/// Clears the `in_bucket` flags before another restore: the segments that an earlier restore read
+/// may be gone by now.
+pub(super) async fn reset_in_bucket(
+    tx: &mut Transaction<'_>,
+    spaces: &[ContentId],
+) -> StoreResult<()> {
+    tx.execute_batch(RESET_IN_BUCKET, &[&spaces]).await?;
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! [`ScrubStore`]: the scrub schedule and the repairs that a scrub makes.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use minca_record::content_id::ContentId;
+use minca_record::hash::sha256;
+
+use super::hosting_state;
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{Lease, Shard, SpaceCounters};
+use crate::sql::SqlStore;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Repeated;
+use crate::sql::row::Row;
+use crate::traits::ScrubStore;
+
+/// The length of the id prefix that determines a space's shard.
+const SHARD_PREFIX_BYTES: usize = 8;
+
+/// One row with the space's counters, and one per unflushed version.
+pub(crate) const COUNTERS: &str =
+    "SELECT bytes, versions, NULL FROM spaces WHERE id = $1 AND is_hosted
+    UNION ALL
+    SELECT NULL, NULL, v.id FROM spaces s
+    INNER JOIN flush_queue q ON q.space = s.space
+    INNER JOIN versions v ON v.space = q.space AND v.no = q.version
+    WHERE s.id = $1 AND s.is_hosted";
+
+pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
+        SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
+        INNER JOIN versions v ON v.space = requested.space AND v.id = requested.id
+    )
+    INSERT INTO flush_queue (space, version, since)
+    SELECT space, no, clock_timestamp() FROM selected WHERE true
+    ON CONFLICT (space, version) DO NOTHING";
+
+const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces
+    SET unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
+    WHERE space = $1";
+
+/// Other tables refer to the space by number, so changing its id moves all of its rows at once.
+const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
+    SET id = $2, quarantine_of = id, is_hosted = false, backup_revision = revision WHERE space = $1";
+
+/// Creates an empty space with id `$2` from row `$1`, and schedules it for restore.
+const RECREATE: Sql = Sql::PerDatabase {
+    postgres: "WITH created AS (
+            INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, is_carry_space,
+                ingest_mode, retain_until, read_key, pass_key, revision, restore_priority)
+            SELECT $2, shard, true, by_operator, is_unclaimed, is_carry_space,
+                ingest_mode, retain_until, read_key, pass_key, revision, extract(epoch FROM now())::bigint
+            FROM spaces WHERE space = $1
+            RETURNING space
+        )
+        INSERT INTO constitutions (space, constitution)
+        SELECT created.space, c.constitution FROM created CROSS JOIN constitutions c WHERE c.space = $1",
+    sqlite: "INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, is_carry_space,
+            ingest_mode, retain_until, read_key, pass_key, revision, restore_priority,
+            constitution, scrubbed_at)
+        SELECT $2, shard, true, by_operator, is_unclaimed, is_carry_space,
+            ingest_mode, retain_until, read_key, pass_key, revision, unixepoch(),
+            constitution, unixepoch()
+        FROM spaces WHERE space = $1",
+};
+
+const CLEAR_REFERENCES: &str = "UPDATE spaces
+    SET by_operator = false, is_unclaimed = false, is_carry_space = false, delete_at = NULL
+    WHERE space = $1";
+
+pub(crate) const TO_SCRUB: Sql = Sql::PerDatabase {
+    postgres: "SELECT id, greatest(extract(epoch FROM clock_timestamp() - scrubbed_at), 0)::bigint
+        FROM spaces WHERE shard = $1 AND is_hosted AND restore_priority IS NULL
+        ORDER BY scrubbed_at, space LIMIT $2",
+    sqlite: "SELECT id, max(unixepoch() - scrubbed_at, 0)
+        FROM spaces WHERE shard = $1 AND is_hosted AND restore_priority IS NULL
+        ORDER BY scrubbed_at, space LIMIT $2",
+};
+
+const MARK_SCRUBBED: Sql = Sql::PerDatabase {
+    postgres: "UPDATE spaces SET scrubbed_at = clock_timestamp() WHERE space = $1",
+    sqlite: "UPDATE spaces SET scrubbed_at = unixepoch() WHERE space = $1",
+};
+
+/// Keeps a quarantined copy that has more versions than the restored space.
+pub(crate) const DELETE_QUARANTINED: &str = "UPDATE spaces SET deleting_since = clock_timestamp()
+    WHERE quarantine_of = $1 AND deleting_since IS NULL AND versions <= (
+        SELECT versions FROM spaces WHERE id = $1 AND is_hosted AND restore_priority IS NULL
+    )";
+
+#[async_trait]
+impl ScrubStore for SqlStore {
+    async fn space_counters(&self, space: &ContentId) -> StoreResult<Option<SpaceCounters>> {
+        let op = Operation::new("space_counters", "maintenance").with_kind(Read);
+        self.run(op, async {
+            let rows: Vec<Row> = self.read_all(COUNTERS, &[space]).await?;
+            let mut counters = SpaceCounters::default();
+            for row in &rows {
+                match row.get(2)? {
+                    Some(version) => counters.unflushed.push(version),
+                    None => (counters.bytes, counters.versions) = (row.get(0)?, row.get(1)?),
+                }
+            }
+            Ok((!rows.is_empty()).then_some(counters))
+        })
+        .await
+    }
+
+    async fn requeue_for_flush(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        versions: &[ContentId],
+    ) -> StoreResult<()> {
+        let op = Operation::new("requeue_for_flush", "maintenance").with_kind(Backup);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(REQUEUE, &[&Repeated::new(number, versions), &versions])
+                .await?;
+            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn quarantine(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let op = Operation::new("quarantine", "maintenance").with_kind(Space);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(
+                MOVE_TO_QUARANTINE,
+                &[&number, &quarantine_id(space, number)],
+            )
+            .await?;
+            tx.execute(RECREATE, &[&number, space]).await?;
+            tx.execute(CLEAR_REFERENCES, &[&number]).await?;
+            // The space may have lost its last reference just before.
+            hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn spaces_to_scrub(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreResult<Vec<(ContentId, Duration)>> {
+        let op = Operation::new("spaces_to_scrub", "maintenance").with_kind(Read);
+        let rows = self
+            .run(op, self.read_all(TO_SCRUB, &[&shard, &limit]))
+            .await?;
+        let with_age = |(space, seconds)| (space, Duration::from_secs(seconds));
+        Ok(rows.into_iter().map(with_age).collect())
+    }
+
+    async fn mark_scrubbed(
+        &self,
+        lease: &Lease,
+        space: &ContentId,
+        is_intact: bool,
+    ) -> StoreResult<()> {
+        let op = Operation::new("mark_scrubbed", "maintenance").with_kind(Space);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(MARK_SCRUBBED, &[&number]).await?;
+            if is_intact {
+                tx.execute(DELETE_QUARANTINED, &[space]).await?;
+            }
+            tx.commit().await
+        })
+        .await
+    }
+}
+
+/// The synthetic id of a quarantined row. It is in the space's shard and is no constitution's hash.
+fn quarantine_id(space: &ContentId, number: i64) -> ContentId {
+    let input = [&space.digest()[..], &number.to_be_bytes(), b"quarantine"].concat();
+    let mut digest = sha256(&input);
+    digest[..SHARD_PREFIX_BYTES].copy_from_slice(&space.digest()[..SHARD_PREFIX_BYTES]);
+    ContentId::from_digest(digest)
+}

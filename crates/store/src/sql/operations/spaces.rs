@@ -1,0 +1,302 @@
+//! [`SpaceStore`]: the operator's references to spaces, lookups, and the deletion of a space's rows.
+
+use std::collections::HashSet;
+
+use async_trait::async_trait;
+use minca_record::content_id::ContentId;
+
+use super::{hosting_state, outbox};
+use crate::codec;
+use crate::error::{StoreError, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Read, Space};
+use crate::model::{ChangeKind, HostedSpace, Lease, NewSpace, ReadPolicy, Shard, SpaceStatus};
+use crate::sql::SqlStore;
+use crate::sql::backend::{TransactionKind, shard_of};
+use crate::sql::dialect::Sql;
+use crate::sql::param::id_cursor;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::SpaceStore;
+
+/// Parsed in place of a missing read key, so that `read_policy` takes the same time for every space.
+const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+
+/// The approximate number of rows that one call of `delete_rows` deletes.
+const ROWS_PER_DELETE: u64 = 5_000;
+
+/// The tables with rows of a space, each with a column for selecting a batch of them. A table comes
+/// before those that it refers to.
+const SPACE_TABLES: [(&str, &str); 17] = [
+    ("flush_queue", "version"),
+    ("dropped_bodies", "version"),
+    ("file_refs", "version"),
+    ("withheld_versions", "version"),
+    ("waiting", "id"),
+    ("file_parts", "part"),
+    ("files", "id"),
+    ("records", "key"),
+    ("versions", "no"),
+    ("removed_versions", "id"),
+    ("runs", "first"),
+    ("notes", "note"),
+    ("accounts", "account"),
+    ("collections", "collection"),
+    ("segments", "counter"),
+    ("replaced_segments", "counter"),
+    ("store_writers", "term"),
+];
+
+/// Only Postgres has this table.
+const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM constitutions WHERE space = $1
+        AND EXISTS (SELECT FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)",
+    sqlite: "",
+};
+
+/// Inserts a space's row, or updates it if it changes.
+///
+/// An existing constitution is identical, because the id is its hash. The revision starts at the
+/// current time, so that it exceeds that of any backup written from a database that was lost. A
+/// space with versions that subscriptions host takes its read key from its access history.
+const UPSERT: Sql = Sql::PerDatabase {
+    postgres: "WITH written AS (
+            INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, read_key, revision)
+            VALUES ($1, $2, true, true, $3, extract(epoch FROM now())::bigint)
+            ON CONFLICT (id) DO UPDATE SET
+                is_hosted = true, by_operator = true, revision = s.revision + 1,
+                read_key = CASE WHEN s.is_hosted AND NOT s.by_operator AND s.versions > 0
+                    THEN s.read_key ELSE excluded.read_key END
+            WHERE s.deleting_since IS NULL
+                AND (NOT s.by_operator OR s.read_key IS DISTINCT FROM excluded.read_key)
+            RETURNING s.space
+        )
+        INSERT INTO constitutions (space, constitution) SELECT space, $4 FROM written
+        ON CONFLICT (space) DO NOTHING",
+    sqlite: "INSERT INTO spaces
+            (id, shard, is_hosted, by_operator, read_key, constitution, revision, scrubbed_at)
+        VALUES ($1, $2, true, true, $3, $4, unixepoch(), unixepoch())
+        ON CONFLICT (id) DO UPDATE SET
+            is_hosted = true, by_operator = true, revision = revision + 1,
+            read_key = CASE WHEN is_hosted AND NOT by_operator AND versions > 0
+                THEN read_key ELSE excluded.read_key END
+        WHERE deleting_since IS NULL
+            AND (NOT by_operator OR read_key IS DISTINCT FROM excluded.read_key)",
+};
+
+/// Clears the retention period: the data stays until another reference ends and sets a new one.
+const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
+    SET is_hosted = false, by_operator = false, revision = revision + 1, retain_until = NULL
+    WHERE id = $1 AND by_operator";
+
+/// Selects the columns of a [`HostedSpace`] from `spaces s`, followed by any `$extra` columns.
+macro_rules! select_spaces {
+    ($($extra:literal,)? where $filter:literal) => {
+        concat!(
+            "SELECT s.id, constitution, s.read_key, s.revision, s.bytes, s.versions, s.file_bytes,
+                s.by_operator", $(", ", $extra,)?
+            " FROM spaces s JOIN constitutions USING (space) WHERE ", $filter
+        )
+    };
+}
+pub(super) use select_spaces;
+
+pub(crate) const PAGE: &str =
+    select_spaces!(where "s.id > $1 AND s.is_hosted ORDER BY s.id LIMIT $2");
+
+/// Selects a [`SpaceStatus`].
+pub(crate) const STATUS: &str =
+    select_spaces!("s.restore_priority IS NOT NULL", where "s.id = $1 AND s.is_hosted");
+
+/// Changes no row if the space is unknown or hosted.
+pub(super) const MARK_FOR_DELETION: &str = "UPDATE spaces
+    SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp())
+    WHERE id = $1 AND NOT is_hosted AND NOT by_operator";
+
+pub(crate) const TO_DELETE: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND deleting_since IS NOT NULL
+    ORDER BY deleting_since, space LIMIT $2";
+
+impl SqlStore {
+    /// Fails unless `space` belongs to the shard of `lease`.
+    pub(super) fn check_shard(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let is_same = lease.shard == self.shard_of(space);
+        is_same.then_some(()).ok_or(StoreError::Fenced)
+    }
+}
+
+#[async_trait]
+impl SpaceStore for SqlStore {
+    fn shards(&self) -> u32 {
+        self.backend.shards()
+    }
+
+    fn shard_of(&self, space: &ContentId) -> Shard {
+        shard_of(space, self.shards())
+    }
+
+    async fn host_space(&self, lease: &Lease, space: &NewSpace) -> StoreResult<HostedSpace> {
+        let op = Operation::new("host_space", "control").with_kind(Space);
+        self.run(op, async {
+            self.check_shard(lease, &space.space)?;
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[space.space]).await?;
+            let hosted = add_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(hosted)
+        })
+        .await
+    }
+
+    async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        let op = Operation::new("unhost_space", "control").with_kind(Space);
+        self.run(op, async {
+            self.check_shard(lease, space)?;
+            let kind = TransactionKind::Plain;
+            let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
+            let is_removed = remove_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(is_removed)
+        })
+        .await
+    }
+
+    async fn hosted_spaces(
+        &self,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreResult<Vec<HostedSpace>> {
+        let op = Operation::new("hosted_spaces", "control").with_kind(Read);
+        let after = id_cursor(after.as_ref());
+        self.run(op, self.read_all(PAGE, &[&after, &limit])).await
+    }
+
+    async fn read_policy(&self, space: &ContentId) -> StoreResult<Option<ReadPolicy>> {
+        let op = Operation::new("read_policy", "lookup").with_kind(Read);
+        self.run(op, async {
+            let sql = "SELECT read_key FROM spaces WHERE id = $1 AND is_hosted";
+            let row: Option<Option<String>> = self.read_optional(sql, &[space]).await?;
+            let stored = row.as_ref().and_then(Option::as_deref);
+            let parsed = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
+            let read_key = stored.map(|_| parsed);
+            Ok(row.map(|_| ReadPolicy { read_key }))
+        })
+        .await
+    }
+
+    async fn begin_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        let op = Operation::new("begin_deleting", "maintenance").with_kind(Space);
+        self.run(op, async {
+            let (tx, _) = self.begin_for_space(lease, space).await?;
+            Ok(tx.execute_and_commit(MARK_FOR_DELETION, &[space]).await? == 1)
+        })
+        .await
+    }
+
+    async fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+        let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
+        self.run(op, self.read_all(TO_DELETE, &[&shard, &limit]))
+            .await
+    }
+
+    async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+        let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
+        self.run(op, async {
+            let kind = TransactionKind::DeleteVersions;
+            let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
+            let mut deleted = 0;
+            let statements = SPACE_TABLES.map(delete_rows_sql);
+            for sql in statements.into_iter().chain([DELETE_CONSTITUTION]) {
+                let remaining = ROWS_PER_DELETE - deleted;
+                deleted += tx.execute(sql, &[&number, &remaining]).await?;
+                if deleted >= ROWS_PER_DELETE {
+                    break;
+                }
+            }
+            tx.commit().await?;
+            Ok(deleted == 0)
+        })
+        .await
+    }
+
+    async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let op = Operation::new("finish_deleting", "maintenance").with_kind(Space);
+        self.run(op, async {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
+            tx.execute(sql, &[&number]).await?;
+            let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
+            tx.execute(sql, &[space]).await?;
+            // If the space was referenced during the deletion, it is now hosted again, empty.
+            hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
+            tx.commit().await
+        })
+        .await
+    }
+}
+
+fn delete_rows_sql((table, column): (&'static str, &'static str)) -> Sql {
+    let text = format!(
+        "DELETE FROM {table} WHERE space = $1 AND {column} IN (
+            SELECT {column} FROM {table} WHERE space = $1 LIMIT $2
+        ) AND EXISTS (SELECT 1 FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)"
+    );
+    Sql::generated(text)
+}
+
+/// Adds the operator's reference to a space, or changes its read key.
+pub(super) async fn add_operator_reference(
+    tx: &mut Transaction<'_>,
+    space: &NewSpace,
+) -> StoreResult<HostedSpace> {
+    let (id, shard) = (space.space, tx.shard_of(&space.space));
+    tx.execute(UPSERT, &[&id, &shard, &space.read_key, &space.constitution])
+        .await?;
+    let sql = "SELECT deleting_since IS NOT NULL FROM spaces WHERE id = $1";
+    if tx.fetch_one(sql, &[&id]).await? {
+        return Err(StoreError::Deleting);
+    }
+    hosting_state::recompute_locked(tx, &[id]).await?;
+    let hosted = tx
+        .fetch_one(select_spaces!(where "s.id = $1"), &[&id])
+        .await?;
+    outbox::enqueue(tx, &[id], ChangeKind::ReadKey).await?;
+    Ok(hosted)
+}
+
+/// Removes the operator's reference to a space. Returns whether there was one.
+pub(super) async fn remove_operator_reference(
+    tx: &mut Transaction<'_>,
+    space: &ContentId,
+) -> StoreResult<bool> {
+    if tx.execute(REMOVE_OPERATOR_REFERENCE, &[space]).await? == 0 {
+        return Ok(false);
+    }
+    hosting_state::recompute_locked(tx, &[*space]).await?;
+    outbox::enqueue(tx, &[*space], ChangeKind::Hosting).await?;
+    Ok(true)
+}
+
+impl FromRow for HostedSpace {
+    fn from_row(row: Row) -> StoreResult<HostedSpace> {
+        Ok(HostedSpace {
+            space: row.get(0)?,
+            constitution: row.get(1)?,
+            read_key: row.get(2)?,
+            revision: row.get(3)?,
+            bytes: row.get(4)?,
+            versions: row.get(5)?,
+            file_bytes: row.get(6)?,
+            by_operator: row.get(7)?,
+        })
+    }
+}
+
+impl FromRow for SpaceStatus {
+    fn from_row(row: Row) -> StoreResult<SpaceStatus> {
+        Ok(SpaceStatus {
+            needs_restore: row.get(8)?,
+            row: HostedSpace::from_row(row)?,
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! [`SuspensionStore`]: suspended accounts, spaces and client addresses.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use async_trait::async_trait;
+use minca_record::content_id::ContentId;
+use minca_record::hex;
+
+use super::hosting_state;
+use crate::codec;
+use crate::error::{StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::model::SuspensionTarget;
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::row::{FromRow, Row};
+use crate::traits::SuspensionStore;
+
+// The values of `suspensions.kind`. Rows sort by kind and name as `SuspensionTarget` does.
+const ACCOUNT: i64 = 0;
+const SPACE: i64 = 1;
+const IPV4: i64 = 2;
+const IPV6: i64 = 3;
+
+const INSERT: &str = "INSERT INTO suspensions (kind, name, space) VALUES ($1, $2, $3)
+    ON CONFLICT (kind, name) DO NOTHING";
+
+const DELETE: &str =
+    "DELETE FROM suspensions WHERE kind = $1 AND name = $2 AND space IS NOT DISTINCT FROM $3";
+
+/// An account's carry spaces and the spaces of their passes.
+pub(crate) const SPACES_OF_ACCOUNT: &str = "SELECT carry_space FROM carry_spaces WHERE account = $1
+    UNION
+    SELECT p.space FROM carry_spaces c INNER JOIN passes p ON p.carry_space = c.carry_space
+    WHERE c.account = $1";
+
+pub(crate) const PAGE: &str = "SELECT kind, name FROM suspensions
+    WHERE (kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3";
+
+#[async_trait]
+impl SuspensionStore for SqlStore {
+    async fn set_suspended(
+        &self,
+        target: &SuspensionTarget,
+        is_suspended: bool,
+    ) -> StoreResult<bool> {
+        self.run(Operation::new("set_suspended", "subscriptions"), async {
+            let (kind, name) = primary_key(target);
+            let space = match target {
+                SuspensionTarget::Space(space) => Some(*space),
+                SuspensionTarget::Account(_) | SuspensionTarget::Address(_) => None,
+            };
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let sql = if is_suspended { INSERT } else { DELETE };
+            if tx.execute(sql, &[&kind, &name, &space]).await? == 0 {
+                tx.roll_back().await?;
+                return Ok(false);
+            }
+            let mut affected = Vec::from_iter(space);
+            if let SuspensionTarget::Account(account) = target {
+                let sql = "UPDATE carry_spaces SET is_suspended = $2 WHERE account = $1";
+                tx.execute(sql, &[account, &is_suspended]).await?;
+                affected = tx.fetch_all(SPACES_OF_ACCOUNT, &[account]).await?;
+            }
+            let locked = tx.lock_spaces(&affected).await?;
+            hosting_state::recompute(&mut tx, &affected, &locked).await?;
+            tx.commit().await?;
+            Ok(true)
+        })
+        .await
+    }
+
+    async fn is_suspended(&self, target: &SuspensionTarget) -> StoreResult<bool> {
+        let op = Operation::new("is_suspended", "subscriptions");
+        let (kind, name) = primary_key(target);
+        let sql = "SELECT EXISTS (SELECT 1 FROM suspensions WHERE kind = $1 AND name = $2)";
+        self.run(op, self.read_one(sql, &[&kind, &name])).await
+    }
+
+    async fn suspensions(
+        &self,
+        after: Option<&SuspensionTarget>,
+        limit: usize,
+    ) -> StoreResult<Vec<SuspensionTarget>> {
+        let op = Operation::new("suspensions", "subscriptions");
+        let (kind, name) = after.map_or((-1, String::new()), primary_key);
+        self.run(op, self.read_all(PAGE, &[&kind, &name, &limit]))
+            .await
+    }
+}
+
+fn primary_key(target: &SuspensionTarget) -> (i64, String) {
+    match target {
+        SuspensionTarget::Account(did) => (ACCOUNT, did.to_string()),
+        SuspensionTarget::Space(space) => (SPACE, space.to_string()),
+        SuspensionTarget::Address(IpAddr::V4(address)) => (IPV4, hex::encode(&address.octets())),
+        SuspensionTarget::Address(IpAddr::V6(address)) => (IPV6, hex::encode(&address.octets())),
+    }
+}
+
+impl FromRow for SuspensionTarget {
+    fn from_row(row: Row) -> StoreResult<SuspensionTarget> {
+        let name: &str = row.get(1)?;
+        let target = match row.get(0)? {
+            ACCOUNT => Some(SuspensionTarget::Account(codec::did(name)?)),
+            SPACE => ContentId::parse(name).ok().map(SuspensionTarget::Space),
+            IPV4 => hex::decode_exact::<4>(name)
+                .map(|octets| SuspensionTarget::Address(Ipv4Addr::from(octets).into())),
+            IPV6 => hex::decode_exact::<16>(name)
+                .map(|octets| SuspensionTarget::Address(Ipv6Addr::from(octets).into())),
+            _ => None,
+        };
+        target.ok_or_else(|| corrupt("a suspension entry is malformed"))
+    }
+}

@@ -1,0 +1,357 @@
+//! [`VersionStore`]: opening a space and looking up its versions. Commits and bulk reads are
+//! implemented by each backend.
+
+use std::collections::HashMap;
+
+use async_trait::async_trait;
+use engine::rows::{
+    IngestMode, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
+};
+use minca_record::content_id::ContentId;
+use minca_record::did::DidCache;
+use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_sync::item::Item;
+use minca_sync::message::is_system;
+use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
+
+use super::hosting_state;
+use crate::codec;
+use crate::error::{BatchError, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Commit, Read};
+use crate::model::{Lease, SpaceBatch};
+use crate::sql::SqlStore;
+use crate::sql::commit::waiting;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+use crate::traits::VersionStore;
+
+// The row kinds of `OPEN`.
+const SPACE: i64 = 0;
+const COLLECTION: i64 = 1;
+const ACCESS_VERSION: i64 = 2;
+/// A file must be fetched, or may be once a withheld version is judged again.
+const PENDING_FILE: i64 = 3;
+const WAITING_VERSION: i64 = 4;
+
+/// A single statement, so that everything comes from one snapshot.
+pub(crate) const OPEN: Sql = Sql::PerDatabase {
+    postgres: "WITH target AS (
+            SELECT space, restore_priority, is_carry_space, ingest_mode, bytes
+            FROM spaces WHERE id = $1 AND is_hosted
+        )
+        SELECT 0, NULL::bytea, NULL::text, NULL::text, constitution, NULL::bytea, NULL::bytea,
+            target.restore_priority, target.is_carry_space, target.ingest_mode, target.bytes
+        FROM target JOIN constitutions USING (space)
+        UNION ALL
+        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+        FROM target JOIN collections c USING (space)
+        UNION ALL
+        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN unnest($2::text[]) AS requested (name)
+        JOIN collections c
+            ON c.space = target.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+        JOIN versions v ON v.space = c.space AND v.collection = c.collection
+        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+        UNION ALL
+        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target JOIN waiting w ON w.space = target.space
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN LATERAL (
+            SELECT FROM files f WHERE f.space = target.space AND f.stage = 0 ORDER BY f.since LIMIT 1
+        ) pending
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN LATERAL (
+            SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
+        ) withheld",
+    sqlite: "WITH target AS (
+            SELECT space, constitution, restore_priority, is_carry_space, ingest_mode, bytes
+            FROM spaces WHERE id = $1 AND is_hosted
+        )
+        SELECT 0, NULL, NULL, NULL, constitution, NULL, NULL,
+            restore_priority, is_carry_space, ingest_mode, bytes
+        FROM target
+        UNION ALL
+        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+        FROM target CROSS JOIN collections c ON c.space = target.space
+        UNION ALL
+        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN json_each($2) AS requested
+        CROSS JOIN collections c ON c.space = target.space AND c.name = requested.value
+        CROSS JOIN versions v INDEXED BY versions_by_item
+            ON v.space = c.space AND v.collection = c.collection
+        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+        UNION ALL
+        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN waiting w ON w.space = target.space
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target WHERE EXISTS (
+            SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND f.stage = 0
+        ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
+};
+
+/// Sums up the `sys.*` versions only if the space has other collections too.
+pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
+        SELECT 1 FROM collections c WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.')
+    ) THEN (
+        SELECT CAST(coalesce(sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
+            + coalesce(octet_length(v.body), 0)), 0) AS bigint)
+        FROM collections c
+        INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
+            ON v.space = c.space AND v.collection = c.collection
+        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+        WHERE c.space = s.space AND starts_with(c.name, 'sys.')
+    ) ELSE s.bytes END
+    FROM spaces s WHERE s.id = $1 AND s.is_hosted";
+
+// The statements below materialize the requested keys together with their space, so that Postgres
+// looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
+// contains the id.
+
+/// A row with a collection is a version. The others are record heads: the current version's id, the
+/// record's key, and the first version's id in the `genesis` column.
+pub(crate) const READ: Sql = Sql::PerDatabase {
+    postgres: "WITH ids AS MATERIALIZED (
+            SELECT s.space, requested.id
+            FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+        ), keys AS MATERIALIZED (
+            SELECT s.space, requested.key
+            FROM spaces s CROSS JOIN unnest($3::text[]) AS requested (key) WHERE s.id = $1
+        ), heads AS (
+            SELECT r.space, r.key, r.current, r.first FROM keys JOIN records r USING (space, key)
+        ), selected AS (
+            SELECT v.space, v.no FROM ids JOIN versions v USING (space, id)
+            UNION
+            SELECT space, current FROM heads
+        )
+        SELECT v.id, c.name, v.key, v.seq, v.genesis, a.did, v.retain, v.deleted,
+            v.deleted OR v.body IS NOT NULL
+        FROM selected JOIN versions v ON v.space = selected.space AND v.no = selected.no
+        JOIN collections c ON c.space = v.space AND c.collection = v.collection
+        JOIN accounts a ON a.space = v.space AND a.account = v.account
+        UNION ALL
+        SELECT current.id, NULL, heads.key, NULL, first.id, NULL, NULL, NULL, NULL
+        FROM heads JOIN versions current ON current.space = heads.space AND current.no = heads.current
+        LEFT JOIN versions first ON first.space = heads.space AND first.no = heads.first",
+    sqlite: "WITH target AS (
+            SELECT space FROM spaces WHERE id = $1
+        ), heads AS (
+            SELECT r.space, r.key, r.current, r.first
+            FROM target CROSS JOIN json_each($3) AS requested
+            CROSS JOIN records r ON r.space = target.space AND r.key = requested.value
+        ), selected AS (
+            SELECT v.no
+            FROM target CROSS JOIN json_each($2) AS requested
+            CROSS JOIN versions v ON v.space = target.space AND v.id = unhex(requested.value)
+            UNION
+            SELECT current FROM heads
+        )
+        SELECT v.id, c.name, v.key, v.seq, v.genesis, a.did, v.retain, v.deleted,
+            v.deleted OR v.body IS NOT NULL
+        FROM selected CROSS JOIN versions v ON v.no = selected.no
+        CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
+        CROSS JOIN accounts a ON a.space = v.space AND a.account = v.account
+        UNION ALL
+        SELECT current.id, NULL, heads.key, NULL, first.id, NULL, NULL, NULL, NULL
+        FROM heads CROSS JOIN versions current ON current.no = heads.current
+        LEFT JOIN versions first ON first.no = heads.first",
+};
+
+/// The requested versions never lose their bodies, so this need not share a snapshot with [`READ`].
+pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT v.id, v.body FROM ids INNER JOIN versions v USING (space, id) WHERE v.body IS NOT NULL";
+
+pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT w.id, w.version FROM ids INNER JOIN waiting w USING (space, id)
+    WHERE w.version IS NOT NULL";
+
+impl SqlStore {
+    async fn read_bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
+        Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
+    }
+
+    /// Runs a statement that selects an id and a byte string for some ids of a space.
+    async fn read_by_id(
+        &self,
+        sql: &'static str,
+        space: &ContentId,
+        ids: &[ContentId],
+    ) -> StoreResult<HashMap<ContentId, Vec<u8>>> {
+        if ids.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let rows: Vec<(ContentId, Vec<u8>)> = self.read_all(sql, &[space, &ids]).await?;
+        Ok(rows.into_iter().collect())
+    }
+}
+
+#[async_trait]
+impl VersionStore for SqlStore {
+    async fn open_space(&self, space: &ContentId) -> StoreResult<Option<OpenedSpace>> {
+        let op = Operation::new("open_space", "open_space").with_kind(Read);
+        self.run(op, async {
+            let access = ACCESS_COLLECTIONS.as_slice();
+            let rows = self.read_all(OPEN, &[space, &access]).await?;
+            let Some(mut opened) = decode_opened_space(rows)? else {
+                return Ok(None);
+            };
+            if let IngestMode::SystemOnly { used_bytes, .. } = &mut opened.policy.mode
+                && opened.sums.iter().any(|(name, _)| !is_system(name))
+            {
+                *used_bytes = self.read_bytes_used(space).await?;
+            }
+            Ok(Some(opened))
+        })
+        .await
+    }
+
+    async fn read(&self, space: &ContentId, query: &RowQuery) -> StoreResult<RowSet> {
+        let op = Operation::new("read", "read").with_kind(Read);
+        self.run(op, async {
+            let mut found = RowSet::default();
+            if !query.versions.is_empty() || !query.records.is_empty() {
+                let params: Params = &[space, &query.versions, &query.records];
+                found = decode_row_set(self.read_all(READ, params).await?)?;
+            }
+            found.bodies = self.read_by_id(BODIES, space, &query.bodies).await?;
+            found.waiting = self
+                .read_by_id(WAITING_VERSIONS, space, &query.waiting)
+                .await?;
+            Ok(found)
+        })
+        .await
+    }
+
+    async fn runs(
+        &self,
+        space: &ContentId,
+        collections: &[String],
+        depth: Depth,
+    ) -> StoreResult<Vec<Vec<Run>>> {
+        let op = Operation::new("runs", "read").with_kind(Read);
+        self.run(op, self.backend.runs(space, collections, depth))
+            .await
+    }
+
+    async fn items(
+        &self,
+        space: &ContentId,
+        collection: &str,
+        depth: Depth,
+        spans: &[Span],
+    ) -> StoreResult<Vec<Vec<Item>>> {
+        let op = Operation::new("items", "read").with_kind(Read);
+        self.run(op, self.backend.items(space, collection, depth, spans))
+            .await
+    }
+
+    async fn versions(
+        &self,
+        space: &ContentId,
+        ids: &[ContentId],
+        max_bytes: usize,
+    ) -> StoreResult<Vec<StoredVersion>> {
+        let op = Operation::new("versions", "read").with_kind(Read);
+        self.run(op, self.backend.versions(space, ids, max_bytes))
+            .await
+    }
+
+    async fn bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
+        let op = Operation::new("bytes_used", "read").with_kind(Read);
+        self.run(op, self.read_bytes_used(space)).await
+    }
+
+    async fn commit(
+        &self,
+        lease: &Lease,
+        batches: &[SpaceBatch],
+    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+        let op = Operation::new("commit", "commit").with_kind(Commit);
+        self.run(op, self.backend.commit(lease, batches)).await
+    }
+}
+
+fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
+    let (mut sums, mut access, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut space_row, mut has_pending_files) = (None, false);
+    let mut dids = DidCache::default();
+    for row in rows {
+        match row.get(0)? {
+            SPACE => space_row = Some(row),
+            COLLECTION => {
+                let collection_sums = codec::sums(row.get(7)?, row.get(4)?, row.get(5)?)?;
+                sums.push((row.collection_name(2)?, collection_sums));
+            }
+            ACCESS_VERSION => access.push(decode_version(&row, 1)?),
+            PENDING_FILE => has_pending_files = true,
+            WAITING_VERSION => waiting.push(waiting::decode(row.get(1)?, row.get(4)?, &mut dids)?),
+            _ => return Err(corrupt("a query returned an unknown row kind")),
+        }
+    }
+    let Some(row) = space_row else {
+        return Ok(None);
+    };
+    Ok(Some(OpenedSpace {
+        constitution: row.get(4)?,
+        needs_restore: !row.is_null(7)?,
+        policy: hosting_state::decode_policy(&row, 8)?,
+        has_pending_files,
+        sums,
+        access,
+        waiting,
+    }))
+}
+
+fn decode_row_set(rows: Vec<Row>) -> StoreResult<RowSet> {
+    let mut found = RowSet::default();
+    let mut dids = DidCache::default();
+    for row in rows {
+        let (id, key, genesis): (_, String, _) = (row.get(0)?, row.get(2)?, row.get(4)?);
+        if row.is_null(1)? {
+            let head = RecordRow {
+                key: key.clone(),
+                current: id,
+                first: genesis,
+            };
+            found.records.insert(key, head);
+            continue;
+        }
+        let root = dids.parse(row.get(5)?);
+        let version = VersionMeta {
+            id,
+            collection: row.collection_name(1)?,
+            key,
+            seq: row.get(3)?,
+            genesis,
+            root: root.map_err(|_| corrupt("a DID is malformed"))?,
+            retain: row.get(6)?,
+            deleted: row.get(7)?,
+            whole: row.get(8)?,
+        };
+        found.versions.insert(id, version);
+    }
+    Ok(found)
+}
+
+/// Decodes a version's id, collection, key, envelope, note and body, starting at column `first`.
+pub(crate) fn decode_version(row: &Row, first: usize) -> StoreResult<StoredVersion> {
+    Ok(StoredVersion {
+        id: row.get(first)?,
+        collection: row.collection_name(first + 1)?,
+        key: row.get(first + 2)?,
+        envelope: row.get(first + 3)?,
+        proof: row.get(first + 4)?,
+        body: row.get(first + 5)?,
+    })
+}

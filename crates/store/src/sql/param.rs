@@ -1,0 +1,153 @@
+//! Statement parameters. To bind another type, or a `Vec` or `Option` of it, implement [`Scalar`].
+
+use std::borrow::Cow;
+
+use hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::files::FileId;
+
+use crate::codec::{to_integer, to_limit};
+use crate::model::{Holder, Shard};
+
+/// The values of `$1`, `$2` and so on. A statement need not use all of them.
+pub(crate) type Params<'a> = &'a [&'a dyn ToParam];
+
+/// A type that both databases have. Postgres needs it for NULLs and empty arrays.
+#[derive(Clone, Copy)]
+pub(crate) enum SqlType {
+    Bool,
+    Integer,
+    Text,
+    Bytes,
+}
+
+/// A value of an [`SqlType`].
+#[derive(Clone)]
+pub(crate) enum Value<'a> {
+    Null,
+    Bool(bool),
+    Integer(i64),
+    Text(Cow<'a, str>),
+    Bytes(&'a [u8]),
+}
+
+/// A parameter, in the form that a backend binds.
+pub(crate) enum Param<'a> {
+    Scalar(SqlType, Value<'a>),
+    /// SQLite receives a JSON array, with byte strings in hex.
+    Array(SqlType, Vec<Value<'a>>),
+    Repeated(Repeated),
+}
+
+/// A space's number, once for each element of another array parameter. SQLite receives it once.
+///
+/// Given a constant, a Postgres plan made for an empty table would search all rows of the space
+/// rather than look up each whole key.
+#[derive(Clone, Copy)]
+pub(crate) struct Repeated {
+    pub(crate) space: i64,
+    pub(crate) count: usize,
+}
+
+impl Repeated {
+    pub(crate) fn new<T>(space: i64, rows: &[T]) -> Repeated {
+        let count = rows.len();
+        Repeated { space, count }
+    }
+}
+
+/// A type that can be bound.
+pub(crate) trait ToParam: Sync {
+    fn to_param(&self) -> Param<'_>;
+}
+
+/// A type that can be bound as a single value.
+pub(crate) trait Scalar: Sync {
+    const TYPE: SqlType;
+    fn value(&self) -> Value<'_>;
+}
+
+impl<T: Scalar> ToParam for T {
+    fn to_param(&self) -> Param<'_> {
+        Param::Scalar(T::TYPE, self.value())
+    }
+}
+
+impl<T: Scalar> ToParam for &[T] {
+    fn to_param(&self) -> Param<'_> {
+        Param::Array(T::TYPE, self.iter().map(T::value).collect())
+    }
+}
+
+impl<T: Scalar> ToParam for Vec<T> {
+    fn to_param(&self) -> Param<'_> {
+        Param::Array(T::TYPE, self.iter().map(T::value).collect())
+    }
+}
+
+impl ToParam for Repeated {
+    fn to_param(&self) -> Param<'_> {
+        Param::Repeated(*self)
+    }
+}
+
+impl<T: Scalar> Scalar for Option<T> {
+    const TYPE: SqlType = T::TYPE;
+
+    fn value(&self) -> Value<'_> {
+        self.as_ref().map_or(Value::Null, T::value)
+    }
+}
+
+impl<T: Scalar + ?Sized> Scalar for &T {
+    const TYPE: SqlType = T::TYPE;
+
+    fn value(&self) -> Value<'_> {
+        T::value(self)
+    }
+}
+
+macro_rules! impl_scalar {
+    ($($type:ty => $variant:ident, |$value:ident| $convert:expr;)*) => {$(
+        impl Scalar for $type {
+            const TYPE: SqlType = SqlType::$variant;
+
+            fn value(&self) -> Value<'_> {
+                let $value = self;
+                Value::$variant($convert)
+            }
+        }
+    )*};
+}
+
+impl_scalar! {
+    bool => Bool, |value| *value;
+    i16 => Integer, |value| i64::from(*value);
+    i64 => Integer, |value| *value;
+    u32 => Integer, |value| i64::from(*value);
+    u64 => Integer, |value| to_integer(*value);
+    usize => Integer, |value| to_limit(*value);
+    Shard => Integer, |shard| i64::from(shard.0);
+    str => Text, |text| Cow::Borrowed(text);
+    String => Text, |text| Cow::Borrowed(text);
+    Did => Text, |did| did.to_string().into();
+    SubscriptionId => Text, |id| id.to_string().into();
+    [u8] => Bytes, |bytes| bytes;
+    Vec<u8> => Bytes, |bytes| bytes;
+    [u8; 16] => Bytes, |bytes| bytes;
+    [u8; 32] => Bytes, |bytes| bytes;
+    ContentId => Bytes, |id| id.digest();
+    FileId => Bytes, |id| id.as_bytes();
+    Holder => Bytes, |holder| &holder.0;
+}
+
+/// Projects one column of `rows` into an array parameter.
+pub(crate) fn column<'a, R, T>(rows: &'a [R], project: impl Fn(&'a R) -> T) -> Vec<T> {
+    rows.iter().map(project).collect()
+}
+
+/// The cursor of a page of ids. The first page starts after the empty string.
+pub(crate) fn id_cursor(after: Option<&ContentId>) -> &[u8] {
+    after.map_or(&[], |id| id.digest())
+}

@@ -1,0 +1,152 @@
+//! Result rows of either database, and their conversion to Rust types.
+
+use hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::files::FileId;
+use sqlx::postgres::{PgRow, Postgres};
+use sqlx::sqlite::{Sqlite, SqliteRow};
+use sqlx::{Decode, Row as _, Type, ValueRef};
+
+use super::collection_name::unescape;
+use crate::codec;
+use crate::error::{StoreResult, corrupt, driver_error};
+use crate::model::{Holder, Shard};
+
+/// A result row. Columns are numbered from 0.
+pub(crate) enum Row {
+    Postgres(PgRow),
+    Sqlite(SqliteRow),
+}
+
+impl Row {
+    pub(crate) fn get<'r, T: FromColumn<'r>>(&'r self, index: usize) -> StoreResult<T> {
+        T::from_column(self, index)
+    }
+
+    /// Decodes a value of `collections.name`.
+    pub(crate) fn collection_name(&self, index: usize) -> StoreResult<String> {
+        match self {
+            Row::Postgres(_) => self.get(index).map(unescape),
+            Row::Sqlite(_) => self.get(index),
+        }
+    }
+
+    pub(crate) fn is_null(&self, index: usize) -> StoreResult<bool> {
+        let is_null = match self {
+            Row::Postgres(row) => row.try_get_raw(index).map(|value| value.is_null()),
+            Row::Sqlite(row) => row.try_get_raw(index).map(|value| value.is_null()),
+        };
+        is_null.map_err(|error| driver_error(&error))
+    }
+
+    fn decode<'r, T>(&'r self, index: usize) -> StoreResult<T>
+    where
+        T: Decode<'r, Postgres> + Type<Postgres> + Decode<'r, Sqlite> + Type<Sqlite>,
+    {
+        let value = match self {
+            Row::Postgres(row) => row.try_get(index),
+            Row::Sqlite(row) => row.try_get(index),
+        };
+        value.map_err(|error| driver_error(&error))
+    }
+
+    /// Decodes an integer of any width.
+    fn integer(&self, index: usize) -> StoreResult<i64> {
+        if let Row::Postgres(row) = self
+            && let Ok(value) = row.try_get_raw(index)
+        {
+            if <i32 as Type<Postgres>>::compatible(&value.type_info()) {
+                return self.decode::<i32>(index).map(i64::from);
+            }
+            if <i16 as Type<Postgres>>::compatible(&value.type_info()) {
+                return self.decode::<i16>(index).map(i64::from);
+            }
+        }
+        self.decode(index)
+    }
+}
+
+/// A type that one column decodes to.
+pub(crate) trait FromColumn<'r>: Sized {
+    fn from_column(row: &'r Row, index: usize) -> StoreResult<Self>;
+}
+
+impl<'r, T: FromColumn<'r>> FromColumn<'r> for Option<T> {
+    fn from_column(row: &'r Row, index: usize) -> StoreResult<Self> {
+        match row.is_null(index)? {
+            true => Ok(None),
+            false => row.get(index).map(Some),
+        }
+    }
+}
+
+macro_rules! impl_from_column {
+    ($($type:ty => |$row:ident, $index:ident| $decode:expr;)*) => {$(
+        impl<'r> FromColumn<'r> for $type {
+            fn from_column($row: &'r Row, $index: usize) -> StoreResult<Self> {
+                $decode
+            }
+        }
+    )*};
+}
+
+impl_from_column! {
+    bool => |row, index| row.decode(index);
+    &'r str => |row, index| row.decode(index);
+    String => |row, index| row.decode(index);
+    &'r [u8] => |row, index| row.decode(index);
+    Vec<u8> => |row, index| row.decode(index);
+    i64 => |row, index| row.integer(index);
+    u64 => |row, index| codec::count(row.get(index)?);
+    u32 => |row, index| narrow(row.integer(index)?);
+    i32 => |row, index| narrow(row.integer(index)?);
+    i16 => |row, index| narrow(row.integer(index)?);
+    Shard => |row, index| row.get(index).map(Shard);
+    [u8; 16] => |row, index| codec::fixed_bytes(row.get(index)?);
+    Holder => |row, index| row.get(index).map(Holder);
+    ContentId => |row, index| codec::id(row.get(index)?);
+    FileId => |row, index| codec::fixed_bytes(row.get(index)?).map(FileId::from_bytes);
+    Did => |row, index| codec::did(row.get(index)?);
+    SubscriptionId => |row, index| SubscriptionId::parse(row.get(index)?)
+        .map_err(|_| corrupt("a subscription id is malformed"));
+}
+
+fn narrow<T: TryFrom<i64>>(value: i64) -> StoreResult<T> {
+    T::try_from(value).map_err(|_| corrupt("an integer is out of range"))
+}
+
+/// A type that a whole row decodes to: a single column, a tuple of columns, or a model type.
+pub(crate) trait FromRow: Sized {
+    fn from_row(row: Row) -> StoreResult<Self>;
+}
+
+impl FromRow for Row {
+    fn from_row(row: Row) -> StoreResult<Row> {
+        Ok(row)
+    }
+}
+
+impl<T: for<'r> FromColumn<'r>> FromRow for T {
+    fn from_row(row: Row) -> StoreResult<T> {
+        row.get(0)
+    }
+}
+
+impl<A, B> FromRow for (A, B)
+where
+    A: for<'r> FromColumn<'r>,
+    B: for<'r> FromColumn<'r>,
+{
+    fn from_row(row: Row) -> StoreResult<(A, B)> {
+        Ok((row.get(0)?, row.get(1)?))
+    }
+}
+
+pub(crate) fn all<T: FromRow>(rows: Vec<Row>) -> StoreResult<Vec<T>> {
+    rows.into_iter().map(T::from_row).collect()
+}
+
+pub(super) fn required<T>(row: Option<T>) -> StoreResult<T> {
+    row.ok_or_else(|| driver_error(&sqlx::Error::RowNotFound))
+}

@@ -1,0 +1,37 @@
+//! The range of schema versions that a program accepts (CONTRIBUTING.md, "Migrations").
+
+use sqlx::migrate::{MigrateError, Migrator};
+
+use crate::error::{StoreError, corrupt, unavailable};
+
+/// Whether every migration after `$1` declares that a program at version `$1` still works.
+pub(crate) const IS_COMPATIBLE: &str = "SELECT NOT EXISTS (
+    SELECT 1 FROM _sqlx_migrations m LEFT JOIN schema_compatibility c ON c.version = m.version
+    WHERE m.version > $1 AND coalesce(c.oldest_program, m.version) > $1)";
+
+/// The last migration of this program.
+pub(crate) fn latest(migrator: &Migrator) -> i64 {
+    let versions = migrator.iter().map(|migration| migration.version);
+    versions.max().unwrap_or(0)
+}
+
+/// A copy of `migrator` that tolerates the migrations of later releases.
+pub(crate) fn tolerant(migrator: &Migrator) -> Migrator {
+    let mut copy = Migrator::with_migrations(migrator.iter().cloned().collect());
+    copy.set_ignore_missing(true);
+    copy
+}
+
+/// Translates a migration error. `failed` translates the database's own errors.
+pub(crate) fn error(error: MigrateError, failed: fn(sqlx::Error) -> StoreError) -> StoreError {
+    match error {
+        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
+        MigrateError::VersionMismatch(version) => corrupt(&format!(
+            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
+        )),
+        MigrateError::Dirty(version) => {
+            corrupt(&format!("migration {version} was only partially applied"))
+        }
+        other => unavailable(&format!("the migrations could not be run: {other}")),
+    }
+}

@@ -1,0 +1,99 @@
+//! The transaction type that operations use: typed queries on top of a [`BackendTransaction`].
+
+use std::ops::{Deref, DerefMut};
+
+use minca_record::content_id::ContentId;
+
+use super::backend::{BackendTransaction, shard_of};
+use super::dialect::Sql;
+use super::param::Params;
+use super::row::{self, FromRow};
+use crate::error::StoreResult;
+use crate::model::Shard;
+
+/// An open transaction. End it explicitly unless an error occurred: dropping it rolls it back, but
+/// costs a Postgres connection. The locking methods are available through `Deref`.
+pub(super) struct Transaction<'a> {
+    inner: Box<dyn BackendTransaction + 'a>,
+    shards: u32,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(inner: Box<dyn BackendTransaction + 'a>, shards: u32) -> Transaction<'a> {
+        Transaction { inner, shards }
+    }
+
+    pub(super) fn shard_of(&self, space: &ContentId) -> Shard {
+        shard_of(space, self.shards)
+    }
+
+    pub(super) async fn fetch_all<T: FromRow>(
+        &mut self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<Vec<T>> {
+        row::all(self.inner.fetch(sql.into(), params).await?)
+    }
+
+    pub(super) async fn fetch_optional<T: FromRow>(
+        &mut self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<Option<T>> {
+        Ok(self.fetch_all(sql, params).await?.pop())
+    }
+
+    pub(super) async fn fetch_one<T: FromRow>(
+        &mut self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<T> {
+        row::required(self.fetch_optional(sql, params).await?)
+    }
+
+    /// Returns the number of affected rows.
+    pub(super) async fn execute(
+        &mut self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<u64> {
+        self.inner.execute(sql.into(), params).await
+    }
+
+    /// Runs one last statement and commits. Returns the number of affected rows.
+    pub(super) async fn execute_and_commit(
+        mut self,
+        sql: impl Into<Sql>,
+        params: Params<'_>,
+    ) -> StoreResult<u64> {
+        let affected = self.execute(sql, params).await?;
+        self.commit().await?;
+        Ok(affected)
+    }
+
+    pub(super) async fn commit(self) -> StoreResult<()> {
+        self.inner.commit().await
+    }
+
+    pub(super) async fn increment_and_commit(self, increment: &'static str) -> StoreResult<i64> {
+        self.inner.increment_and_commit(increment).await
+    }
+
+    pub(super) async fn roll_back(self) -> StoreResult<()> {
+        self.inner.roll_back().await
+    }
+}
+
+impl<'a> Deref for Transaction<'a> {
+    type Target = dyn BackendTransaction + 'a;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.inner
+    }
+}
+
+impl DerefMut for Transaction<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut *self.inner
+    }
+}

@@ -1,0 +1,22 @@
+//! Read-only access to whole spaces while a host may be running.
+
+use async_trait::async_trait;
+use engine::rows::StoredVersion;
+use futures::stream::BoxStream;
+use minca_record::content_id::ContentId;
+
+use crate::error::StoreResult;
+use crate::model::SpaceStatus;
+
+/// Reads spaces for export. It takes no lock or lease and writes nothing.
+#[async_trait]
+pub trait SpaceReader: Send {
+    /// A space's row, or `None` if it is not hosted.
+    async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>>;
+    /// Streams all versions of a space in commit order, from one snapshot. Only a few are in memory
+    /// at a time. [`StoreError::NotHosted`](crate::StoreError::NotHosted) if the space is unknown.
+    async fn all_versions<'a>(
+        &'a mut self,
+        space: &ContentId,
+    ) -> StoreResult<BoxStream<'a, StoreResult<StoredVersion>>>;
+}

@@ -1,0 +1,193 @@
+-- Spaces and their versions.
+--
+-- `space` is the number that this database assigned to a space. It comes first in the key of every
+-- per-space table, so that a distributed Postgres can partition by it. Versions, collections,
+-- accounts and notes are numbered within their space. Data that the protocol hashes is stored as
+-- bytes, because `json` would not preserve it.
+
+-- Every space that is or was hosted, until its deletion has finished.
+CREATE TABLE spaces (
+    space                  bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    -- The total size and number of its versions, maintained by commits.
+    bytes                  bigint NOT NULL DEFAULT 0,
+    versions               bigint NOT NULL DEFAULT 0,
+    -- The size of its stored files, their chunk lists, and the uploaded parts of incomplete files.
+    file_bytes             bigint NOT NULL DEFAULT 0,
+    -- The number of its rows in `file_refs`. At 0, dropping a body skips that table.
+    file_refs              bigint NOT NULL DEFAULT 0,
+    -- Incremented by every change that the metadata backup (`host/carried/…`) must reflect.
+    revision               bigint NOT NULL,
+    -- The revision at which that backup was last written or deleted.
+    backup_revision        bigint NOT NULL DEFAULT 0,
+    -- The last numbers allocated within the space.
+    last_version           bigint NOT NULL DEFAULT 0,
+    last_collection        integer NOT NULL DEFAULT 0,
+    last_account           integer NOT NULL DEFAULT 0,
+    last_note              integer NOT NULL DEFAULT 0,
+    shard                  integer NOT NULL,
+
+    -- The queues of the background jobs. NULL means that the space is not in that queue.
+    -- `since` of its first row in `flush_queue`.
+    unflushed_since        timestamptz,
+    -- Since when its segments have needed rewriting, for example because a body was dropped.
+    needs_compaction_since timestamptz,
+    -- Set while it needs a restore: the time of its last write according to the bucket. Spaces with
+    -- higher values are restored first.
+    restore_priority       bigint,
+    deleting_since         timestamptz,
+    -- `since` of its oldest file at stage 3 or 4, and at stage 0.
+    files_to_delete_since  bigint,
+    files_to_fetch_since   bigint,
+    -- The time of the last scrub, or of the row's creation.
+    scrubbed_at            timestamptz NOT NULL DEFAULT now(),
+
+    -- The end of the retention owed to former references. NULL if none has ended yet.
+    retain_until           bigint,
+    -- `retain_until` while the space may be deleted or pruned; otherwise NULL.
+    delete_at              bigint,
+    -- 0: all versions. 1: only `sys.*`, because it is hosted just as a carry space.
+    -- 2: only `sys.*`, because it is frozen. 3: all versions, but no new files.
+    ingest_mode            smallint NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 3),
+    -- Derived from the references by every transaction that changes one, like `ingest_mode`,
+    -- `delete_at` and `is_carry_space`.
+    is_hosted              boolean NOT NULL,
+    -- Whether the operator references it.
+    by_operator            boolean NOT NULL DEFAULT true,
+    -- Whether it is hosted only because it was restored: no subscription has referenced it since.
+    is_unclaimed           boolean NOT NULL DEFAULT false,
+    -- Whether it has a row in `carry_spaces`.
+    is_carry_space         boolean NOT NULL DEFAULT false,
+
+    id                     bytea NOT NULL UNIQUE CHECK (octet_length(id) = 32),
+    -- The DID of the current read key. NULL for a public space.
+    read_key               text COLLATE "C",
+    -- In a quarantined copy: the id of the space that is being restored to replace it.
+    quarantine_of          bytea,
+    -- The record key of its passes, by which an unreadable pass is matched to it. Set when the space
+    -- is restored or loses a pass; until then the row in `passes` gives the match.
+    pass_key               text COLLATE "C"
+)
+-- Every commit updates the row, so leave free space on its page.
+WITH (fillfactor = 50);
+
+CREATE INDEX spaces_to_flush ON spaces (shard, unflushed_since, space)
+    WHERE is_hosted AND unflushed_since IS NOT NULL;
+CREATE INDEX spaces_to_restore ON spaces (shard, restore_priority, space)
+    WHERE restore_priority IS NOT NULL;
+CREATE INDEX spaces_to_compact ON spaces (shard, needs_compaction_since, space)
+    WHERE needs_compaction_since IS NOT NULL;
+CREATE INDEX spaces_to_delete ON spaces (shard, deleting_since, space)
+    WHERE deleting_since IS NOT NULL;
+CREATE INDEX spaces_to_scrub ON spaces (shard, scrubbed_at, space)
+    WHERE is_hosted AND restore_priority IS NULL;
+CREATE INDEX spaces_to_back_up ON spaces (shard, space) WHERE backup_revision <> revision;
+CREATE INDEX spaces_with_dropped_files ON spaces (shard, files_to_delete_since, space)
+    WHERE is_hosted AND files_to_delete_since IS NOT NULL;
+CREATE INDEX spaces_quarantined ON spaces (quarantine_of) WHERE quarantine_of IS NOT NULL;
+CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
+CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
+CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
+CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
+    WHERE is_hosted AND files_to_fetch_since IS NOT NULL;
+
+-- Separate from `spaces`, so that commits do not rewrite them.
+CREATE TABLE constitutions (
+    space        bigint PRIMARY KEY,
+    constitution bytea  NOT NULL
+);
+
+-- Collections with at least one version, with the count and sum of their ids.
+CREATE TABLE collections (
+    space      bigint  NOT NULL,
+    items      bigint  NOT NULL,
+    collection integer NOT NULL,
+    sum        bytea   NOT NULL CHECK (octet_length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    bytea   NOT NULL CHECK (octet_length(shallow) = 40),
+    -- With NUL and backslash escaped as in a bytea literal, because text cannot contain NUL.
+    name       text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, collection)
+) WITH (fillfactor = 70);
+
+-- By digest, because a name may be longer than an index row.
+CREATE UNIQUE INDEX collections_by_name ON collections (space, sha256(name::bytea));
+
+-- Runs of consecutive items of a collection, with their count and sum.
+CREATE TABLE runs (
+    space      bigint  NOT NULL,
+    items      bigint  NOT NULL,
+    collection integer NOT NULL,
+    -- Timestamp (8 bytes, big-endian) and id of the smallest item, so it sorts in item order.
+    first      bytea   NOT NULL CHECK (octet_length(first) = 40),
+    sum        bytea   NOT NULL CHECK (octet_length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    bytea   NOT NULL CHECK (octet_length(shallow) = 40),
+    PRIMARY KEY (space, collection, first)
+) WITH (fillfactor = 70);
+
+-- The accounts of versions, stored once per space.
+CREATE TABLE accounts (
+    space   bigint  NOT NULL,
+    account integer NOT NULL,
+    did     text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, account),
+    UNIQUE (space, did)
+);
+
+-- The notes in `proof`, stored once per space. A stub keeps its note, so notes need no reference
+-- count: only pruning and deleting the space remove them.
+CREATE TABLE notes (
+    space  bigint  NOT NULL,
+    note   integer NOT NULL,
+    sha256 bytea   NOT NULL CHECK (octet_length(sha256) = 32),
+    bytes  bytea   NOT NULL,
+    PRIMARY KEY (space, note),
+    UNIQUE (space, sha256)
+);
+
+-- Versions, whole or as stubs.
+CREATE TABLE versions (
+    space          bigint  NOT NULL,
+    -- The version's number, in commit order. Other tables refer to it by this.
+    no             bigint  NOT NULL,
+    timestamp      bigint  NOT NULL CHECK (timestamp >= 0),
+    seq            bigint  NOT NULL CHECK (seq >= 0),
+    collection     integer NOT NULL,
+    account        integer NOT NULL,
+    note           integer,
+    retain         boolean NOT NULL,
+    deleted        boolean NOT NULL,
+    -- In the shallow set even without a body (05 §5.1).
+    always_shallow boolean NOT NULL,
+    id             bytea   NOT NULL CHECK (octet_length(id) = 32),
+    genesis        bytea   CHECK (octet_length(genesis) = 32),
+    key            text COLLATE "C" NOT NULL,
+    envelope       bytea   NOT NULL,
+    -- NULL in a stub, and in most deletes.
+    body           bytea,
+    PRIMARY KEY (space, no),
+    UNIQUE (space, id)
+);
+
+-- The items of a collection in sync order.
+CREATE UNIQUE INDEX versions_by_item ON versions (space, collection, timestamp, id);
+
+-- The head of each record. `current` and `first` are values of `versions.no`.
+CREATE TABLE records (
+    space   bigint NOT NULL,
+    current bigint NOT NULL,
+    first   bigint,
+    key     text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, key)
+) WITH (fillfactor = 80);
+
+-- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed up.
+CREATE TABLE waiting (
+    space    bigint NOT NULL,
+    id       bytea  NOT NULL,
+    -- A `WaitingRow`, as JSON.
+    metadata bytea  NOT NULL,
+    -- The version's canonical JSON.
+    version  bytea,
+    PRIMARY KEY (space, id)
+);

@@ -1,0 +1,142 @@
+-- Subscriptions, the references that keep spaces hosted (08 §11), and the operator's records.
+--
+-- These tables refer to spaces by id, because a referenced space may have no row yet or may still be
+-- being deleted.
+
+-- One row per payer (08 §4, §8).
+CREATE TABLE subscriptions (
+    paid_until      bigint NOT NULL,
+    created_at      bigint NOT NULL,
+    -- Incremented by every change.
+    revision        bigint NOT NULL CHECK (revision >= 0),
+    -- The revision of its backup in the bucket. NULL before the first backup.
+    backup_revision bigint,
+    -- When the unpaid invoice was issued, if there is one.
+    invoice_at      bigint,
+    -- An individual quota in bytes, which overrides the default.
+    quota           bigint,
+    -- A P-256 DID, or "space:" and a space's id.
+    id              text COLLATE "C" PRIMARY KEY,
+    -- The attached carry space, or the synthetic one of a self-funded space.
+    carry_space     bytea CHECK (octet_length(carry_space) = 32),
+    -- The fields that no statement inspects, as JSON.
+    details         bytea NOT NULL
+) WITH (fillfactor = 80);
+
+-- Covers the sweep's query.
+CREATE INDEX subscriptions_to_sweep ON subscriptions (paid_until, id)
+    INCLUDE (created_at, invoice_at, carry_space);
+CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
+    WHERE backup_revision IS DISTINCT FROM revision;
+CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
+    WHERE carry_space IS NOT NULL;
+CREATE INDEX subscriptions_with_quota ON subscriptions (carry_space)
+    WHERE carry_space IS NOT NULL AND quota IS NOT NULL;
+
+-- Deleted subscriptions whose backups must still be deleted, with their last revisions.
+CREATE TABLE deleted_subscriptions (
+    revision bigint NOT NULL,
+    id       text COLLATE "C" PRIMARY KEY
+);
+
+-- Accepted signed requests, for replay protection (08 §5.3).
+CREATE TABLE accepted_requests (
+    expires_at bigint NOT NULL,
+    key        bytea  PRIMARY KEY CHECK (octet_length(key) = 32)
+);
+
+CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
+
+-- Carry spaces that a subscription has attached.
+CREATE TABLE carry_spaces (
+    -- When a status first reported it at its quota. NULL while it is below.
+    quota_reached_at bigint,
+    -- 0: under its quota. 1: at its quota. 2: far over.
+    quota_level      smallint NOT NULL DEFAULT 0 CHECK (quota_level BETWEEN 0 AND 2),
+    -- Whether the account is suspended, in which case its references host nothing.
+    is_suspended     boolean NOT NULL,
+    carry_space      bytea PRIMARY KEY CHECK (octet_length(carry_space) = 32),
+    -- The account's DID. Empty for the synthetic carry space of a self-funded space.
+    account          text COLLATE "C" NOT NULL,
+    -- For recreating the space's row after a deletion.
+    read_key         text COLLATE "C",
+    constitution     bytea NOT NULL
+);
+
+CREATE INDEX carry_spaces_by_account ON carry_spaces (account);
+CREATE INDEX carry_spaces_at_quota ON carry_spaces (carry_space) WHERE quota_level > 0;
+
+-- The valid passes in those carry spaces.
+CREATE TABLE passes (
+    -- Numbers the passes in the order they were first seen.
+    pass         bigint GENERATED ALWAYS AS IDENTITY,
+    -- Whether the pass is waiting for free quota, in which case it has no effect.
+    is_waiting   boolean NOT NULL,
+    -- Whether this carry space's quota freezes the space.
+    is_frozen    boolean NOT NULL DEFAULT false,
+    carry_space  bytea NOT NULL,
+    -- The id of the referenced space.
+    space        bytea NOT NULL CHECK (octet_length(space) = 32),
+    -- The key of the pass's record.
+    key          text COLLATE "C" NOT NULL,
+    -- For creating the space's row.
+    read_key     text COLLATE "C",
+    constitution bytea NOT NULL,
+    PRIMARY KEY (carry_space, key)
+);
+
+CREATE INDEX passes_by_space ON passes (space, is_waiting);
+CREATE INDEX passes_over_quota ON passes (carry_space) WHERE is_waiting OR is_frozen;
+
+-- The queue of carry space records that may be passes and have changed since they were processed.
+CREATE TABLE changed_passes (
+    -- The position in the queue.
+    change      bigint GENERATED ALWAYS AS IDENTITY,
+    -- The carry space's shard.
+    shard       integer NOT NULL,
+    -- The same version was queued again. It may be being processed already, so the next completion
+    -- only clears this flag.
+    is_requeued boolean NOT NULL DEFAULT false,
+    carry_space bytea   NOT NULL,
+    -- The id of the record's current version.
+    version     bytea   NOT NULL CHECK (octet_length(version) = 32),
+    key         text COLLATE "C" NOT NULL,
+    PRIMARY KEY (carry_space, key)
+);
+
+CREATE INDEX changed_passes_by_shard ON changed_passes (shard, change);
+
+-- Suspended accounts, spaces and client addresses.
+CREATE TABLE suspensions (
+    -- 0: an account. 1: a space. 2: an IPv4 address. 3: an IPv6 address.
+    kind  smallint NOT NULL,
+    -- A DID, a space's id, or an address in hex.
+    name  text COLLATE "C" NOT NULL,
+    -- The 32 bytes of a space's id.
+    space bytea UNIQUE,
+    PRIMARY KEY (kind, name)
+);
+
+-- Rate limits that all processes share. The leader deletes expired rows.
+CREATE TABLE rate_limits (
+    -- When the full burst is available again, in microseconds since 1970.
+    refilled_at bigint NOT NULL,
+    -- A keyed hash of the limit's name and the address or subscription.
+    key         bytea  PRIMARY KEY CHECK (octet_length(key) = 32)
+);
+
+-- The operator's state-changing calls, each recorded before it is executed.
+CREATE TABLE audit_log (
+    number     bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    started_at bigint NOT NULL,
+    -- NULL while the call is in progress, or if the host stopped before it finished.
+    ended_at   bigint,
+    call       text   NOT NULL,
+    -- The subscription, account, space or address that the call concerns, and its arguments.
+    subject    text,
+    detail     text,
+    -- NULL on success.
+    error      text
+);
+
+CREATE INDEX audit_log_by_time ON audit_log (started_at);

@@ -1,0 +1,101 @@
+-- Subscriptions, the references that keep spaces hosted, and the operator's records. See
+-- ../postgres/0005_hosting.sql for the meaning of each column.
+
+CREATE TABLE subscriptions (
+    id              TEXT    NOT NULL PRIMARY KEY,
+    paid_until      INTEGER NOT NULL,
+    created_at      INTEGER NOT NULL,
+    revision        INTEGER NOT NULL CHECK (revision >= 0),
+    backup_revision INTEGER,
+    invoice_at      INTEGER,
+    quota           INTEGER,
+    carry_space     BLOB    CHECK (length(carry_space) = 32),
+    details         BLOB    NOT NULL
+) STRICT, WITHOUT ROWID;
+
+-- Covers the sweep's query.
+CREATE INDEX subscriptions_to_sweep
+    ON subscriptions (paid_until, id, created_at, invoice_at, carry_space);
+CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
+    WHERE backup_revision IS DISTINCT FROM revision;
+CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
+    WHERE carry_space IS NOT NULL;
+CREATE INDEX subscriptions_with_quota ON subscriptions (carry_space)
+    WHERE carry_space IS NOT NULL AND quota IS NOT NULL;
+
+CREATE TABLE deleted_subscriptions (
+    id       TEXT    NOT NULL PRIMARY KEY,
+    revision INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE accepted_requests (
+    key        BLOB    NOT NULL PRIMARY KEY CHECK (length(key) = 32),
+    expires_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
+
+CREATE TABLE carry_spaces (
+    carry_space      BLOB    NOT NULL PRIMARY KEY CHECK (length(carry_space) = 32),
+    account          TEXT    NOT NULL,
+    is_suspended     INTEGER NOT NULL CHECK (is_suspended IN (0, 1)),
+    quota_level      INTEGER NOT NULL DEFAULT 0 CHECK (quota_level BETWEEN 0 AND 2),
+    quota_reached_at INTEGER,
+    read_key         TEXT,
+    constitution     BLOB    NOT NULL
+) STRICT;
+
+CREATE INDEX carry_spaces_by_account ON carry_spaces (account);
+CREATE INDEX carry_spaces_at_quota ON carry_spaces (carry_space) WHERE quota_level > 0;
+
+CREATE TABLE passes (
+    pass         INTEGER PRIMARY KEY,
+    carry_space  BLOB    NOT NULL REFERENCES carry_spaces,
+    key          TEXT    NOT NULL,
+    space        BLOB    NOT NULL CHECK (length(space) = 32),
+    is_waiting   INTEGER NOT NULL CHECK (is_waiting IN (0, 1)),
+    is_frozen    INTEGER NOT NULL DEFAULT 0 CHECK (is_frozen IN (0, 1)),
+    read_key     TEXT,
+    constitution BLOB    NOT NULL,
+    UNIQUE (carry_space, key)
+) STRICT;
+
+-- To search the second column, a query must say `is_waiting = false`, not `NOT is_waiting`.
+CREATE INDEX passes_by_space ON passes (space, is_waiting);
+CREATE INDEX passes_over_quota ON passes (carry_space) WHERE is_waiting OR is_frozen;
+
+CREATE TABLE changed_passes (
+    change      INTEGER PRIMARY KEY,
+    carry_space BLOB    NOT NULL REFERENCES carry_spaces,
+    key         TEXT    NOT NULL,
+    version     BLOB    NOT NULL CHECK (length(version) = 32),
+    is_requeued INTEGER NOT NULL DEFAULT 0 CHECK (is_requeued IN (0, 1)),
+    UNIQUE (carry_space, key)
+) STRICT;
+
+-- Lists one carry space's changes in queue order, because every index ends with the rowid.
+CREATE INDEX changed_passes_by_carry_space ON changed_passes (carry_space);
+
+CREATE TABLE suspensions (
+    kind  INTEGER NOT NULL,
+    name  TEXT    NOT NULL,
+    space BLOB    UNIQUE,
+    PRIMARY KEY (kind, name)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE rate_limits (
+    refilled_at INTEGER NOT NULL,
+    key         BLOB    NOT NULL PRIMARY KEY CHECK (length(key) = 32)
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE audit_log (
+    number     INTEGER NOT NULL PRIMARY KEY,
+    started_at INTEGER NOT NULL,
+    call       TEXT    NOT NULL,
+    subject    TEXT,
+    detail     TEXT,
+    ended_at   INTEGER,
+    error      TEXT
+) STRICT;
+
+CREATE INDEX audit_log_by_time ON audit_log (started_at);
