@@ -9,7 +9,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, Store, StoreError};
 
 use crate::client::{Bucket, DeletionKind};
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::files::delete_dropped_files;
 use crate::keys::FileLocation;
 use crate::metadata::own_writers;
@@ -30,7 +30,7 @@ pub async fn delete_space(
     lease: &Lease,
     space: &ContentId,
     now: u64,
-) -> Result<bool, FlushError> {
+) -> Result<bool, BackupError> {
     match store.begin_deleting(lease, space).await {
         Ok(true) => {}
         Ok(false) | Err(StoreError::NotHosted) => return Ok(false),
@@ -95,7 +95,7 @@ async fn delete_segments(
     lease: &Lease,
     space: &ContentId,
     segments: &[SegmentKey],
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     for batch in segments.chunks(DELETE_BATCH_SIZE) {
         store.begin_deleting(lease, space).await?;
         bucket.delete_segments(space, batch).await?;

@@ -35,7 +35,7 @@ pub use backend::{BucketMetrics, FolderStore, KeyError, ObjectBackend, OpenFolde
 pub use checks::{Check, CheckError, ProbeError, ProbeStep};
 pub use client::{Bucket, CheckpointStatus, DeletionKind, DeletionLog};
 pub use delete::delete_space;
-pub use error::{BucketError, FlushError};
+pub use error::{BackupError, BucketError};
 pub use files::{FILE_PART_BYTES, ListedFile, adopt_files, delete_dropped_files};
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{

@@ -14,7 +14,7 @@ use store::{RecoveryStore, Watermark};
 use tokio::sync::Mutex;
 
 use super::{Bucket, ReadOutcome};
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::keys;
 
 /// Checkpoints rotate through this many objects. Providers rate-limit writes to one key, and a
@@ -55,15 +55,15 @@ impl Checkpointer {
         if last.0 <= request {
             let covered = self.requests.load(Ordering::SeqCst);
             let result = self.write(bucket).await.map_err(|error| match error {
-                FlushError::Bucket(error) => error,
-                FlushError::Store(error) => BucketError::Checkpoint(error.to_string()),
+                BackupError::Bucket(error) => error,
+                BackupError::Store(error) => BucketError::Checkpoint(error.to_string()),
             });
             *last = (covered, result);
         }
         last.1.clone()
     }
 
-    async fn write(&self, bucket: &Bucket) -> Result<(), FlushError> {
+    async fn write(&self, bucket: &Bucket) -> Result<(), BackupError> {
         // This process cannot otherwise detect a rollback that lost only another process's commits.
         // Compare before incrementing, so that failed attempts do not let a stale counter catch up.
         let mut compared = None;
@@ -127,7 +127,7 @@ impl CheckpointStatus {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn begin_recovery(&self, store: &dyn RecoveryStore) -> Result<(), FlushError> {
+    pub async fn begin_recovery(&self, store: &dyn RecoveryStore) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
             let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
             store.begin_recovery(self.watermark.epoch, latest).await?;
@@ -155,7 +155,7 @@ impl Bucket {
     pub async fn checkpoint_status(
         &self,
         store: &dyn RecoveryStore,
-    ) -> Result<CheckpointStatus, FlushError> {
+    ) -> Result<CheckpointStatus, BackupError> {
         // Read the bucket first, because other processes write to it last.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;

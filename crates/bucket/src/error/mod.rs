@@ -41,7 +41,7 @@ pub enum BucketError {
 /// The failure of an operation that uses both the store and the bucket. Completed writes remain,
 /// and a retry continues from there.
 #[derive(Debug, thiserror::Error)]
-pub enum FlushError {
+pub enum BackupError {
     /// The store failed, or the lease has expired.
     #[error(transparent)]
     Store(#[from] StoreError),

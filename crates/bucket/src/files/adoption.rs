@@ -10,7 +10,7 @@ use store::{Lease, Store, StoreError, StoredFile};
 
 use super::{FileLocation, ListedFile};
 use crate::client::Bucket;
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::keys::WriterId;
 use crate::metadata::own_writers;
 
@@ -33,7 +33,7 @@ pub async fn adopt_files(
     lease: &Lease,
     space: &ContentId,
     now: u64,
-) -> Result<u64, FlushError> {
+) -> Result<u64, BackupError> {
     let mut listed = bucket.list_files(space).await?;
     reset_stale_files(store, bucket, lease, space, &listed).await?;
     if listed.is_empty() {
@@ -58,7 +58,7 @@ async fn reset_stale_files(
     lease: &Lease,
     space: &ContentId,
     listed: &[ListedFile],
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     let mut stale: HashSet<StoredFile> = listed.iter().map(|file| file.to_stored()).collect();
     let mut after = None;
     loop {
@@ -90,7 +90,7 @@ pub(crate) async fn unrecorded_files(
     bucket: &Bucket,
     space: &ContentId,
     listed: &[ListedFile],
-) -> Result<Vec<StoredFile>, FlushError> {
+) -> Result<Vec<StoredFile>, BackupError> {
     let with_list = listed.iter().filter(|file| file.has_list && file.size > 0);
     let named = with_list.map(|file| {
         let (id, size) = (file.location.file, file.size);
@@ -123,7 +123,7 @@ pub(crate) async fn writers_with_files(
     store: &dyn Store,
     bucket: &Bucket,
     space: &ContentId,
-) -> Result<HashSet<WriterId>, FlushError> {
+) -> Result<HashSet<WriterId>, BackupError> {
     let listed = bucket.list_files(space).await?;
     let mut writers: HashSet<WriterId> = listed.iter().map(|file| file.location.writer).collect();
     let mut partial = Vec::new();

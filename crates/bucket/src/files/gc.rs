@@ -6,7 +6,7 @@ use store::{Lease, Store};
 
 use super::FileLocation;
 use crate::client::Bucket;
-use crate::error::FlushError;
+use crate::error::BackupError;
 
 /// Files per step. With their chunk lists, they fill one bulk delete request.
 const DELETE_BATCH_SIZE: usize = 500;
@@ -22,7 +22,7 @@ pub async fn delete_dropped_files(
     lease: &Lease,
     space: &ContentId,
     cutoff: u64,
-) -> Result<bool, FlushError> {
+) -> Result<bool, BackupError> {
     let dropped = store
         .begin_deleting_files(lease, space, cutoff, DELETE_BATCH_SIZE)
         .await?;

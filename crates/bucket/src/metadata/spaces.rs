@@ -12,7 +12,7 @@ use store::{HostedSpace, Lease, PendingMetadata, Store, StoreError};
 
 use super::{DOCUMENT_FORMAT, stop_after_fatal_error};
 use crate::client::{Bucket, DeletionKind, READ_ATTEMPTS};
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::keys;
 
 /// Larger objects are rejected as invalid.
@@ -131,7 +131,7 @@ pub async fn back_up_metadata(
     bucket: &Bucket,
     lease: &Lease,
     pending: &PendingMetadata,
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     let row = &pending.row;
     if pending.is_referenced {
         bucket.put_metadata(&SpaceMetadata::from(row)).await?;

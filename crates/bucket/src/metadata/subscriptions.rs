@@ -15,7 +15,7 @@ use store::{StoreError, SubscriptionStore};
 
 use super::stop_after_fatal_error;
 use crate::client::{Bucket, DeletionKind, ReadOutcome};
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::keys::REVISIONS;
 
 /// A larger object is not read.
@@ -78,7 +78,7 @@ pub async fn back_up_subscription(
     secret: &BucketSecret,
     nonce: [u8; 12],
     subscription: &Subscription,
-) -> Result<bool, FlushError> {
+) -> Result<bool, BackupError> {
     let (id, revision) = (subscription.id, subscription.revision);
     let history = History { bucket, secret, id };
     let entry = Entry {
@@ -113,7 +113,7 @@ pub async fn delete_subscription_backup(
     secret: &BucketSecret,
     id: &SubscriptionId,
     revision: u64,
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     match bucket.subscription_backup(id, secret).await? {
         SubscriptionBackup::Present(backup) if backup.revision > revision => {}
         SubscriptionBackup::Unreadable(_) => {

@@ -13,7 +13,7 @@ use store::{Lease, Store, StoreWriter};
 
 use super::DOCUMENT_FORMAT;
 use crate::client::{Bucket, DeletionKind};
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::keys::{self, WriterId};
 
 /// Returns the store writer of the lease term, writing its marker first if necessary.
@@ -30,7 +30,7 @@ pub async fn store_writer(
     space: &ContentId,
     new_writer_id: WriterId,
     now: u64,
-) -> Result<WriterId, FlushError> {
+) -> Result<WriterId, BackupError> {
     let writer = ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;
     Ok(writer.id)
 }
@@ -43,7 +43,7 @@ pub(crate) async fn ensure_marked_writer(
     space: &ContentId,
     new_writer_id: WriterId,
     now: u64,
-) -> Result<StoreWriter, FlushError> {
+) -> Result<StoreWriter, BackupError> {
     let writer = store.store_writer(lease, space, new_writer_id).await?;
     if !writer.announced {
         bucket.put_writer_marker(space, &writer.id, now).await?;
@@ -60,7 +60,7 @@ pub async fn own_writers(
     bucket: &Bucket,
     space: &ContentId,
     now: u64,
-) -> Result<BTreeMap<WriterId, u64>, FlushError> {
+) -> Result<BTreeMap<WriterId, u64>, BackupError> {
     let mut own = bucket.marked_writers(space).await?;
     for writer in store.store_writers(space).await? {
         own.entry(writer).or_insert(now);

@@ -10,7 +10,7 @@ use store::StoredFile;
 use super::Scrubber;
 use super::report::{FileFault, InconsistencyKind, RepairSource, ScrubReport};
 use crate::client::READ_ATTEMPTS;
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::files::{ListedFile, SCAN_RANGE_BYTES, pending_file_ids, unrecorded_files};
 use crate::keys::FileLocation;
 use crate::metadata::own_writers;
@@ -20,7 +20,7 @@ const PAGE_SIZE: usize = 500;
 
 impl Scrubber<'_> {
     /// Scrubs the stored files, and then looks for unrecorded and orphaned ones.
-    pub(super) async fn scrub_files(self, report: &mut ScrubReport) -> Result<(), FlushError> {
+    pub(super) async fn scrub_files(self, report: &mut ScrubReport) -> Result<(), BackupError> {
         let (store, bucket, space) = (self.store, self.bucket, self.space);
         // List first, so that files stored during the scrub are not reported as unrecorded.
         let mut listed = bucket.list_files(space).await?;
@@ -57,7 +57,7 @@ impl Scrubber<'_> {
         self,
         report: &mut ScrubReport,
         mut visit: impl FnMut(&StoredFile),
-    ) -> Result<(), FlushError> {
+    ) -> Result<(), BackupError> {
         let (store, space) = (self.store, self.space);
         let mut after = None;
         loop {

@@ -19,7 +19,7 @@ use minca_record::content_id::ContentId;
 use store::{SegmentKey, Store};
 
 use crate::client::Bucket;
-use crate::error::FlushError;
+use crate::error::BackupError;
 use crate::segments::unrecorded_segments;
 
 pub use progress::{ScrubProgress, ScrubThrottle};
@@ -52,7 +52,7 @@ pub async fn scrub_space(
     space: &ContentId,
     throttle: ScrubThrottle,
     progress: &ScrubProgress,
-) -> Result<Option<ScrubReport>, FlushError> {
+) -> Result<Option<ScrubReport>, BackupError> {
     let scrubber = Scrubber {
         store,
         bucket,
@@ -85,7 +85,7 @@ pub async fn scrub_files_only(
     space: &ContentId,
     throttle: ScrubThrottle,
     progress: &ScrubProgress,
-) -> Result<ScrubReport, FlushError> {
+) -> Result<ScrubReport, BackupError> {
     let scrubber = Scrubber {
         store,
         bucket,
@@ -100,7 +100,7 @@ pub async fn scrub_files_only(
 }
 
 impl Scrubber<'_> {
-    async fn scrub_unrecorded_segments(self, report: &mut ScrubReport) -> Result<(), FlushError> {
+    async fn scrub_unrecorded_segments(self, report: &mut ScrubReport) -> Result<(), BackupError> {
         let unrecorded = unrecorded_segments(self.store, self.bucket, self.space).await?;
         report.redundant_segments = unrecorded.redundant;
         for segment in unrecorded.newer {

@@ -8,7 +8,7 @@ use store::{Lease, SegmentKey, SegmentReplacement, Store, StoredFile};
 use super::report::{FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport};
 use super::{ScrubProgress, ScrubThrottle, Scrubber};
 use crate::client::Bucket;
-use crate::error::FlushError;
+use crate::error::BackupError;
 use crate::keys::{FileLocation, WriterId};
 use crate::metadata::{SpaceMetadata, own_writers};
 use crate::segments::{flush_space, schedule_restore};
@@ -56,7 +56,7 @@ pub async fn repair_space(
     new_writer_id: WriterId,
     now: u64,
     segment_bytes: usize,
-) -> Result<RepairReport, FlushError> {
+) -> Result<RepairReport, BackupError> {
     let mut repair = RepairReport {
         remaining: report.clone(),
         ..RepairReport::default()
@@ -139,7 +139,7 @@ async fn rewrite_metadata(
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     let Some(opened) = store.open_space(space).await? else {
         return Ok(());
     };
@@ -162,7 +162,7 @@ async fn requeue_faulty_segments(
     lease: &Lease,
     space: &ContentId,
     report: &ScrubReport,
-) -> Result<Vec<SegmentKey>, FlushError> {
+) -> Result<Vec<SegmentKey>, BackupError> {
     let (mut missing, mut faulty) = (Vec::new(), HashSet::new());
     for found in &report.inconsistencies {
         match (&found.kind, found.repair_source) {
@@ -198,7 +198,7 @@ pub async fn repair_files(
     lease: &Lease,
     space: &ContentId,
     report: &ScrubReport,
-) -> Result<u64, FlushError> {
+) -> Result<u64, BackupError> {
     let record = |file: StoredFile| async move {
         let recorded = store.finish_file_upload(lease, space, &file.named, file.writer);
         recorded.await.map(drop)
@@ -229,7 +229,7 @@ async fn repair_stored_file(
     space: &ContentId,
     file: StoredFile,
     fault: FileFault,
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     let (location, named) = (FileLocation::from_stored(space, &file), file.named);
     if fault == FileFault::ChunkList
         && let Some(list) = bucket.compute_chunk_list(&location, named.size).await?

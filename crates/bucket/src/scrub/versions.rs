@@ -16,14 +16,14 @@ use super::report::{InconsistencyKind, RepairSource, ScrubReport};
 use super::segment_scan::scan_segments;
 use super::store_scan::scan_store;
 use super::version_index::VersionIndex;
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 
 /// The maximum number of scans of a space that is being written concurrently.
 const MAX_SCANS: usize = 3;
 
 impl Scrubber<'_> {
     /// Scrubs the versions and the recorded segments. Returns `None` if the space is not hosted.
-    pub(super) async fn scrub_versions(self) -> Result<Option<ScrubReport>, FlushError> {
+    pub(super) async fn scrub_versions(self) -> Result<Option<ScrubReport>, BackupError> {
         let mut earlier: Option<HashSet<InconsistencyKind>> = None;
         for scans_left in (0..MAX_SCANS).rev() {
             let Some((mut report, was_modified)) = self.scan_once().await? else {
@@ -45,7 +45,7 @@ impl Scrubber<'_> {
     }
 
     /// Scans the space once. Also returns whether it was modified during the scan.
-    async fn scan_once(self) -> Result<Option<(ScrubReport, bool)>, FlushError> {
+    async fn scan_once(self) -> Result<Option<(ScrubReport, bool)>, BackupError> {
         let (store, space) = (self.store, self.space);
         let Some((counters, rows)) = load_state(store, space).await? else {
             return Ok(None);

@@ -15,7 +15,7 @@ use super::flush::upload_segment;
 use super::reconciliation::{UnrecordedSegment, classify_unrecorded};
 use super::segmenter::{PackedSegment, Segmenter};
 use crate::client::Bucket;
-use crate::error::FlushError;
+use crate::error::BackupError;
 use crate::files::writers_with_files;
 use crate::keys::WriterId;
 use crate::metadata::{ensure_marked_writer, own_writers};
@@ -73,7 +73,7 @@ impl Compaction {
         space: &ContentId,
         now: u64,
         segment_bytes: usize,
-    ) -> Result<Compaction, FlushError> {
+    ) -> Result<Compaction, BackupError> {
         let own = own_writers(store, bucket, space, now).await?;
         let mut listed = bucket.list_segments(space).await?;
         listed.retain(|segment| own.contains_key(&segment.writer));
@@ -139,7 +139,7 @@ impl Compaction {
         bucket: &Bucket,
         new_writer_id: WriterId,
         now: u64,
-    ) -> Result<CompactionStats, FlushError> {
+    ) -> Result<CompactionStats, BackupError> {
         let (lease, space) = (&self.lease, &self.space);
         let mut stats = CompactionStats::default();
         let mut replacement = SegmentReplacement::default();

@@ -7,7 +7,7 @@ use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store};
 
 use super::segmenter::{PackedSegment, Segmenter};
 use crate::client::Bucket;
-use crate::error::FlushError;
+use crate::error::BackupError;
 use crate::keys::WriterId;
 use crate::metadata::ensure_marked_writer;
 
@@ -42,7 +42,7 @@ pub async fn flush_space(
     new_writer_id: WriterId,
     now: u64,
     segment_bytes: usize,
-) -> Result<FlushStats, FlushError> {
+) -> Result<FlushStats, BackupError> {
     let versions = store.unflushed_versions(space, segment_bytes).await?;
     if versions.is_empty() {
         store.refresh_flush_state(lease, space).await?;
@@ -87,7 +87,7 @@ pub(super) async fn upload_segment(
     writer: WriterId,
     counter: u64,
     segment: PackedSegment,
-) -> Result<SegmentRow, FlushError> {
+) -> Result<SegmentRow, BackupError> {
     let row = SegmentRow {
         writer,
         counter,

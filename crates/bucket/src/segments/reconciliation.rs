@@ -11,7 +11,7 @@ use store::{
 
 use super::{ListedSegment, READ_BATCH_SIZE, SegmentEntry, parse_segment};
 use crate::client::Bucket;
-use crate::error::{BucketError, FlushError};
+use crate::error::{BackupError, BucketError};
 use crate::metadata::own_writers;
 
 /// The host's own segments that the database has no row for.
@@ -33,7 +33,7 @@ pub async fn unrecorded_segments(
     store: &dyn Store,
     bucket: &Bucket,
     space: &ContentId,
-) -> Result<UnrecordedSegments, FlushError> {
+) -> Result<UnrecordedSegments, BackupError> {
     let listed = bucket.list_segments(space).await?;
     let own = own_writers(store, bucket, space, 0).await?;
     let mut recorded: HashSet<_> = store.segment_keys(space).await?.into_iter().collect();
@@ -73,7 +73,7 @@ pub(super) async fn classify_unrecorded(
     space: &ContentId,
     segment: &ListedSegment,
     removed: &HashSet<ContentId>,
-) -> Result<UnrecordedSegment, FlushError> {
+) -> Result<UnrecordedSegment, BackupError> {
     let read = bucket.get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
@@ -165,7 +165,7 @@ pub async fn forget_missing_segments(
     lease: &Lease,
     space: &ContentId,
     unlisted: HashSet<SegmentKey>,
-) -> Result<(), FlushError> {
+) -> Result<(), BackupError> {
     let mut missing = HashSet::new();
     for key in unlisted {
         let Some(name) = SegmentName::parse(&key.name) else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bucket::{
-    Bucket, FlushError, FolderStore, SubscriptionBackup, back_up_subscription,
+    BackupError, Bucket, FolderStore, SubscriptionBackup, back_up_subscription,
     delete_subscription_backup,
 };
 use futures::TryStreamExt;
@@ -75,7 +75,7 @@ impl Setup {
         }
     }
 
-    async fn write(&self, subscription: &Subscription) -> Result<bool, FlushError> {
+    async fn write(&self, subscription: &Subscription) -> Result<bool, BackupError> {
         let (bucket, secret) = (&self.bucket, &self.secret);
         back_up_subscription(&self.store, bucket, secret, self.nonce, subscription).await
     }
@@ -144,14 +144,14 @@ async fn failed_backup_stays_pending() {
     std::fs::write(&host, b"").unwrap();
     assert!(matches!(
         setup.write(&setup.subscription).await,
-        Err(FlushError::Bucket(_))
+        Err(BackupError::Bucket(_))
     ));
     assert!(setup.is_backup_pending().await);
     std::fs::remove_file(&host).unwrap();
     setup.store.close().await;
     assert!(matches!(
         setup.write(&setup.subscription).await,
-        Err(FlushError::Store(_))
+        Err(BackupError::Store(_))
     ));
     let reopened = SqlStore::open_sqlite(&setup.folder.path().join("data")).await;
     let pending = reopened.unwrap().subscriptions_to_back_up(None, 9).await;

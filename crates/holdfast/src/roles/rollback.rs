@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bucket::FlushError;
+use bucket::BackupError;
 use store::Shard;
 
 use super::{Host, HostError};
@@ -51,7 +51,7 @@ impl Host {
     async fn check_for_rollback(
         &self,
         owned_shards: &mut BTreeSet<Shard>,
-    ) -> Result<(), FlushError> {
+    ) -> Result<(), BackupError> {
         let recovery = &**self.services.database.recovery();
         recovery.check_counters().await?;
         let shards = (0..self.services.database.store().shards()).map(Shard);

@@ -1,6 +1,6 @@
 //! The error of opening a host's storage, and which of its causes are temporary.
 
-use bucket::{BucketError, FlushError, OWNER_KEY, ProbeError};
+use bucket::{BackupError, BucketError, OWNER_KEY, ProbeError};
 use store::StoreError;
 
 use super::bucket::OpenBucketError;
@@ -83,8 +83,8 @@ impl StorageError {
             // Every attempt starts with the probe, which detects a misconfiguration.
             StorageError::Probe(error) => error.is_transient,
             StorageError::Recovery(error) => match error.downcast_ref() {
-                Some(FlushError::Store(error)) => is_store_outage(error),
-                Some(FlushError::Bucket(error)) => is_bucket_outage(error),
+                Some(BackupError::Store(error)) => is_store_outage(error),
+                Some(BackupError::Bucket(error)) => is_bucket_outage(error),
                 _ => {
                     error.downcast_ref().is_some_and(is_store_outage)
                         || error.downcast_ref().is_some_and(is_bucket_outage)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use backon::Retryable;
-use bucket::{Bucket, BucketError, FILE_PART_BYTES, FileLocation, FlushError, store_writer};
+use bucket::{BackupError, Bucket, BucketError, FILE_PART_BYTES, FileLocation, store_writer};
 use bytes::Bytes;
 use clock::unix_seconds;
 use engine::{StoreFailure, UploadOutcome};
@@ -137,11 +137,11 @@ enum UploadError {
     NoRandomness,
 }
 
-impl From<FlushError> for UploadError {
-    fn from(error: FlushError) -> UploadError {
+impl From<BackupError> for UploadError {
+    fn from(error: BackupError) -> UploadError {
         match error {
-            FlushError::Store(error) => UploadError::Store(error),
-            FlushError::Bucket(error) => UploadError::Bucket(error),
+            BackupError::Store(error) => UploadError::Store(error),
+            BackupError::Bucket(error) => UploadError::Bucket(error),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A circuit breaker, so that a bucket outage does not cost requests for every pending space.
 
-use bucket::{Bucket, FlushError};
+use bucket::{BackupError, Bucket};
 use jobs::Error;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, timeout};
@@ -29,13 +29,13 @@ impl CircuitBreaker {
     /// Runs `write`, or fails at once with the outage's cause while open.
     pub(super) async fn call<T>(
         &self,
-        write: impl Future<Output = Result<T, FlushError>>,
+        write: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, Error> {
         if let Some(cause) = self.outage() {
             return Err(cause.into());
         }
         let error = match write.await {
-            Err(FlushError::Bucket(error)) => error,
+            Err(BackupError::Bucket(error)) => error,
             result => return Ok(result?),
         };
         let _probing = self.probing.lock().await;

@@ -161,7 +161,7 @@ impl Flusher {
         let write = async {
             match flush_space(store, bucket, lease, &space, writer, now, size).await {
                 // The space was deleted while it was queued.
-                Err(bucket::FlushError::Store(StoreError::NotHosted)) => Ok(FlushStats::default()),
+                Err(bucket::BackupError::Store(StoreError::NotHosted)) => Ok(FlushStats::default()),
                 result => result,
             }
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bucket::{
-    Bucket, FlushError, ScrubProgress, ScrubReport, ScrubThrottle, repair_files, scrub_files_only,
+    BackupError, Bucket, ScrubProgress, ScrubReport, ScrubThrottle, repair_files, scrub_files_only,
     scrub_space,
 };
 use jobs::{Error, Job, Next, Runner};
@@ -116,7 +116,7 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn scrub(&self, space: &ContentId) -> Result<ScrubOutcome, FlushError> {
+    async fn scrub(&self, space: &ContentId) -> Result<ScrubOutcome, BackupError> {
         let (store, bucket) = (&*self.store, &self.bucket);
         let counters = store.space_counters(space).await?.unwrap_or_default();
         let memory = self.space_memory as u64 / MEMORY_DIVISOR;

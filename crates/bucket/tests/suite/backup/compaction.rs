@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bucket::{CompactionStats, FlushError};
+use bucket::{BackupError, CompactionStats};
 use store::StoreError;
 
 use super::faults::FaultTiming;
@@ -130,7 +130,7 @@ async fn fenced_worker_deletes_nothing(backend: Backend) {
     let before = host.bucket_segments().await;
     let error = host.compact_under(&old).await.unwrap_err();
     assert!(
-        matches!(error, FlushError::Store(StoreError::Fenced)),
+        matches!(error, BackupError::Store(StoreError::Fenced)),
         "{error}"
     );
     assert!(before.is_subset(&host.bucket_segments().await));

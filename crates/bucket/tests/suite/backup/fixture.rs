@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{
-    Bucket, Compaction, CompactionStats, FlushError, FlushStats, ObjectBackend, back_up_metadata,
+    BackupError, Bucket, Compaction, CompactionStats, FlushStats, ObjectBackend, back_up_metadata,
     delete_space, flush_space,
 };
 use engine::rows::{Batch, RecordRow, VersionRow};
@@ -190,14 +190,14 @@ impl Host {
     }
 
     /// Runs all steps of a compaction.
-    pub(crate) async fn compact(&self) -> Result<(Compaction, CompactionStats), FlushError> {
+    pub(crate) async fn compact(&self) -> Result<(Compaction, CompactionStats), BackupError> {
         self.compact_under(&self.lease).await
     }
 
     pub(crate) async fn compact_under(
         &self,
         lease: &Lease,
-    ) -> Result<(Compaction, CompactionStats), FlushError> {
+    ) -> Result<(Compaction, CompactionStats), BackupError> {
         let new_writer_id = [0x10 + self.terms; 16];
         let (store, bucket) = (&*self.store, &self.bucket);
         let mut compaction =
@@ -214,7 +214,7 @@ impl Host {
         }
     }
 
-    pub(crate) async fn delete(&self) -> Result<bool, FlushError> {
+    pub(crate) async fn delete(&self) -> Result<bool, BackupError> {
         delete_space(&*self.store, &self.bucket, &self.lease, &self.space, NOW).await
     }
 
@@ -235,11 +235,11 @@ impl Host {
         !pending.await.unwrap().is_empty()
     }
 
-    pub(crate) async fn flush(&self) -> Result<FlushStats, FlushError> {
+    pub(crate) async fn flush(&self) -> Result<FlushStats, BackupError> {
         self.flush_under(&self.lease).await
     }
 
-    pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<FlushStats, FlushError> {
+    pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<FlushStats, BackupError> {
         let new_writer_id = [0x10 + self.terms; 16];
         flush_space(
             &*self.store,
@@ -254,7 +254,7 @@ impl Host {
     }
 
     /// Backs up all pending space metadata.
-    pub(crate) async fn back_up_all_metadata(&self) -> Result<(), FlushError> {
+    pub(crate) async fn back_up_all_metadata(&self) -> Result<(), BackupError> {
         for pending in self
             .store
             .pending_metadata_backups(self.lease.shard, 99)
@@ -266,7 +266,7 @@ impl Host {
     }
 
     /// Flushes until nothing is pending.
-    pub(crate) async fn flush_all(&self) -> Result<FlushStats, FlushError> {
+    pub(crate) async fn flush_all(&self) -> Result<FlushStats, BackupError> {
         let mut total = FlushStats::default();
         loop {
             let flushed = self.flush().await?;

@@ -35,7 +35,7 @@ mod provider_faults;
 
 use std::collections::BTreeSet;
 
-use bucket::{FlushError, FlushStats};
+use bucket::{BackupError, FlushStats};
 use faults::{FaultInjector, FaultTiming};
 use fixture::Backend;
 use fixture::{Host, SEGMENT_BYTES, version_id};
@@ -146,7 +146,7 @@ async fn fenced_worker_records_nothing(backend: Backend) {
     host.take_over().await;
     let error = host.flush_under(&old).await.unwrap_err();
     assert!(
-        matches!(error, FlushError::Store(StoreError::Fenced)),
+        matches!(error, BackupError::Store(StoreError::Fenced)),
         "{error}"
     );
     assert!(host.recorded_segments().await.is_empty());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bucket::{
-    Bucket, BucketError, FlushError, InconsistencyKind, RepairReport, ScrubProgress, ScrubReport,
+    BackupError, Bucket, BucketError, InconsistencyKind, RepairReport, ScrubProgress, ScrubReport,
     ScrubThrottle, repair_space, scrub_space,
 };
 use clock::unix_seconds;
@@ -255,7 +255,7 @@ impl Verifier<'_> {
         loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut scrub).await {
                 // Removed during the check.
-                Ok(Err(FlushError::Store(StoreError::NotHosted))) => return Ok(None),
+                Ok(Err(BackupError::Store(StoreError::NotHosted))) => return Ok(None),
                 Ok(result) => return Ok(result?),
                 // The pipe may be closed.
                 Err(_) => drop(writeln!(

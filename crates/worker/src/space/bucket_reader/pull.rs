@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use bucket::{BucketError, FlushError, ListedSegment, forget_missing_segments, own_writers};
+use bucket::{BackupError, BucketError, ListedSegment, forget_missing_segments, own_writers};
 use minca_record::segment::segment_versions;
 use store::SegmentKey;
 
@@ -41,15 +41,15 @@ pub(super) async fn pull(feed: &Feed) -> bool {
     match pull_all(feed).await {
         Ok(()) => true,
         // The monitor logs store errors, and the next pull retries.
-        Err(FlushError::Store(_)) => false,
-        Err(FlushError::Bucket(error)) => {
+        Err(BackupError::Store(_)) => false,
+        Err(BackupError::Bucket(error)) => {
             tracing::warn!(%error, "other writers' segments could not be pulled from the bucket");
             false
         }
     }
 }
 
-async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
+async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     let Feed { source, space, .. } = feed;
     // List first: the host marks its own store writers before they write a segment.
     let mut listed = source.bucket.list_segments(space).await?;
@@ -83,7 +83,7 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     Ok(())
 }
 
-async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcome, FlushError> {
+async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcome, BackupError> {
     let Feed { source, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
         return Ok(PullOutcome::TooLarge);

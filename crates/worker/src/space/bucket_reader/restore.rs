@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::pin::pin;
 
 use bucket::{
-    BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
+    BackupError, BucketError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
 };
 use clock::unix_seconds;
 use futures::StreamExt;
@@ -58,11 +58,11 @@ enum RestoreError {
     Cancelled,
 }
 
-impl From<FlushError> for RestoreError {
-    fn from(error: FlushError) -> RestoreError {
+impl From<BackupError> for RestoreError {
+    fn from(error: BackupError) -> RestoreError {
         match error {
-            FlushError::Store(error) => error.into(),
-            FlushError::Bucket(error) => error.into(),
+            BackupError::Store(error) => error.into(),
+            BackupError::Bucket(error) => error.into(),
         }
     }
 }
