@@ -82,15 +82,15 @@ impl RawHello {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::Account;
+    use crate::signer::key;
     use minca_sync::frame::Frame;
     use minca_sync::handshake::{HostView, SpaceAccess, parse_hello, prepare_proof};
 
     #[test]
     fn hello_is_admitted_only_with_valid_proofs() {
-        let node = Account::from_seed([1; 16]).did();
-        let session = Account::from_seed([2; 16]).root_key().clone();
-        let (old, current) = (Account::from_seed([3; 16]), Account::from_seed([4; 16]));
+        let node = key(1).did();
+        let session = key(2);
+        let (old, current) = (key(3), key(4));
         let (client_nonce, node_nonce) = (Nonce([5; 16]), Nonce([6; 16]));
         let space = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
         let admits = |hello: &RawHello| {
@@ -108,17 +108,15 @@ mod tests {
         };
         let hello = RawHello::new(space, &node, &node_nonce, &session, &client_nonce);
         assert!(!admits(&hello));
-        assert!(admits(&hello.clone().with_read_key(current.root_key())));
-        assert!(!admits(&hello.clone().with_read_key(old.root_key())));
-        let with_earlier = hello
-            .with_read_key(old.root_key())
-            .with_earlier_read_key(current.root_key());
+        assert!(admits(&hello.clone().with_read_key(&current)));
+        assert!(!admits(&hello.clone().with_read_key(&old)));
+        let with_earlier = hello.with_read_key(&old).with_earlier_read_key(&current);
         assert!(admits(&with_earlier));
         assert!(!admits(&with_earlier.clone().without("earlier")));
         assert!(!admits(
             &with_earlier
                 .clone()
-                .set("sig", with_earlier.signature_by(old.root_key()))
+                .set("sig", with_earlier.signature_by(&old))
         ));
     }
 }
