@@ -144,10 +144,11 @@ const BACKLOG: Sql = Sql::PerDatabase {
         WHERE s.id = $1",
 };
 
-/// The no-op update makes `RETURNING` yield an existing row.
+/// The no-op update makes `RETURNING` yield an existing row. It must not assign a key column:
+/// SQLite would then rewrite the row, at the cost of an fsync per flush.
 const UPSERT_WRITER: &str =
     "INSERT INTO store_writers AS w (space, term, writer) VALUES ($1, $2, $3)
-    ON CONFLICT (space, term) DO UPDATE SET term = w.term
+    ON CONFLICT (space, term) DO UPDATE SET last_counter = w.last_counter
     RETURNING writer, last_counter, announced";
 
 /// An earlier store writer may have uploaded segments without recording them. Compaction finds them.
