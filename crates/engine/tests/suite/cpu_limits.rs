@@ -334,7 +334,7 @@ fn replay_and_judging_are_charged_to_the_sender() {
         cpu_micros_per_minute: 1,
         costs: CpuCosts {
             step_nanos: 1_000,
-            ..CpuCosts::default()
+            ..FREE
         },
         ..EngineConfig::default()
     });
@@ -369,7 +369,7 @@ fn access_changes_bypass_the_cpu_limit_at_a_bounded_rate() {
         cpu_micros_per_minute: 1,
         costs: CpuCosts {
             step_nanos: 1_000,
-            ..CpuCosts::default()
+            ..FREE
         },
         ..EngineConfig::default()
     });
