@@ -25,7 +25,7 @@ impl FileLocation {
         FileLocation {
             space: *space,
             writer: file.writer,
-            file: file.named.id,
+            file: file.file_ref.id,
         }
     }
 }

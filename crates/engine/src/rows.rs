@@ -221,7 +221,7 @@ pub struct VersionFiles {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingFile {
     /// Its id and its size, as the versions name it.
-    pub named: FileRef,
+    pub file_ref: FileRef,
     /// When it became pending, in Unix seconds by the database's clock.
     pub wanted_since: u64,
     /// The indices of its parts that are in the bucket, ascending.
@@ -242,8 +242,8 @@ impl PendingFile {
     /// The bytes that it will add to [`PendingFiles::stored_bytes`].
     pub fn remaining_bytes(&self) -> u64 {
         let parts = self.stored_parts.iter();
-        let parts: u64 = parts.map(|part| part_bytes(&self.named, *part)).sum();
-        self.named.size_with_list().saturating_sub(parts)
+        let parts: u64 = parts.map(|part| part_bytes(&self.file_ref, *part)).sum();
+        self.file_ref.size_with_list().saturating_sub(parts)
     }
 }
 

@@ -43,7 +43,7 @@ pub async fn adopt_files(
     listed.retain(|file| own.contains_key(&file.location.writer));
     let mut adopted = 0;
     for file in unrecorded_files(store, bucket, space, &listed).await? {
-        let recorded = store.finish_file_upload(lease, space, &file.named, file.writer);
+        let recorded = store.finish_file_upload(lease, space, &file.file_ref, file.writer);
         adopted += u64::from(recorded.await?);
     }
     Ok(adopted)
@@ -67,16 +67,18 @@ async fn reset_stale_files(
             // A listing can lag, so confirm with a direct request.
             let location = FileLocation::from_stored(space, file);
             if !stale.remove(file) && bucket.file_size(&location).await?.is_none() {
-                store.mark_file_lost(lease, space, &file.named.id).await?;
+                store
+                    .mark_file_lost(lease, space, &file.file_ref.id)
+                    .await?;
                 stale.insert(*file);
             }
         }
-        after = page.last().map(|file| file.named.id);
+        after = page.last().map(|file| file.file_ref.id);
         if page.len() < PAGE_SIZE {
             break;
         }
     }
-    let stale: Vec<FileRef> = stale.into_iter().map(|file| file.named).collect();
+    let stale: Vec<FileRef> = stale.into_iter().map(|file| file.file_ref).collect();
     for page in stale.chunks(PAGE_SIZE) {
         // Affects only rows that are being deleted.
         store.finish_deleting_files(lease, space, page).await?;
@@ -92,16 +94,16 @@ pub(crate) async fn unrecorded_files(
     listed: &[ListedFile],
 ) -> Result<Vec<StoredFile>, BackupError> {
     let with_list = listed.iter().filter(|file| file.has_list && file.size > 0);
-    let named = with_list.map(|file| {
+    let complete = with_list.map(|file| {
         let (id, size) = (file.location.file, file.size);
         (FileRef { id, size }, file.location.writer)
     });
-    let writers: HashMap<FileRef, WriterId> = named.collect();
+    let writers: HashMap<FileRef, WriterId> = complete.collect();
     let mut wanted = Vec::new();
     if !writers.is_empty() {
         for_each_pending_file(store, space, |file| {
-            let found = writers.get(&file.named).map(|writer| StoredFile {
-                named: file.named,
+            let found = writers.get(&file.file_ref).map(|writer| StoredFile {
+                file_ref: file.file_ref,
                 writer: *writer,
             });
             wanted.extend(found);
@@ -110,7 +112,7 @@ pub(crate) async fn unrecorded_files(
     }
     let lookups = wanted.into_iter().map(|file| async move {
         let location = FileLocation::from_stored(space, &file);
-        let list = bucket.chunk_list(&location, file.named.size).await?;
+        let list = bucket.chunk_list(&location, file.file_ref.size).await?;
         Ok::<_, BucketError>(list.map(|_| file))
     });
     let lookups = futures::stream::iter(lookups).buffered(CONCURRENT_LIST_READS);
@@ -129,7 +131,7 @@ pub(crate) async fn writers_with_files(
     let mut partial = Vec::new();
     for_each_pending_file(store, space, |file| {
         if !file.stored_parts.is_empty() {
-            partial.push(file.named);
+            partial.push(file.file_ref);
         }
     })
     .await?;
@@ -147,7 +149,7 @@ pub(crate) async fn pending_file_ids(
 ) -> Result<HashSet<FileId>, StoreError> {
     let mut ids = HashSet::new();
     for_each_pending_file(store, space, |file| {
-        ids.insert(file.named.id);
+        ids.insert(file.file_ref.id);
     })
     .await?;
     Ok(ids)

@@ -34,7 +34,7 @@ pub async fn delete_dropped_files(
         let location = FileLocation {
             space: *space,
             writer: file.writer,
-            file: file.named.id,
+            file: file.file_ref.id,
         };
         if let Some(upload) = &file.upload {
             bucket.abort_upload(&location, upload).await?;
@@ -42,7 +42,7 @@ pub async fn delete_dropped_files(
         locations.push(location);
     }
     bucket.delete_files(&locations).await?;
-    let deleted: Vec<FileRef> = dropped.iter().map(|file| file.named).collect();
+    let deleted: Vec<FileRef> = dropped.iter().map(|file| file.file_ref).collect();
     store.finish_deleting_files(lease, space, &deleted).await?;
     Ok(true)
 }

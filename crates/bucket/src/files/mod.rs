@@ -45,7 +45,7 @@ impl ListedFile {
     pub(crate) fn to_stored(self) -> StoredFile {
         let (id, size) = (self.location.file, self.size);
         StoredFile {
-            named: FileRef { id, size },
+            file_ref: FileRef { id, size },
             writer: self.location.writer,
         }
     }

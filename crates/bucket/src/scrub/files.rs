@@ -66,12 +66,12 @@ impl Scrubber<'_> {
                 visit(file);
                 let fault = self.verify_file(file).await?;
                 report.files += 1;
-                report.file_bytes += file.named.size;
+                report.file_bytes += file.file_ref.size;
                 let Some(fault) = fault else {
                     continue;
                 };
                 // The file may have been deleted or replaced concurrently.
-                if store.stored_file(space, &file.named.id).await? == Some(*file) {
+                if store.stored_file(space, &file.file_ref.id).await? == Some(*file) {
                     let kind = InconsistencyKind::File { file: *file, fault };
                     match fault {
                         FileFault::ChunkList => report.add(kind, RepairSource::Bucket),
@@ -81,7 +81,7 @@ impl Scrubber<'_> {
                     }
                 }
             }
-            after = page.last().map(|file| file.named.id);
+            after = page.last().map(|file| file.file_ref.id);
             if page.len() < PAGE_SIZE {
                 return Ok(());
             }
@@ -91,7 +91,7 @@ impl Scrubber<'_> {
     /// Reads every chunk of a file and returns its fault, if any.
     async fn verify_file(self, file: &StoredFile) -> Result<Option<FileFault>, BucketError> {
         let (bucket, space) = (self.bucket, self.space);
-        let (location, size) = (FileLocation::from_stored(space, file), file.named.size);
+        let (location, size) = (FileLocation::from_stored(space, file), file.file_ref.size);
         let list = bucket.chunk_list(&location, size).await?;
         let mut all_digests: Vec<u8> = Vec::new();
         for start in (0..size).step_by(SCAN_RANGE_BYTES as usize) {
@@ -115,10 +115,12 @@ impl Scrubber<'_> {
             self.progress.add_file_bytes(range.end - range.start);
             self.throttle.pause(started_at).await;
         }
-        Ok(match ChunkList::parse(&file.named.id, size, &all_digests) {
-            Err(_) => Some(FileFault::Corrupt),
-            Ok(_) if list.is_none() => Some(FileFault::ChunkList),
-            Ok(_) => None,
-        })
+        Ok(
+            match ChunkList::parse(&file.file_ref.id, size, &all_digests) {
+                Err(_) => Some(FileFault::Corrupt),
+                Ok(_) if list.is_none() => Some(FileFault::ChunkList),
+                Ok(_) => None,
+            },
+        )
     }
 }

@@ -200,7 +200,7 @@ pub async fn repair_files(
     report: &ScrubReport,
 ) -> Result<u64, BackupError> {
     let record = |file: StoredFile| async move {
-        let recorded = store.finish_file_upload(lease, space, &file.named, file.writer);
+        let recorded = store.finish_file_upload(lease, space, &file.file_ref, file.writer);
         recorded.await.map(drop)
     };
     let mut repaired = 0;
@@ -230,18 +230,20 @@ async fn repair_stored_file(
     file: StoredFile,
     fault: FileFault,
 ) -> Result<(), BackupError> {
-    let (location, named) = (FileLocation::from_stored(space, &file), file.named);
+    let (location, file_ref) = (FileLocation::from_stored(space, &file), file.file_ref);
     if fault == FileFault::ChunkList
-        && let Some(list) = bucket.compute_chunk_list(&location, named.size).await?
+        && let Some(list) = bucket.compute_chunk_list(&location, file_ref.size).await?
     {
         return Ok(bucket.put_chunk_list(&location, &list).await?);
     }
-    store.mark_file_lost(lease, space, &named.id).await?;
+    store.mark_file_lost(lease, space, &file_ref.id).await?;
     if fault == FileFault::Missing {
         // A missing file may reappear, for example from a bucket replica, so cancel its deletion.
         let size = bucket.file_size(&location).await?;
-        if size.is_none_or(|size| size == named.size) {
-            store.finish_deleting_files(lease, space, &[named]).await?;
+        if size.is_none_or(|size| size == file_ref.size) {
+            store
+                .finish_deleting_files(lease, space, &[file_ref])
+                .await?;
         }
     }
     Ok(())

@@ -154,15 +154,15 @@ async fn import_copies_versions_under_a_new_writer() {
 fn space_with_files(founder: u64, files: &[&ChunkList]) -> (Constitution, Vec<Object>) {
     let constitution = space(&[&key(founder)], &[]);
     let mut signer = VersionSigner::new(key(founder), &constitution);
-    let named = files.iter().map(|list| {
-        let mut named = Object::new();
-        named.insert("hash", list.id().to_string());
-        named.insert("size", list.size());
-        Value::from(named)
+    let file_ref = files.iter().map(|list| {
+        let mut file_ref = Object::new();
+        file_ref.insert("hash", list.id().to_string());
+        file_ref.insert("size", list.size());
+        Value::from(file_ref)
     });
-    let named: Vec<Value> = named.collect();
+    let file_ref: Vec<Value> = file_ref.collect();
     let version = signer.write_with(&Draft::first("files", "text"), |version| {
-        version.insert("files", named);
+        version.insert("files", file_ref);
     });
     (constitution, vec![version])
 }

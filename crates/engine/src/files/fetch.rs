@@ -37,7 +37,7 @@ pub(super) type FileKey = (u64, FileRef);
 /// A file being fetched.
 #[derive(Debug)]
 pub(super) struct Fetch {
-    named: FileRef,
+    file_ref: FileRef,
     wanted_since: u64,
     list: ListState,
     parts: Vec<PartState>,
@@ -118,7 +118,7 @@ pub(super) enum Progress {
 impl Fetch {
     /// `None` if the file's size is invalid.
     pub(super) fn new(file: &PendingFile) -> Option<Fetch> {
-        let count = u32::try_from(chunk_count(file.named.size)?).ok()?;
+        let count = u32::try_from(chunk_count(file.file_ref.size)?).ok()?;
         let parts =
             (0..count.div_ceil(PART_CHUNKS)).map(|part| match file.stored_parts.contains(&part) {
                 true => PartState::Stored,
@@ -129,7 +129,7 @@ impl Fetch {
             false => ListState::InBucket,
         };
         Some(Fetch {
-            named: file.named,
+            file_ref: file.file_ref,
             wanted_since: file.wanted_since,
             list,
             parts: parts.collect(),
@@ -137,20 +137,20 @@ impl Fetch {
             sources: BTreeSet::new(),
             probes: 0,
             is_completing: false,
-            counted_bytes: file.named.size_with_list() - file.remaining_bytes(),
+            counted_bytes: file.file_ref.size_with_list() - file.remaining_bytes(),
         })
     }
 
     pub(super) fn file(&self) -> FileRef {
-        self.named
+        self.file_ref
     }
 
     pub(super) fn key(&self) -> FileKey {
-        (self.wanted_since, self.named)
+        (self.wanted_since, self.file_ref)
     }
 
     fn chunk_count(&self) -> u32 {
-        chunk_count(self.named.size)
+        chunk_count(self.file_ref.size)
             .and_then(|count| u32::try_from(count).ok())
             .unwrap_or(0)
     }
@@ -214,7 +214,7 @@ impl Fetch {
         }
         let (part, _) = parts().find(|(_, state)| matches!(state, PartState::Missing))?;
         let bytes = self.chunk_range(part).count() * CHUNK_SIZE as usize;
-        let size = usize::try_from(self.named.size).unwrap_or(usize::MAX);
+        let size = usize::try_from(self.file_ref.size).unwrap_or(usize::MAX);
         Some(Step::Reserve(part, bytes.min(size)))
     }
 
@@ -283,7 +283,7 @@ impl Fetch {
         }
         let want = WantFile {
             id,
-            file: self.named.id,
+            file: self.file_ref.id,
             selection: parts.clone(),
         };
         self.requests.push(Request {
@@ -291,7 +291,7 @@ impl Fetch {
             id,
             sent_at: now,
             parts,
-            transfer: FileFetch::new(want, self.named.size),
+            transfer: FileFetch::new(want, self.file_ref.size),
             is_corrupt: false,
         });
     }
@@ -352,14 +352,14 @@ impl Fetch {
         self.sources.insert(peer);
         match part {
             FilePart::List => {
-                match ChunkList::parse(&self.named.id, self.named.size, &pieces.concat()) {
+                match ChunkList::parse(&self.file_ref.id, self.file_ref.size, &pieces.concat()) {
                     Ok(list) => self.list = ListState::Known(Arc::new(list)),
                     Err(_) => return Progress::Corrupt,
                 }
             }
             FilePart::Chunk(index) => {
                 if self.chunk_count() == 1
-                    && let Some(list) = ChunkList::from_digests(self.named.size, digest.to_vec())
+                    && let Some(list) = ChunkList::from_digests(self.file_ref.size, digest.to_vec())
                 {
                     self.list = ListState::Known(Arc::new(list));
                 }
@@ -396,7 +396,7 @@ impl Fetch {
             return false;
         }
         let matches_file =
-            |list: &ChunkList| list.id() == self.named.id && list.size() == self.named.size;
+            |list: &ChunkList| list.id() == self.file_ref.id && list.size() == self.file_ref.size;
         self.list = match list.filter(matches_file) {
             Some(list) => ListState::Known(Arc::new(list)),
             None => ListState::Missing,
@@ -443,7 +443,7 @@ impl Fetch {
                 let pieces = chunks.into_values().flatten().collect();
                 Some(FileEffect::UploadPart {
                     job: reservation,
-                    file: self.named,
+                    file: self.file_ref,
                     part,
                     list,
                     pieces,
@@ -495,12 +495,14 @@ impl Fetch {
     fn stored_bytes(&self) -> u64 {
         let parts = (0..).zip(&self.parts);
         let stored = parts.filter(|(_, part)| matches!(part, PartState::Stored));
-        stored.map(|(part, _)| part_bytes(&self.named, part)).sum()
+        stored
+            .map(|(part, _)| part_bytes(&self.file_ref, part))
+            .sum()
     }
 
     /// Bytes of quota needed in addition to `counted_bytes`.
     pub(super) fn remaining_bytes(&self) -> u64 {
-        self.named
+        self.file_ref
             .size_with_list()
             .saturating_sub(self.counted_bytes)
     }

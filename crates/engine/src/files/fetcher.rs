@@ -123,12 +123,12 @@ impl Fetcher {
             return;
         }
         let mut are_senders_connected = batch.released.is_empty();
-        for named in &batch.files {
+        for entry in &batch.files {
             let mut is_connected = false;
-            for candidate in commit.stored().iter().filter(|it| it.id() == named.version) {
+            for candidate in commit.stored().iter().filter(|it| it.id() == entry.version) {
                 is_connected |= self
                     .sources
-                    .record_sender(candidate.sender.peer, &named.files);
+                    .record_sender(candidate.sender.peer, &entry.files);
             }
             are_senders_connected &= is_connected;
         }
@@ -272,7 +272,11 @@ impl Fetcher {
             return false;
         }
         while let Some(file) = self.listing.pop() {
-            if self.fetches.iter().any(|fetch| fetch.file() == file.named) {
+            if self
+                .fetches
+                .iter()
+                .any(|fetch| fetch.file() == file.file_ref)
+            {
                 continue;
             }
             let is_started = !file.stored_parts.is_empty();
@@ -625,7 +629,7 @@ mod tests {
 
         let id = FileId::from_bytes([1; 32]);
         let files = vec![PendingFile {
-            named: FileRef { id, size: 10 },
+            file_ref: FileRef { id, size: 10 },
             wanted_since: 0,
             stored_parts: Vec::new(),
         }];

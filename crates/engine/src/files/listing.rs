@@ -93,7 +93,7 @@ impl Listing {
             true => State::Done,
             false => State::More(page.files.last().cloned()),
         };
-        let is_pending = |file: &PendingFile| !self.stored_during_read.contains(&file.named);
+        let is_pending = |file: &PendingFile| !self.stored_during_read.contains(&file.file_ref);
         self.queue.extend(page.files.into_iter().filter(is_pending));
         Some(page.stored_bytes)
     }
@@ -109,7 +109,7 @@ impl Listing {
 
     /// Records that a file is stored, so that outdated pages cannot start it again.
     pub(super) fn mark_stored(&mut self, file: FileRef) {
-        self.queue.retain(|pending| pending.named != file);
+        self.queue.retain(|pending| pending.file_ref != file);
         if matches!(self.state, State::Reading(_) | State::Stale(_)) {
             self.stored_during_read.push(file);
         }
@@ -125,7 +125,7 @@ mod tests {
     fn pending(file: u8) -> PendingFile {
         let id = FileId::from_bytes([file; 32]);
         PendingFile {
-            named: FileRef { id, size: 1 },
+            file_ref: FileRef { id, size: 1 },
             wanted_since: file.into(),
             stored_parts: Vec::new(),
         }
@@ -136,7 +136,7 @@ mod tests {
         let mut listing = Listing::default();
         listing.restart();
         listing.start_read(|| JobId(1)).unwrap();
-        listing.mark_stored(pending(2).named);
+        listing.mark_stored(pending(2).file_ref);
         // The page predates the upload.
         let page = PendingFiles {
             files: [3, 2, 1].map(pending).into(),
@@ -144,7 +144,7 @@ mod tests {
         };
         listing.finish_read(Some(page), 3);
         // The next file is stored while it is queued from that page.
-        listing.mark_stored(pending(3).named);
+        listing.mark_stored(pending(3).file_ref);
         assert_eq!(listing.pop(), Some(pending(1)));
         assert_eq!(listing.pop(), None);
     }

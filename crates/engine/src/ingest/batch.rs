@@ -124,6 +124,6 @@ fn by_version(files: HashMap<ContentId, Vec<FileRef>>) -> Vec<VersionFiles> {
     let mut files: Vec<VersionFiles> = files
         .map(|(version, files)| VersionFiles { version, files })
         .collect();
-    files.sort_by_key(|named| named.version);
+    files.sort_by_key(|entry| entry.version);
     files
 }

@@ -100,7 +100,7 @@ async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result<Car
         Ok(hosted) => Ok(hosted),
         Err(CallError::NoHost(_)) => {
             let database = open_for_change(config).await?;
-            let store = database.store().control();
+            let store = database.store();
             let mut hosted = store.add_space(&space).await?;
             if read_key.is_some() && hosted.read_key != space.read_key {
                 // The first call keeps the key of a space that was hosted for subscriptions only.
@@ -163,7 +163,7 @@ async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
         Ok(_) => Ok(()),
         Err(CallError::NoHost(_)) => {
             let database = open_for_change(config).await?;
-            let store = database.store().control();
+            let store = database.store();
             let mut was_hosted = store.remove_space(&id).await?;
             if delete {
                 was_hosted |= store.delete_space(&id).await?;

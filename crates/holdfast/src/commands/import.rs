@@ -117,7 +117,7 @@ async fn import_directly(
     archive: &mut CheckedArchive,
 ) -> Result<Imported> {
     let spaces = upload(archive, &open_bucket(config).await?).await?;
-    let (store, mut is_running) = (database.store().control(), false);
+    let (store, mut is_running) = (database.store(), false);
     for archived in archive.spaces() {
         let space = archived.to_new_space();
         let is_scheduled = store.import_space(&space, unix_seconds()).await?;

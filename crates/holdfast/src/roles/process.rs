@@ -86,7 +86,7 @@ impl ProcessState {
             );
         }
         if let Start::AfterRollback { was_paused: true } = self.start {
-            database.store().control().set_paused(true).await?;
+            database.store().set_paused(true).await?;
         }
         let recovery = database.recovery();
         if recovery.watermark().await?.checkpoint == 0 {

@@ -19,7 +19,7 @@ pub struct FileUpload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoredFile {
     /// The file's id and size.
-    pub named: FileRef,
+    pub file_ref: FileRef,
     /// The store writer whose prefix contains the file.
     pub writer: [u8; 16],
 }
@@ -28,7 +28,7 @@ pub struct StoredFile {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DroppedFile {
     /// The file's id and size.
-    pub named: FileRef,
+    pub file_ref: FileRef,
     /// The store writer whose prefix contains the file.
     pub writer: [u8; 16],
     /// The id of a multipart upload that must be aborted first.

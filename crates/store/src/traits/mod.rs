@@ -50,9 +50,6 @@ pub trait Store:
     /// outside any middleware that this handle already has.
     fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<dyn Store>;
 
-    /// This store, narrowed to its control operations.
-    fn control(&self) -> &dyn ControlStore;
-
     /// A host-wide property, such as the host's DID.
     async fn host_property(&self, name: &str) -> StoreResult<Option<String>>;
 

@@ -53,7 +53,7 @@ pub(super) async fn read_cached(
     space: ContentId,
     file: &StoredFile,
 ) -> Result<Option<Bytes>, BucketError> {
-    let id = file.named.id;
+    let id = file.file_ref.id;
     if let Some(bytes) = cache.get(space, id) {
         return Ok(Some(bytes));
     }
@@ -62,7 +62,7 @@ pub(super) async fn read_cached(
         writer: file.writer,
         file: id,
     };
-    let Some(mut stream) = bucket.read_file(&location, 0..file.named.size).await? else {
+    let Some(mut stream) = bucket.read_file(&location, 0..file.file_ref.size).await? else {
         return Ok(None);
     };
     let mut buffer = BytesMut::new();

@@ -123,7 +123,7 @@ impl Download {
         } = &*self.downloader;
         let space = self.from.space;
         let file = store.stored_file(&space, &self.want.file).await.ok()??;
-        let cached = match FileCache::is_cacheable(file.named.size) {
+        let cached = match FileCache::is_cacheable(file.file_ref.size) {
             true => Some(ok_or_log(read_cached(cache, bucket, space, &file).await)??),
             false => None,
         };
@@ -131,9 +131,9 @@ impl Download {
             location: FileLocation {
                 space,
                 writer: file.writer,
-                file: file.named.id,
+                file: file.file_ref.id,
             },
-            size: file.named.size,
+            size: file.file_ref.size,
             cached,
         })
     }

@@ -72,10 +72,7 @@ impl Outbox {
     /// Completes, in one batch, the changes that affect no open space, and queues the others.
     pub(super) async fn read(&self) -> Result<Next, StoreError> {
         let limit = PAGE + self.disconnects.scan_limit();
-        let changes = self
-            .store
-            .control()
-            .pending_changes(self.worker, None, limit);
+        let changes = self.store.pending_changes(self.worker, None, limit);
         let changes = changes.await?;
         let has_more = changes.len() == limit;
         let (stale, current): (Vec<_>, Vec<_>) = changes
@@ -94,7 +91,7 @@ impl Outbox {
 
     /// Applies the changes of one open space.
     async fn disconnect(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
-        let store = self.store.control();
+        let store = &self.store;
         let changes = store
             .pending_changes(self.worker, Some(space), PAGE)
             .await?;
@@ -137,7 +134,7 @@ impl Outbox {
             }
         }
         let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
-        self.store.control().complete_changes(&ids).await
+        self.store.complete_changes(&ids).await
     }
 }
 
@@ -163,7 +160,7 @@ impl MaintenanceRequests {
 
     /// Answers the flush requests of the owned shards.
     async fn flush(self: Arc<Self>, (): ()) -> Result<Next, Error> {
-        let store = self.store.control();
+        let store = &self.store;
         let mut requests = store.flush_status().await?;
         let leases = self.leases.current().clone();
         requests.retain(|request| {
@@ -185,7 +182,7 @@ impl MaintenanceRequests {
 
     /// Follows the pause state, and acknowledges a pause once no step is in progress.
     async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
-        let store = self.store.control();
+        let store = &self.store;
         let state = self.pause.reload().await?;
         let unacknowledged = store.workers_behind(state.version).await?;
         if !unacknowledged.contains(&self.worker) {

@@ -43,7 +43,7 @@ impl Pause {
 
     /// Reads the state into the cache. Reinstates a pause that a database rollback has lost.
     pub(super) async fn reload(&self) -> Result<PauseState, StoreError> {
-        let store = self.store.control();
+        let store = &self.store;
         let mut state = store.pause_state().await?;
         if self
             .paused_at
@@ -65,7 +65,7 @@ impl Pause {
 
     /// Waits for the steps in progress.
     pub(super) async fn drain(&self) {
-        drop(self.store.control().maintenance_lock().write().await);
+        drop(self.store.maintenance_lock().write().await);
     }
 
     /// Pauses this worker permanently and waits for its steps in progress.
@@ -128,7 +128,7 @@ mod tests {
         let pause = Pause::load(store.clone(), gauge).await.unwrap();
         assert!(pause.try_permit().await.unwrap().is_some());
         assert_eq!(pause.unless_paused(async { 1 }).await, Some(1));
-        store.control().set_paused(true).await.unwrap();
+        store.set_paused(true).await.unwrap();
         let work = pause.unless_paused(std::future::pending::<()>());
         let (done, permit) = tokio::join!(work, pause.try_permit());
         assert!(done.is_none() && permit.unwrap().is_none());

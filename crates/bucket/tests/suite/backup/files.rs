@@ -25,7 +25,7 @@ pub(crate) fn supports_files(backend: Backend) -> bool {
 pub(crate) struct TestFile {
     bytes: Bytes,
     list: ChunkList,
-    named: FileRef,
+    file_ref: FileRef,
     location: FileLocation,
 }
 
@@ -33,26 +33,26 @@ impl TestFile {
     fn new(host: &Host, text: &str) -> TestFile {
         let bytes = Bytes::from(text.repeat(100_000));
         let list = ChunkList::from_file(&bytes).unwrap();
-        let named = FileRef {
+        let file_ref = FileRef {
             id: list.id(),
             size: list.size(),
         };
         let location = FileLocation {
             space: host.space,
             writer: WRITER,
-            file: named.id,
+            file: file_ref.id,
         };
         TestFile {
             bytes,
             list,
-            named,
+            file_ref,
             location,
         }
     }
 
     fn to_stored(&self) -> StoredFile {
         StoredFile {
-            named: self.named,
+            file_ref: self.file_ref,
             writer: WRITER,
         }
     }
@@ -69,7 +69,7 @@ impl TestFile {
         let (lease, space) = (&host.lease, &host.space);
         let stored = host
             .store
-            .finish_file_upload(lease, space, &self.named, WRITER);
+            .finish_file_upload(lease, space, &self.file_ref, WRITER);
         assert!(stored.await.unwrap());
     }
 
@@ -77,9 +77,9 @@ impl TestFile {
     async fn begin_upload(&self, host: &Host) -> String {
         let (lease, space) = (&host.lease, &host.space);
         let upload = host.bucket.begin_upload(&self.location).await.unwrap();
-        let begun = host
-            .store
-            .begin_file_upload(lease, space, &self.named, WRITER, Some(&upload));
+        let begun =
+            host.store
+                .begin_file_upload(lease, space, &self.file_ref, WRITER, Some(&upload));
         assert!(begun.await.unwrap());
         upload
     }
@@ -99,13 +99,13 @@ async fn commit_references(host: &Host, files: &[&TestFile]) {
         current: row.id,
         first: None,
     });
-    let named = versions.iter().zip(files).map(|(row, file)| VersionFiles {
+    let references = versions.iter().zip(files).map(|(row, file)| VersionFiles {
         version: row.id,
-        files: vec![file.named],
+        files: vec![file.file_ref],
     });
     let batch = Batch {
         records: records.collect(),
-        files: named.collect(),
+        files: references.collect(),
         inserts: versions,
         ..Batch::default()
     };
@@ -289,8 +289,8 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
     let listed = host.bucket.list_files(space).await.unwrap();
     assert!(listed.iter().all(|file| file.location != orphaned.location));
     let wanted = host.store.files_to_fetch(space, None, 9).await.unwrap();
-    let mut wanted: Vec<FileRef> = wanted.files.iter().map(|file| file.named).collect();
-    let mut expected = vec![missing.named, corrupt.named];
+    let mut wanted: Vec<FileRef> = wanted.files.iter().map(|file| file.file_ref).collect();
+    let mut expected = vec![missing.file_ref, corrupt.file_ref];
     wanted.sort();
     expected.sort();
     assert_eq!(wanted, expected);

@@ -83,14 +83,14 @@ impl FakeFileStore {
         }
         let withheld = &mut self.withheld;
         let released = batch.released.iter();
-        let released = released.filter(|named| withheld.remove(&named.version));
-        for named in batch.files.iter().chain(released) {
-            for file in &named.files {
+        let released = released.filter(|entry| withheld.remove(&entry.version));
+        for entry in batch.files.iter().chain(released) {
+            for file in &entry.files {
                 let versions = self.named.entry(*file).or_default();
                 if versions.is_empty() {
                     self.named_since.insert(*file, self.commits);
                 }
-                versions.insert(named.version);
+                versions.insert(entry.version);
             }
         }
         let named = &self.named;
@@ -214,13 +214,13 @@ impl FakeFileStore {
             .collect();
         pending.sort_unstable_by(|one, other| other.cmp(one));
         if let Some(after) = after {
-            pending.retain(|key| *key < (after.wanted_since, after.named));
+            pending.retain(|key| *key < (after.wanted_since, after.file_ref));
         }
         let files = pending
             .into_iter()
             .take(max)
             .map(|(since, file)| PendingFile {
-                named: file,
+                file_ref: file,
                 wanted_since: since,
                 stored_parts: self
                     .parts

@@ -330,9 +330,11 @@ impl From<&Inconsistency> for DifferenceView {
             }
             InconsistencyKind::Sum { collection } => (Some(collection.clone()), None),
             InconsistencyKind::File { file, fault } => {
-                (Some(file.named.id.to_string()), Some(fault.as_str()))
+                (Some(file.file_ref.id.to_string()), Some(fault.as_str()))
             }
-            InconsistencyKind::FileNotInStore { file } => (Some(file.named.id.to_string()), None),
+            InconsistencyKind::FileNotInStore { file } => {
+                (Some(file.file_ref.id.to_string()), None)
+            }
             kind => (kind.version().map(|version| version.to_string()), None),
         };
         DifferenceView {

@@ -101,7 +101,7 @@ fn touched_file(row: &PgRow) -> Result<TouchedFile, sqlx::Error> {
         }),
     };
     Ok(TouchedFile {
-        named: file_ref(row.try_get(1)?, row.try_get(2)?).map_err(decode_error)?,
+        file_ref: file_ref(row.try_get(1)?, row.try_get(2)?).map_err(decode_error)?,
         added: row.try_get(3)?,
         removed: row.try_get(4)?,
         row: stored,

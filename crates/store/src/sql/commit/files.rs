@@ -74,7 +74,7 @@ pub(crate) struct FileRow {
 /// A file whose reference count a commit changes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TouchedFile {
-    pub(crate) named: FileRef,
+    pub(crate) file_ref: FileRef,
     /// The number of new references.
     pub(crate) added: i64,
     /// The number of removed references.
@@ -108,13 +108,13 @@ impl ChangedFiles {
             changed.refs += ref_count - before;
             let counted = |stage| {
                 let part_bytes = file.row.map_or(0, |row| row.part_bytes);
-                counted_bytes(&file.named, stage, part_bytes)
+                counted_bytes(&file.file_ref, stage, part_bytes)
             };
             changed.bytes += stage.map_or(0, counted);
             changed.bytes -= file.row.map_or(0, |row| counted(row.stage));
             match stage {
-                Some(stage) => changed.written.push((file.named, ref_count, stage)),
-                None => changed.deleted.push(file.named),
+                Some(stage) => changed.written.push((file.file_ref, ref_count, stage)),
+                None => changed.deleted.push(file.file_ref),
             }
         }
         changed

@@ -249,7 +249,11 @@ impl FileStore for SqlStore {
         let op = Operation::new("files_to_fetch", "files").with_kind(Read);
         self.run(op, async {
             let (since, id, size): (_, &[u8], _) = match after {
-                Some(file) => (file.wanted_since, file.named.id.as_bytes(), file.named.size),
+                Some(file) => (
+                    file.wanted_since,
+                    file.file_ref.id.as_bytes(),
+                    file.file_ref.size,
+                ),
                 // Longer than any id, so it sorts after every file.
                 None => (u64::MAX, &[0xff; 33], u64::MAX),
             };
@@ -261,7 +265,7 @@ impl FileStore for SqlStore {
                 pending.stored_bytes = row.get(0)?;
                 if !row.is_null(1)? {
                     pending.files.push(PendingFile {
-                        named: decode_file_ref(&row, 1)?,
+                        file_ref: decode_file_ref(&row, 1)?,
                         wanted_since: row.get(3)?,
                         stored_parts: parse_parts(row.get(4)?)?,
                     });
@@ -443,7 +447,7 @@ impl FileStore for SqlStore {
         self.run(op, async {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let lost: Vec<StoredFile> = tx.fetch_all(MARK_LOST, &[&number, id]).await?;
-            let size = |file: &StoredFile| counted_bytes(&file.named, Stage::Stored, 0);
+            let size = |file: &StoredFile| counted_bytes(&file.file_ref, Stage::Stored, 0);
             let bytes: i64 = lost.iter().map(size).sum();
             add_file_bytes(&mut tx, number, -bytes).await?;
             tx.commit().await
@@ -531,7 +535,7 @@ impl FromRow for UploadState {
 impl FromRow for StoredFile {
     fn from_row(row: Row) -> StoreResult<StoredFile> {
         Ok(StoredFile {
-            named: decode_file_ref(&row, 0)?,
+            file_ref: decode_file_ref(&row, 0)?,
             writer: row.get(2)?,
         })
     }
@@ -540,7 +544,7 @@ impl FromRow for StoredFile {
 impl FromRow for DroppedFile {
     fn from_row(row: Row) -> StoreResult<DroppedFile> {
         Ok(DroppedFile {
-            named: decode_file_ref(&row, 0)?,
+            file_ref: decode_file_ref(&row, 0)?,
             writer: row.get(2)?,
             upload: row.get(3)?,
         })

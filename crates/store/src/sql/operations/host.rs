@@ -12,7 +12,7 @@ use crate::model::{LeaderLease, Totals};
 use crate::sql::SqlStore;
 use crate::sql::param::Params;
 use crate::sql::row::{self, FromRow, Row};
-use crate::traits::{ControlStore, HostingStore, MaintenanceStore, Store};
+use crate::traits::{HostingStore, MaintenanceStore, Store};
 
 /// The no-op update makes `RETURNING` yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
@@ -53,10 +53,6 @@ impl Store for SqlStore {
         let mut store = self.clone();
         store.middleware.push(middleware);
         Arc::new(store)
-    }
-
-    fn control(&self) -> &dyn ControlStore {
-        self
     }
 
     async fn host_property(&self, name: &str) -> StoreResult<Option<String>> {

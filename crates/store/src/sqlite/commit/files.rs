@@ -71,18 +71,18 @@ pub(super) async fn write(
         true => Vec::new(),
         false => withheld::release(connection, space, &batch.released).await?,
     };
-    let named = references_json(batch.files.iter().chain(released));
+    let added = references_json(batch.files.iter().chain(released));
     let rows = sqlx::query(TOUCHED)
         .bind(space)
         .bind(dropped.as_str())
-        .bind(named.as_str())
+        .bind(added.as_str())
         .fetch_all(&mut *connection)
         .await?;
     let touched: Vec<TouchedFile> = rows.iter().map(touched_file).collect::<Result<_, _>>()?;
     if touched.is_empty() {
         return Ok(());
     }
-    for (statement, versions) in [(REMOVE_REFS, dropped), (ADD_REFS, named)] {
+    for (statement, versions) in [(REMOVE_REFS, dropped), (ADD_REFS, added)] {
         sqlx::query(statement)
             .bind(space)
             .bind(versions)
@@ -120,10 +120,10 @@ pub(super) async fn write(
 }
 
 /// A JSON array of `[version id, file id, size]`.
-fn references_json<'batch>(named: impl Iterator<Item = &'batch VersionFiles>) -> String {
-    let references = named.flat_map(|named| {
-        let version = hex::encode(named.version.digest());
-        let files = named.files.iter();
+fn references_json<'batch>(entries: impl Iterator<Item = &'batch VersionFiles>) -> String {
+    let references = entries.flat_map(|entry| {
+        let version = hex::encode(entry.version.digest());
+        let files = entry.files.iter();
         files.map(move |file| json!([version, hex::encode(file.id.as_bytes()), file.size]))
     });
     Value::Array(references.collect()).to_string()
@@ -142,7 +142,7 @@ fn touched_file(row: &SqliteRow) -> Result<TouchedFile, WriteError> {
         }),
     };
     Ok(TouchedFile {
-        named: file_ref(row.try_get(0)?, row.try_get(1)?)?,
+        file_ref: file_ref(row.try_get(0)?, row.try_get(1)?)?,
         added: row.try_get(2)?,
         removed: row.try_get(3)?,
         row: stored,

@@ -163,7 +163,7 @@ pub(crate) async fn a_file_is_stored_while_a_version_references_it(store: &dyn S
     );
     subject.check().await;
     let stored = StoredFile {
-        named: one,
+        file_ref: one,
         writer: WRITER,
     };
     assert_eq!(
@@ -308,7 +308,7 @@ pub(crate) async fn a_lost_file_is_fetched_again_after_its_deletion(store: &dyn 
     // An unreferenced file that was found in the bucket.
     assert!(!subject.finish_upload(file(2), WRITER).await);
     subject.check().await;
-    assert_eq!(subject.begin_deleting(9).await[0].named, file(2));
+    assert_eq!(subject.begin_deleting(9).await[0].file_ref, file(2));
 }
 
 pub(crate) async fn the_most_recently_wanted_file_is_fetched_first(store: &dyn Store) {
@@ -320,7 +320,7 @@ pub(crate) async fn the_most_recently_wanted_file_is_fetched_first(store: &dyn S
         subject.commit(batch_with_files(round, &[file(1)])).await;
         subject.check().await;
         let found = store.files_to_fetch(&subject.space, None, 9).await.unwrap();
-        if found.files[0].named == file(1) {
+        if found.files[0].file_ref == file(1) {
             break;
         }
         subject.commit(drop_body_batch(round)).await;
@@ -402,8 +402,8 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &dyn Store) {
         let Some(file) = started.first() else {
             break;
         };
-        deleted.push((file.named, file.upload.clone()));
-        let gone = [file.named];
+        deleted.push((file.file_ref, file.upload.clone()));
+        let gone = [file.file_ref];
         let finished = store.finish_deleting_files(&lease, &space_id, &gone).await;
         finished.unwrap();
         assert!(deleted.len() <= 3, "{deleted:?}");

@@ -66,9 +66,9 @@ impl FilesModel {
         let referenced = self.referenced().into_iter();
         let stored =
             referenced.filter(|file| self.is_complete(file) && !self.deleting.contains_key(file));
-        let stored = stored.map(|named| StoredFile {
-            named,
-            writer: self.uploads[&named].upload.writer,
+        let stored = stored.map(|file_ref| StoredFile {
+            file_ref,
+            writer: self.uploads[&file_ref].upload.writer,
         });
         stored.collect()
     }
@@ -88,8 +88,8 @@ impl FilesModel {
         let uploads = self.uploads.iter();
         let dropped = uploads
             .filter(|(file, _)| !referenced.contains(file) || self.deleting.contains_key(file));
-        let dropped = dropped.map(|(named, state)| DroppedFile {
-            named: *named,
+        let dropped = dropped.map(|(file_ref, state)| DroppedFile {
+            file_ref: *file_ref,
             writer: state.upload.writer,
             upload: state.upload.upload.clone(),
         });
@@ -106,7 +106,7 @@ impl FilesModel {
         let added: Vec<&VersionFiles> = batch.files.iter().chain(released).collect();
         for file in added.iter().flat_map(|entry| &entry.files) {
             let is_other =
-                |stored: &StoredFile| stored.named.id == file.id && stored.named != *file;
+                |stored: &StoredFile| stored.file_ref.id == file.id && stored.file_ref != *file;
             if is_new(file) && stored.iter().any(is_other) {
                 self.wrong_size.insert(*file);
             }
@@ -154,7 +154,7 @@ impl FilesModel {
     }
 
     pub(crate) fn finish_upload(&mut self, file: FileRef, writer: [u8; 16]) -> bool {
-        if self.stored().iter().any(|stored| stored.named == file) {
+        if self.stored().iter().any(|stored| stored.file_ref == file) {
             return true;
         }
         let upload = FileUpload {
@@ -187,13 +187,13 @@ impl FilesModel {
         let lost = self
             .stored()
             .into_iter()
-            .find(|stored| stored.named.id == id);
+            .find(|stored| stored.file_ref.id == id);
         self.deleting
-            .extend(lost.map(|stored| (stored.named, false)));
+            .extend(lost.map(|stored| (stored.file_ref, false)));
     }
 
     pub(crate) fn begin_deleting(&mut self, files: &[DroppedFile]) {
-        let started = files.iter().map(|file| (file.named, false));
+        let started = files.iter().map(|file| (file.file_ref, false));
         self.deleting.extend(started);
     }
 
@@ -233,17 +233,17 @@ impl FilesModel {
             }
             found.extend(page.files);
         }
-        let order = |file: &engine::rows::PendingFile| (file.wanted_since, file.named);
+        let order = |file: &engine::rows::PendingFile| (file.wanted_since, file.file_ref);
         assert!(
             found
                 .windows(2)
                 .all(|pair| order(&pair[0]) > order(&pair[1]))
         );
-        let named: BTreeSet<FileRef> = found.iter().map(|file| file.named).collect();
-        assert_eq!(named, wanted);
+        let listed: BTreeSet<FileRef> = found.iter().map(|file| file.file_ref).collect();
+        assert_eq!(listed, wanted);
         for file in &found {
-            let state = self.uploads.get(&file.named);
-            let upload = store.file_upload(&space, &file.named).await.unwrap();
+            let state = self.uploads.get(&file.file_ref);
+            let upload = store.file_upload(&space, &file.file_ref).await.unwrap();
             assert_eq!(upload.as_ref(), state.map(|state| &state.upload));
             let parts = upload.map(|upload| upload.parts).unwrap_or_default();
             assert!(parts.keys().eq(&file.stored_parts));
@@ -256,7 +256,7 @@ impl FilesModel {
         assert_eq!(row.file_bytes, self.bytes());
         let mut found: Vec<StoredFile> = Vec::new();
         loop {
-            let after = found.last().map(|stored| stored.named.id);
+            let after = found.last().map(|stored| stored.file_ref.id);
             let page = store.stored_files(&space, after, 3).await.unwrap();
             if page.is_empty() {
                 break;
@@ -267,7 +267,7 @@ impl FilesModel {
         assert_eq!(found, stored);
         for file in self.uploads.keys().copied().chain(self.referenced()) {
             let found = store.stored_file(&space, &file.id).await.unwrap();
-            let expected = stored.iter().find(|stored| stored.named.id == file.id);
+            let expected = stored.iter().find(|stored| stored.file_ref.id == file.id);
             assert_eq!(found.as_ref(), expected);
             if !self.to_fetch().contains(&file) {
                 assert_eq!(store.file_upload(&space, &file).await.unwrap(), None);
@@ -293,7 +293,7 @@ impl FilesModel {
     }
 
     fn bytes(&self) -> u64 {
-        let stored = self.stored().into_iter().map(|stored| stored.named.size);
+        let stored = self.stored().into_iter().map(|stored| stored.file_ref.size);
         let stored = stored.map(|size| size + 32 * size.div_ceil(262_144));
         let part_bytes = |file: FileRef| {
             let parts = self

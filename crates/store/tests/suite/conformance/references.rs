@@ -181,7 +181,6 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Store) 
             .unwrap()
             .policy;
         let changes = store
-            .control()
             .pending_changes(lease.holder, Some(space(number)), 1)
             .await
             .unwrap();

@@ -217,7 +217,7 @@ async fn exercise_files(
     }
     withhold_and_release(store, space_id, lease, from + 1_000_000, count).await;
     let stored = store.stored_files(&space_id, None, 5).await.unwrap();
-    let after = stored.last().map(|stored| stored.named.id);
+    let after = stored.last().map(|stored| stored.file_ref.id);
     store.stored_files(&space_id, after, 5).await.unwrap();
     let lost = file(from);
     store
@@ -238,7 +238,7 @@ async fn exercise_files(
     let started = store
         .begin_deleting_files(lease, &space_id, u64::MAX, 1_000)
         .await;
-    let deleted: Vec<_> = started.unwrap().iter().map(|file| file.named).collect();
+    let deleted: Vec<_> = started.unwrap().iter().map(|file| file.file_ref).collect();
     assert_eq!(deleted.len() as u64, count);
     let finished = store
         .finish_deleting_files(lease, &space_id, &deleted)
@@ -412,19 +412,15 @@ async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
     store.orphan_unclaimed_spaces(0, 3).await.unwrap();
     let limit = store::RateLimit::per_day(9);
     store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
-    let control = store.control();
     for scope in [
         store::Scope::Subscription(id(from)),
         store::Scope::Space(space(u32::MAX)),
     ] {
-        control.has_pending(scope).await.unwrap();
+        store.has_pending(scope).await.unwrap();
     }
     for space in [None, Some(carry_space)] {
-        let changes = control
-            .pending_changes(lease.holder, space, 3)
-            .await
-            .unwrap();
-        control.complete_changes(&[changes[0].id]).await.unwrap();
+        let changes = store.pending_changes(lease.holder, space, 3).await.unwrap();
+        store.complete_changes(&[changes[0].id]).await.unwrap();
     }
     remove_pass(store, &lease, from, from + 1, 0).await;
     let existing = store.subscription(&id(from)).await.unwrap().unwrap();

@@ -312,18 +312,14 @@ async fn an_interrupted_operator_change_commits_with_its_outbox_row_or_not_at_al
                     crate::conformance::control::expect_changes(store, &[1]).await;
                 },
                 async |store, ()| match operation {
-                    "add" => store.control().add_space(&new_space(2)).await.map(drop),
-                    "import" => store
-                        .control()
-                        .import_space(&new_space(1), 1)
-                        .await
-                        .map(drop),
-                    _ => store.control().delete_space(&space(1)).await.map(drop),
+                    "add" => store.add_space(&new_space(2)).await.map(drop),
+                    "import" => store.import_space(&new_space(1), 1).await.map(drop),
+                    _ => store.delete_space(&space(1)).await.map(drop),
                 },
                 async |store, ()| {
                     assert_eq!(hosted_numbers(store).await, hosted);
                     let scope = store::Scope::Space(space(changed));
-                    assert!(store.control().has_pending(scope).await.unwrap());
+                    assert!(store.has_pending(scope).await.unwrap());
                 },
             )
             .await;

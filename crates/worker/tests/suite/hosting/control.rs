@@ -9,9 +9,9 @@ use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    BackupStore, ClusterStore, Control, ControlError, Holder, NewSpace, Scope, Shard,
-    SpaceRefStore, SpaceStore, SqlStore, Store, SubscriptionChange, SubscriptionStore,
-    SuspensionStore, SuspensionTarget,
+    BackupStore, ClusterStore, Control, ControlError, ControlStore, Holder, NewSpace, Scope, Shard,
+    SpaceRefStore, SpaceStore, SqlStore, SubscriptionChange, SubscriptionStore, SuspensionStore,
+    SuspensionTarget,
 };
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
@@ -160,7 +160,7 @@ async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_w
     eventually_eq!(worker.metrics.deletions.count(DeletionKind::Space), 1);
 
     let flush = tokio::spawn(async move { short_timeout.flush().await });
-    eventually_eq!(store.control().flush_status().await.unwrap().len(), 1);
+    eventually_eq!(store.flush_status().await.unwrap().len(), 1);
     assert!(!flush.is_finished());
     store.release_leases(&dead).await.unwrap();
     flush.await.unwrap().unwrap();
@@ -208,10 +208,7 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     eventually!(first.worker.is_paused() && second.worker.is_paused());
     assert!(control.delete(deleted.id()).await.unwrap());
     assert_eq!(second.front.next_code(1).await, 4003);
-    eventually_eq!(
-        store.control().workers_behind(1).await.unwrap(),
-        [Holder([2; 16])]
-    );
+    eventually_eq!(store.workers_behind(1).await.unwrap(), [Holder([2; 16])]);
     assert!(!pause.is_finished() && !flush.is_finished());
     drop(step);
     pause.await.unwrap().unwrap();
@@ -220,7 +217,7 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     cluster
         .server
         .run_sql("UPDATE bucket_pause SET is_paused = false, version = 0");
-    eventually!(store.control().pause_state().await.unwrap().is_paused);
+    eventually!(store.pause_state().await.unwrap().is_paused);
 
     let third = cluster.worker(3).await;
     assert!(third.worker.is_paused());

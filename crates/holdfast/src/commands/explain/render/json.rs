@@ -74,8 +74,8 @@ fn files(facts: &FileFacts) -> Value {
 
 fn pending_file(file: &PendingFile) -> Value {
     object([
-        ("hash", file.named.id.to_string().into()),
-        ("size", file.named.size.into()),
+        ("hash", file.file_ref.id.to_string().into()),
+        ("size", file.file_ref.size.into()),
         ("since", file.since.into()),
         ("parts", file.parts.into()),
         ("reason", file.reason.as_str().into()),

@@ -89,7 +89,7 @@ fn file_lines(files: &FileFacts, out: &mut Lines) {
         out.heading("Pending files", false);
     }
     for file in &files.pending {
-        let FileRef { id, size } = file.named;
+        let FileRef { id, size } = file.file_ref;
         out.line(1, &format!("{id}  {size} bytes"));
         out.line(
             2,

@@ -40,7 +40,7 @@ pub struct FileFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingFile {
     /// The file's id and declared size.
-    pub named: FileRef,
+    pub file_ref: FileRef,
     /// When the file became pending, in Unix seconds.
     pub since: u64,
     /// The number of parts already in the bucket.
@@ -99,7 +99,7 @@ impl FileFacts {
         withheld.truncate(max_listed);
         let pending = files.files.into_iter().take(max_listed).map(|file| {
             let parts = file.stored_parts.len() as u64;
-            let total = file.named.size.div_ceil(FILE_PART_BYTES);
+            let total = file.file_ref.size.div_ceil(FILE_PART_BYTES);
             let is_over =
                 |max_bytes: &u64| bytes.saturating_add(file.remaining_bytes()) > *max_bytes;
             let remaining = state
@@ -117,7 +117,7 @@ impl FileFacts {
                 (_, None, stored) => PendingReason::Incomplete { stored, total },
             };
             PendingFile {
-                named: file.named,
+                file_ref: file.file_ref,
                 since: file.wanted_since,
                 parts,
                 reason,
@@ -209,7 +209,7 @@ mod tests {
     fn pending_file(size: u64, parts: Vec<u32>) -> PendingFile {
         let id = FileId::from_bytes([7; 32]);
         PendingFile {
-            named: FileRef { id, size },
+            file_ref: FileRef { id, size },
             wanted_since: 1_000,
             stored_parts: parts,
         }
