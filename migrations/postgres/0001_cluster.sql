@@ -63,7 +63,7 @@ CREATE TABLE workers (
 -- Counters that reveal a rollback of this database (`RollbackDetector`). A single row.
 CREATE TABLE watermark (
     one        boolean PRIMARY KEY CHECK (one),
-    -- Incremented before each change to the bucket, which has a copy.
+    -- Incremented before each change to the bucket. The bucket stores a copy of this counter.
     checkpoint bigint  NOT NULL,
     -- Incremented when a recovery begins.
     epoch      bigint  NOT NULL,
@@ -100,7 +100,8 @@ CREATE TABLE outbox (
     kind        smallint NOT NULL,
     -- The space's id.
     space       bytea    NOT NULL,
-    -- The subscription whose detach waits for this space. Its passes no longer exist.
+    -- The subscription whose detach waits for this space. Recorded here because the detach has
+    -- deleted the subscription's passes.
     detached_by text COLLATE "C"
 );
 

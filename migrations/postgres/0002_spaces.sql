@@ -29,13 +29,13 @@ CREATE TABLE spaces (
     -- The queues of the background jobs. NULL means that the space is not in that queue.
     -- `since` of its first row in `flush_queue`.
     unflushed_since        timestamptz,
-    -- Since when its segments have needed rewriting, for example because a body was dropped.
+    -- When its segments first needed rewriting, for example because a body was dropped.
     needs_compaction_since timestamptz,
     -- Set while it needs a restore: the time of its last write according to the bucket. Spaces with
     -- higher values are restored first.
     restore_priority       bigint,
     deleting_since         timestamptz,
-    -- `since` of its oldest file at stage 3 or 4, and at stage 0.
+    -- The lowest `files.since` among its files to delete (stage 3 or 4) and to fetch (stage 0).
     files_to_delete_since  bigint,
     files_to_fetch_since   bigint,
     -- The time of the last scrub, or of the row's creation.
@@ -63,8 +63,8 @@ CREATE TABLE spaces (
     read_key               text COLLATE "C",
     -- In a quarantined copy: the id of the space that is being restored to replace it.
     quarantine_of          bytea,
-    -- The record key of its passes, by which an unreadable pass is matched to it. Set when the space
-    -- is restored or loses a pass; until then the row in `passes` gives the match.
+    -- The record key of its passes, by which an unreadable pass is matched to it. Set when the
+    -- space is restored or loses a pass; until then the row in `passes` gives the match.
     pass_key               text COLLATE "C"
 )
 -- Every commit updates the row, so leave free space on its page.
@@ -109,7 +109,7 @@ CREATE TABLE collections (
     PRIMARY KEY (space, collection)
 ) WITH (fillfactor = 70);
 
--- By digest, because a name may be longer than an index row.
+-- Indexed by digest, because a name may be longer than an index row.
 CREATE UNIQUE INDEX collections_by_name ON collections (space, sha256(name::bytea));
 
 -- Runs of consecutive items of a collection, with their count and sum.
@@ -181,7 +181,8 @@ CREATE TABLE records (
     PRIMARY KEY (space, key)
 ) WITH (fillfactor = 80);
 
--- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed up.
+-- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed
+-- up.
 CREATE TABLE waiting (
     space    bigint NOT NULL,
     id       bytea  NOT NULL,

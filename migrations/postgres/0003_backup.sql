@@ -6,7 +6,8 @@ CREATE TABLE flush_queue (
     version     bigint      NOT NULL,
     since       timestamptz NOT NULL,
     -- The version changed while it was queued. A segment built before the change may still be in
-    -- flight, so the next recorded segment only clears this flag, and the one after deletes the row.
+    -- flight, so the next recorded segment only clears this flag, and the one after deletes the
+    -- row.
     is_requeued boolean     NOT NULL DEFAULT false,
     -- A restore read the version from a segment that is not recorded yet. It is not flushed until
     -- the restore has finished.
@@ -54,8 +55,9 @@ CREATE TABLE segments (
     PRIMARY KEY (space, writer, counter)
 );
 
--- Segments that compaction has superseded and that must be deleted from the bucket. The key includes
--- the name, because an upload that was never recorded can share its counter with the next segment.
+-- Segments that compaction has superseded and that must be deleted from the bucket. The key
+-- includes the name, because an upload that was never recorded can share its counter with the next
+-- segment.
 CREATE TABLE replaced_segments (
     space   bigint NOT NULL,
     counter bigint NOT NULL,

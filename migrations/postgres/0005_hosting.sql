@@ -1,7 +1,7 @@
 -- Subscriptions, the references that keep spaces hosted (08 §11), and the operator's records.
 --
--- These tables refer to spaces by id, because a referenced space may have no row yet or may still be
--- being deleted.
+-- These tables refer to spaces by id, because a referenced space may have no row yet or may still
+-- be being deleted.
 
 -- One row per payer (08 §4, §8).
 CREATE TABLE subscriptions (
@@ -49,7 +49,7 @@ CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
 
 -- Carry spaces that a subscription has attached.
 CREATE TABLE carry_spaces (
-    -- When a status first reported it at its quota. NULL while it is below.
+    -- When a status response first reported the carry space at its quota. NULL while it is below.
     quota_reached_at bigint,
     -- 0: under its quota. 1: at its quota. 2: far over.
     quota_level      smallint NOT NULL DEFAULT 0 CHECK (quota_level BETWEEN 0 AND 2),
@@ -94,8 +94,8 @@ CREATE TABLE changed_passes (
     change      bigint GENERATED ALWAYS AS IDENTITY,
     -- The carry space's shard.
     shard       integer NOT NULL,
-    -- The same version was queued again. It may be being processed already, so the next completion
-    -- only clears this flag.
+    -- The same version was queued again. Processing may already have started, so the next
+    -- completion only clears this flag.
     is_requeued boolean NOT NULL DEFAULT false,
     carry_space bytea   NOT NULL,
     -- The id of the record's current version.

@@ -1,4 +1,5 @@
--- Files that whole versions reference. See ../postgres/0004_files.sql for the meaning of each column.
+-- Files that whole versions reference. See ../postgres/0004_files.sql for the meaning of each
+-- column.
 
 CREATE TABLE files (
     space       INTEGER NOT NULL REFERENCES spaces,

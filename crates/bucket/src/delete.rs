@@ -44,7 +44,7 @@ pub async fn delete_space(
     }
     let own = own_writers(store, bucket, space, now).await?;
     bucket.put_purge_marker(space, own.keys(), now).await?;
-    // Normally deleted when hosting stops, unless the process exited first.
+    // The metadata is normally deleted when hosting stops, but that process may have exited first.
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     // Start with the recorded segments, which need no listing. After a restore, they include other

@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::requirement::is_access_collection;
 
-/// Its id, if that is well-formed.
+/// The claimed id, if it is well-formed.
 pub(crate) fn id(version: &Object) -> Option<ContentId> {
     ContentId::parse(version.get("id")?.as_str()?).ok()
 }
@@ -15,7 +15,7 @@ pub(crate) fn collection(version: &Object) -> &str {
     collection.unwrap_or_default()
 }
 
-/// Whether it is an access change or a delete.
+/// Whether the version claims to be an access change or a delete.
 pub(crate) fn is_change(version: &Object) -> bool {
     let collection = version.get("collection").and_then(Value::as_text);
     collection.is_some_and(is_access_collection) || is_delete(version)
@@ -26,7 +26,7 @@ pub(crate) fn are_all_changes(versions: &[Value]) -> bool {
     versions.all(|version| version.as_object().is_some_and(is_change))
 }
 
-/// Whether it is neither a stub nor a delete.
+/// Whether the version is neither a stub nor a delete.
 pub(crate) fn has_body(version: &Object) -> bool {
     !is_delete(version) && version.get("body").is_some()
 }

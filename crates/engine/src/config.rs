@@ -105,7 +105,7 @@ pub struct EngineConfig {
     /// Runs of items per store read. A read covers all that one message needs, so it may exceed
     /// this.
     pub runs_per_read: usize,
-    /// Size of the item cache in bytes. Items that a session is waiting with are never evicted.
+    /// Size of the item cache in bytes. Items that a blocked session needs are never evicted.
     pub item_cache_bytes: usize,
     /// The item cache is cleared after this long without use.
     pub item_cache_ttl: Millis,

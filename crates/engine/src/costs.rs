@@ -3,11 +3,11 @@
 //! Three weights describe a machine. Each kind of work is a fixed multiple of them, measured by the
 //! `negentropy`, `version`, `history`, `serving` and `files` benchmarks.
 
-/// Items that cost as much as the fixed part of a reconciliation round.
+/// The fixed cost of a reconciliation round, as a multiple of `item_nanos`.
 const ROUND_ITEMS: u64 = 160;
-/// Items that cost as much as reading one version for a peer.
+/// The cost of reading one version for a peer, as a multiple of `item_nanos`.
 const VERSION_ITEMS: u64 = 10;
-/// Items that cost as much as verifying one signature. A note costs two.
+/// The cost of verifying one signature, as a multiple of `item_nanos`. A note costs two signatures.
 const SIGNATURE_ITEMS: u64 = 170;
 
 /// Validation and file serving are charged at a fifth of their cost. Both are already fairly

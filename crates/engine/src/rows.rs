@@ -35,7 +35,7 @@ pub struct VersionRow {
     pub root: Did,
     /// Whether it stays whole after it is superseded.
     pub retain: bool,
-    /// It deletes the record. A delete has no body and counts as whole.
+    /// Whether the version deletes the record. A delete has no body and counts as whole.
     pub deleted: bool,
     /// Canonical JSON of the version without `body` and `proof`.
     pub envelope: Vec<u8>,
@@ -122,7 +122,7 @@ pub struct VersionMeta {
     pub root: Did,
     /// Whether it stays whole after it is superseded.
     pub retain: bool,
-    /// It deletes the record.
+    /// Whether the version deletes the record.
     pub deleted: bool,
     /// Whether it is stored whole instead of as a stub. A delete is always whole.
     pub whole: bool,
@@ -428,8 +428,8 @@ pub enum IngestMode {
     /// All versions, but only files that are already partly stored. The subscribers are at their
     /// quota (08 §17.1).
     NoNewFiles,
-    /// Only `sys.*` collections, and hellos say so. Used for a carry space with no other reference
-    /// (08 §10.1).
+    /// Only `sys.*` collections, which is also all that hellos advertise. Used for a carry space
+    /// with no other reference (08 §10.1).
     SystemOnly {
         /// From this usage on, only access changes and deletes are accepted.
         max_bytes: u64,

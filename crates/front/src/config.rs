@@ -58,8 +58,8 @@ pub struct Limits {
     pub http_connections_per_address: usize,
     /// Maximum open sockets. Further upgrades get `503`.
     pub sockets: usize,
-    /// Maximum pending handshakes; above it the oldest is closed with `4008`. Held handshakes and
-    /// redials after a handover are not counted.
+    /// Maximum pending handshakes; above it the oldest is closed with `4008`. Handshakes that wait
+    /// for an unavailable worker, and redials after a handover, are not counted.
     pub pending_handshakes: usize,
     /// Maximum open sockets per address. Further upgrades get `429`.
     pub sockets_per_address: usize,
@@ -93,24 +93,25 @@ pub struct Limits {
 /// Timeouts and intervals of a front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// Timeout for a request's headers; then `408`. A TLS handshake gets the same time.
+    /// Timeout for a request's headers, after which it gets `408`. Also applies to the TLS
+    /// handshake.
     pub headers: Duration,
     /// Maximum age of an HTTP connection. A request in progress gets the same time again to finish.
     pub http: Duration,
-    /// Timeout for the hello, from the challenge; then `4008`.
+    /// Time from the challenge until a socket that has sent no hello is closed with `4008`.
     pub hello: Duration,
-    /// How long a handshake may wait for the space's owner, from the upgrade; then `1013`. Must
-    /// exceed a lease, so that a handshake outlasts a failover.
+    /// Time from the upgrade until a handshake that is still waiting for the space's owner is
+    /// closed with `1013`. Must exceed the lease TTL, so that a handshake outlasts a failover.
     pub hold: Duration,
-    /// How long work in flight may finish before a `1001`: the previous owner's output after a
-    /// shard moves, and accepted handshakes at shutdown.
+    /// Time allowed for work in flight before a socket is closed with `1001`. Applies to the
+    /// previous owner's output after a shard moves, and to accepted handshakes at shutdown.
     pub grace: Duration,
     /// Interval between pings.
     pub ping: Duration,
-    /// Timeout for receiving one message, extended by one second per 64 KiB received; then the
-    /// socket is dropped.
+    /// Timeout for receiving one message, extended by one second per 64 KiB received. The socket is
+    /// dropped when it expires.
     pub receive: Duration,
-    /// Timeout for a peer to read its output; then the socket is dropped. Every
+    /// Timeout for a peer to read its output. The socket is dropped when it expires. Every
     /// [`Limits::min_send_rate`] bytes read restore one second, up to the full timeout.
     pub send: Duration,
     /// Timeout for the peer's close frame.

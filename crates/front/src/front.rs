@@ -77,8 +77,8 @@ impl Front {
 }
 
 impl FrontHandle {
-    /// Answers `/health` and HTTP writes with `503` from now on. Sockets are still served, so that a
-    /// worker in this process can deliver its last acknowledgements.
+    /// Answers `/health` and HTTP writes with `503` from now on. Sockets are still served, so that
+    /// a worker in this process can deliver its last acknowledgements.
     pub fn announce_shutdown(&self) {
         self.shared.is_stopping.store(true, Relaxed);
     }
@@ -86,8 +86,9 @@ impl FrontHandle {
     /// Shuts down gracefully (04 §7.4). `/health` and upgrades on new connections get `503`, and
     /// sockets close with `1001` after their queued output.
     ///
-    /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections that
-    /// remain after [`Timeouts::drain`](crate::Timeouts::drain) are aborted. Link sessions end last.
+    /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections
+    /// that remain after [`Timeouts::drain`](crate::Timeouts::drain) are aborted. Link sessions end
+    /// last.
     pub async fn shutdown(self) {
         self.shared.enter(Phase::Draining);
         self.shared.sockets.close_admitted();

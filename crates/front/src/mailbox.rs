@@ -70,7 +70,7 @@ impl Mailbox {
         self.inner.lock().is_detached
     }
 
-    /// The first command wins, except that [`CloseCommand::Drop`] overrides a slow close.
+    /// The first command wins, except that [`CloseCommand::Drop`] overrides any earlier one.
     pub(crate) fn close(&self, command: CloseCommand) {
         let mut inner = self.inner.lock();
         if inner.command.is_none() || command == CloseCommand::Drop {

@@ -93,7 +93,7 @@ impl Shared {
         *self.phase.borrow()
     }
 
-    /// Advances to `phase`, unless it has already passed.
+    /// Advances to `phase`. Never moves back to an earlier one.
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.send_if_modified(|current| {
             let is_later = phase > *current;

@@ -14,8 +14,8 @@ pub enum QuotaLevel {
     /// Below the quota.
     #[default]
     Under,
-    /// At or over the quota. A space accepts no more files unless another of its references has
-    /// quota left.
+    /// At or over the quota. A space accepts no more files unless it has another reference with
+    /// quota remaining.
     Full,
     /// At least twice the quota. The largest spaces are frozen.
     FarOver,
@@ -49,7 +49,7 @@ pub struct RequestedSpace {
 /// A subscription's storage usage and the resulting state of each of its spaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaReport {
-    /// The reported total size of the carry space and the hosted spaces.
+    /// The total size of the carry space and the hosted spaces, in bytes.
     pub bytes: u64,
     /// The quota in bytes. `None` means unlimited.
     pub quota: Option<u64>,

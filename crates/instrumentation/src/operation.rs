@@ -66,8 +66,8 @@ impl OperationMetrics {
     }
 }
 
-/// An operation in progress. Dropping it counts as `cancelled`, so that a hanging dependency shows
-/// even if every caller times out.
+/// An operation in progress. Dropping it counts as `cancelled`, so that a hanging dependency is
+/// visible in the metrics even if every caller times out.
 #[derive(Debug)]
 pub struct OperationTimer {
     metrics: OperationMetrics,

@@ -14,7 +14,7 @@ use crate::job::{Job, Next};
 /// Caps configured delays, which could overflow an `Instant`.
 const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
-/// A scan adds about this many keys, once fewer than this many are waiting.
+/// The approximate number of keys that a scan adds. Also the backlog below which a scan runs.
 const PAGE_SIZE: usize = 64;
 const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -47,7 +47,7 @@ struct State<K> {
 struct Entry {
     /// The key's place in `scheduled` or `retries`. `None` while it runs.
     position: Option<Position>,
-    /// The earliest run requested during the current one.
+    /// The earliest run requested while the key is running.
     rerun_at: Option<Instant>,
     /// Set if the last run failed.
     backoff: Option<Box<ExponentialBackoff>>,
@@ -103,9 +103,9 @@ impl<K: Key> Queue<K> {
         async { succeeded.await.is_ok() }
     }
 
-    /// One run of a scan that feeds this queue from durable state. Waits until the backlog is short,
-    /// then triggers the keys that `find(limit)` returns. The scan is due again after `interval`, or
-    /// shortly if it reached the limit.
+    /// One run of a scan that feeds this queue from durable state. Waits until the backlog is
+    /// short, then triggers the keys that `find(limit)` returns. The scan is due again after
+    /// `interval`, or shortly if it reached the limit.
     ///
     /// # Errors
     /// If `find` fails.
@@ -132,7 +132,8 @@ impl<K: Key> Queue<K> {
         }))
     }
 
-    /// A query limit that reaches past all queued keys, so that failing keys cannot fill every page.
+    /// A query limit that reaches past all queued keys, so that failing keys cannot fill every
+    /// page.
     pub fn scan_limit(&self) -> usize {
         self.state.lock().entries.len() + PAGE_SIZE
     }
@@ -180,7 +181,7 @@ impl<K: Key> Queue<K> {
             Next::Continue => Some(Instant::now()),
         };
         match due.into_iter().chain(rerun_at).min() {
-            // Not in the past, or a busy key would overtake the keys that waited for its slot.
+            // Clamp to now, or a busy key would overtake the keys that waited for its slot.
             Some(due) => state.enqueue(key, due.max(Instant::now()), false),
             None => drop(state.entries.remove(&key)),
         }

@@ -23,7 +23,8 @@ impl Backoff {
         }
     }
 
-    /// Doubles the delay, up to `cap` and the maximum, and returns it.
+    /// Doubles the delay and returns it. The result exceeds neither `cap` nor the configured
+    /// maximum.
     pub fn next_delay(&mut self, cap: Millis) -> Millis {
         let doubled = self.delay.saturating_mul(2).max(self.initial);
         self.delay = doubled.min(self.max).min(cap);

@@ -43,8 +43,8 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         self.entries.get(key).map(|(value, _)| value)
     }
 
-    /// Inserts a value and returns whether other entries were evicted. A value that weighs more than
-    /// half the capacity is not cached, so that one entry cannot flush all others.
+    /// Inserts a value and returns whether other entries were evicted. A value that weighs more
+    /// than half the capacity is not cached, so that one entry cannot flush all others.
     pub fn insert(&mut self, key: K, value: V, weight: usize) -> bool {
         if weight > self.capacity.div_ceil(2) {
             return false;

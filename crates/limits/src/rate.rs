@@ -116,8 +116,9 @@ impl RateLimiter {
 
 /// A rate limit per key, in bounded memory.
 ///
-/// A full table evicts the keys with the lowest usage. A flood of new keys therefore cannot exempt
-/// later keys, lock them out, or reset a key that has used more than the flood's keys have.
+/// A full table evicts the keys with the lowest usage. New keys are therefore still limited, and
+/// never locked out, during a flood of keys. The flood cannot reset a key whose usage is higher
+/// than that of its own keys.
 #[derive(Debug)]
 pub struct KeyedRateLimiter<K> {
     quota: Quota,

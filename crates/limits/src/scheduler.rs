@@ -70,7 +70,7 @@ impl<K: Copy + Eq + Hash + Ord> FairScheduler<K> {
         self.tags.insert(key, tag);
         self.idle.insert((tag, key));
         if self.queue.is_empty() {
-            // The service delayed no other key, so it need not be remembered.
+            // No other key was waiting, so past costs can be forgotten.
             self.tags.clear();
             self.idle.clear();
         }

@@ -33,8 +33,8 @@ type Dispatch<M> = dyn Fn(M) + Send + Sync;
 #[derive(Clone)]
 pub struct LinkSender<M>(Target<M>);
 
-/// The callbacks run on the sending task. That saves a task switch per message, and lets `Closed`
-/// take effect before `send` returns.
+/// The destination of a sender's messages. The callbacks run on the sending task. That saves a task
+/// switch per message, and lets `Closed` take effect before `send` returns.
 #[derive(Clone)]
 enum Target<M> {
     Channel(mpsc::Sender<M>, Arc<Enqueue<M>>),

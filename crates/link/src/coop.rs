@@ -33,7 +33,7 @@ mod tests {
             }
         };
         let other = async {
-            // Runs when the first has yielded.
+            // Runs once the first task has yielded.
             is_other_done.set(true);
         };
         tokio::join!(biased; working, other);

@@ -3,8 +3,8 @@
 //! Each front-end has one session with each worker, in memory or over [`grpc`]. The worker's
 //! [`Multiplexer`] merges its sessions into one [`WorkerEnd`].
 //!
-//! **Flow control.** Each connection has a [`Window`] in each direction, so at most one window and
-//! one message of it are in flight.
+//! **Flow control.** Each connection has a [`Window`] in each direction, so its data in flight is
+//! limited to one window plus one message.
 //!
 //! **Order.** A connection's data arrives in order, after its admission and before its close.
 //! Credits, throttling and priority messages may overtake data. Connections and lookups are not

@@ -19,7 +19,7 @@ pub enum ToWorker {
     Lookup {
         /// An id that the response repeats.
         request: u64,
-        /// The space. An unknown space takes as long to look up.
+        /// The space. The lookup takes the same time whether or not the space exists.
         space: ContentId,
     },
     /// A peer has authenticated (04 §5.3 steps 4–6). Answered with `Admitted`, `Refused`,

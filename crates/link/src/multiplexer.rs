@@ -56,11 +56,11 @@ pub struct Multiplexer {
 
 struct State {
     sessions: HashMap<u64, SessionState>,
-    /// Both maps are keyed by the id that the worker sees.
+    /// `connections` and `lookups` are keyed by the id that the worker sees.
     connections: HashMap<u64, Connection>,
     lookups: HashMap<u64, Origin>,
     last_id: u64,
-    /// The sum over `connections`.
+    /// The sum of `inbound_bytes` over all connections.
     inbound_bytes: usize,
     connections_by_address: HashMap<u64, usize>,
     limits: Limits,
@@ -96,7 +96,7 @@ struct Connection {
 }
 
 impl Multiplexer {
-    /// [`with_limits`](Self::with_limits) for the default limits.
+    /// Calls [`with_limits`](Self::with_limits) with the default limits.
     pub fn new() -> (Multiplexer, WorkerEnd) {
         Self::with_limits(Limits::default())
     }

@@ -94,7 +94,8 @@ impl From<Frame<ToFront>> for pb::ToFront {
             ToFront::ReadPolicy { policy, .. } => Kind::ReadPolicy(policy.into()),
             ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
             ToFront::Refused { code, .. } => Kind::Refused(close(code, false)),
-            // A front-end that ignores the flag still closes with "try again later".
+            // Encoded as a flagged refusal, so a front-end that ignores the flag still closes with
+            // "try again later".
             ToFront::Limited { .. } => Kind::Refused(close(TRY_AGAIN_LATER, true)),
             ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
             ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),

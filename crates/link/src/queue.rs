@@ -75,7 +75,8 @@ impl Message for ToFront {
     }
 }
 
-/// The owner enforces a bound, using [`bytes`](Self::bytes) and [`len`](Self::len).
+/// An unbounded queue. The caller limits its size using [`bytes`](Self::bytes) and
+/// [`len`](Self::len).
 pub(crate) struct SendQueue<M> {
     control: VecDeque<(Option<u64>, M)>,
     /// Only connections with queued data have an entry.

@@ -1,5 +1,6 @@
-//! Compares the responder's time on [`ItemRuns`] with the `negentropy` crate's on a sealed vector,
-//! for sessions over a million items. Building the sets is excluded from that comparison.
+//! Benchmarks the responder on [`ItemRuns`] against the `negentropy` crate's responder on its
+//! vector storage, in sessions over a million items. Building the sets is excluded from that
+//! comparison.
 
 #![allow(clippy::print_stdout, clippy::expect_used, clippy::unwrap_used)]
 

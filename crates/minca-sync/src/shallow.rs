@@ -28,7 +28,8 @@ impl Depth {
 }
 
 /// Whether a version is in the shallow set even without a body: a first version, a retained
-/// version, a delete, or a version at a line's key (05 §5.1, 09 §7).
+/// version, a delete, or a version whose record key has the form `<owner>.line:<hash>` (05 §5.1,
+/// 09 §7).
 pub fn is_always_shallow(key: &str, seq: u64, retain: bool, deleted: bool) -> bool {
     let is_base32 = |byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
     let is_hash = |text: &str| text.len() == 26 && text.bytes().all(is_base32);
@@ -55,7 +56,8 @@ impl Sums {
         Self::new(sum, if is_shallow { sum } else { Sum::EMPTY })
     }
 
-    /// The delta when a stored version that is not always shallow gains or loses its body.
+    /// The delta for a stored version that gains or loses its body. It does not apply to versions
+    /// that are always shallow.
     pub fn for_body_change(id: &[u8; 32], has_body: bool) -> Self {
         let mut change = Self::for_version(id, has_body);
         change.subtract(&Self::for_version(id, !has_body));

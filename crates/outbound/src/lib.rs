@@ -10,7 +10,8 @@ use rustls_native_certs::{CertificateResult, load_certs_from_paths, load_native_
 
 static SYSTEM_ROOTS: LazyLock<CertificateResult> = LazyLock::new(|| {
     let mut roots = load_native_certs();
-    // The library lets these variables replace the system store. Here they add to it.
+    // `load_native_certs` ignores the system store if one of these variables is set. Load the store
+    // as well, so that they only add CAs.
     let variables = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
     if variables
         .iter()
@@ -32,8 +33,8 @@ pub fn system_roots() -> RootCertStore {
     roots
 }
 
-/// Trusts [`system_roots`] and `extra_roots`. Having no CAs is not an error, so plain HTTP works
-/// without them.
+/// A TLS client configuration that trusts [`system_roots`] and `extra_roots`. Having no CAs is not
+/// an error, so plain HTTP works without them.
 ///
 /// # Errors
 /// One of `extra_roots` is malformed.
@@ -50,8 +51,8 @@ pub fn tls_config(extra_roots: &[CertificateDer<'static>]) -> io::Result<ClientC
         .with_no_client_auth())
 }
 
-/// An HTTP client that uses [`tls_config`] and follows no redirects, which would send signed
-/// requests to another server. The caller sets the timeouts.
+/// An HTTP client builder that uses [`tls_config`]. Redirects are disabled, because they would send
+/// signed requests to another server. The caller sets the timeouts.
 ///
 /// # Errors
 /// If [`tls_config`] fails.

@@ -1,8 +1,9 @@
 //! Control changes, passed from any process to the workers through the database.
 //!
-//! A transaction that changes how a space is hosted also adds a row to the outbox. The shard's owner
-//! disconnects the affected peers, triggers its jobs and deletes the row. Flush requests and the bucket
-//! pause are counters that workers acknowledge. Notifications only reduce latency: workers also poll.
+//! A transaction that changes how a space is hosted also adds a row to the outbox. The shard's
+//! owner disconnects the affected peers, triggers its jobs and deletes the row. Flush requests and
+//! the bucket pause are counters that workers acknowledge. Notifications only reduce latency:
+//! workers also poll.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +43,8 @@ pub enum ControlError {
     Store(#[from] StoreError),
 }
 
-/// Commits control changes and waits until the workers concerned, in any process, have applied them.
+/// Commits control changes and waits until the workers concerned, in any process, have applied
+/// them.
 #[derive(Clone)]
 pub struct Control {
     store: Arc<dyn Store>,
@@ -50,7 +52,8 @@ pub struct Control {
 }
 
 impl Control {
-    /// A handle that waits up to 10 s for a change to a space, and 4 minutes for a flush or a pause.
+    /// A handle that waits up to 10 s for a change to a space, and 4 minutes for a flush or a
+    /// pause.
     pub fn new(store: Arc<dyn Store>) -> Control {
         Control {
             store,
@@ -94,7 +97,7 @@ impl Control {
     /// At most `limit` hosted spaces with ids after `after`.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store fails.
     pub async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
@@ -106,7 +109,7 @@ impl Control {
     /// Hosts a space for the operator, or changes its read key and disconnects its peers.
     ///
     /// # Errors
-    /// [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn host_space(&self, space: &NewSpace) -> Result<HostedSpace, ControlError> {
         let hosted = self.store.add_space(space).await?;
         self.wait_applied(Scope::Space(space.space)).await?;
@@ -117,7 +120,7 @@ impl Control {
     /// references it. Its data is kept. Returns false if the operator was not hosting it.
     ///
     /// # Errors
-    /// [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn unhost_space(&self, space: ContentId) -> Result<bool, ControlError> {
         let is_removed = self.store.remove_space(&space).await?;
         self.wait_applied(Scope::Space(space)).await?;
@@ -128,18 +131,18 @@ impl Control {
     /// space is unknown or a subscription references it.
     ///
     /// # Errors
-    /// [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn delete(&self, space: ContentId) -> Result<bool, ControlError> {
         let is_deleting = self.store.delete_space(&space).await?;
         self.wait_applied(Scope::Space(space)).await?;
         Ok(is_deleting)
     }
 
-    /// Hosts a space and starts restoring it from the bucket. Its peers have to reconnect. `now` is in
-    /// seconds since 1970.
+    /// Hosts a space and starts restoring it from the bucket. Its peers have to reconnect. `now` is
+    /// in seconds since 1970.
     ///
     /// # Errors
-    /// [`ControlError::Restoring`], [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Restoring`], [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn import(&self, space: &NewSpace, now: u64) -> Result<(), ControlError> {
         if !self.store.import_space(space, now).await? {
             return Err(ControlError::Restoring);
@@ -150,7 +153,7 @@ impl Control {
     /// Backs up everything committed before this call, in all shards.
     ///
     /// # Errors
-    /// [`ControlError::FlushFailed`], [`ControlError::Pending`], or the store's.
+    /// [`ControlError::FlushFailed`], [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn flush(&self) -> Result<(), ControlError> {
         let requests = self.store.request_flush().await?;
         let check = || async {
@@ -168,11 +171,11 @@ impl Control {
         is_flushed.then_some(()).ok_or(ControlError::FlushFailed)
     }
 
-    /// Suspends compaction, deletion and scrubbing; backups continue. Returns once no live worker has a
-    /// compaction or deletion step in progress.
+    /// Suspends compaction, deletion and scrubbing; backups continue. Returns once no live worker
+    /// has a compaction or deletion step in progress.
     ///
     /// # Errors
-    /// [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn pause(&self) -> Result<(), ControlError> {
         self.set_paused(true).await
     }
@@ -180,16 +183,16 @@ impl Control {
     /// Ends a [`Control::pause`].
     ///
     /// # Errors
-    /// [`ControlError::Pending`], or the store's.
+    /// [`ControlError::Pending`], or [`ControlError::Store`].
     pub async fn resume(&self) -> Result<(), ControlError> {
         self.set_paused(false).await
     }
 
-    /// A permit for one step that rewrites or deletes objects, or `None` while paused. This process's
-    /// worker acknowledges a pause only after all permits are dropped.
+    /// A permit for one step that rewrites or deletes objects, or `None` while paused. This
+    /// process's worker acknowledges a pause only after all permits are dropped.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store fails.
     pub async fn maintenance_permit(&self) -> StoreResult<Option<RwLockReadGuard<'_, ()>>> {
         let store = &self.store;
         let Ok(permit) = store.maintenance_lock().try_read() else {

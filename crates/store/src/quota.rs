@@ -9,11 +9,11 @@ use crate::error::StoreResult;
 use crate::model::Usage;
 use crate::traits::HostingStore;
 
-/// The usage and quota state of a carry space. A self-paying space is identified by its synthetic
+/// The usage and quota state of a carry space. A self-funded space is identified by its synthetic
 /// carry space id.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub async fn quota_usage(
     store: &dyn HostingStore,
     policy: &Policy,
@@ -28,7 +28,7 @@ pub async fn quota_usage(
 /// operator references the space.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub async fn remaining_quota(
     store: &dyn HostingStore,
     policy: &Policy,

@@ -1,7 +1,8 @@
 //! The retention clock: the time that deletion deadlines are compared with (decision 0011).
 //!
-//! It advances with the time the host has been running and never passes the system clock. A forward jump,
-//! which looks the same as downtime, is accepted only after it has lasted a full confirmation period.
+//! It advances with the time the host has been running and never passes the system clock. A forward
+//! jump, which looks the same as downtime, is accepted only after it has lasted a full confirmation
+//! period.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use crate::traits::{ClockStore, HostingStore};
 /// pending after that are newer. Without a bound, one busy account could block all deletions.
 const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
 
-/// A smaller lag, in seconds, is ordinary downtime and not reported.
+/// The minimum lag to report, in seconds. Anything smaller is ordinary downtime.
 const REPORTED_LAG: u64 = 3_600;
 
 /// A reason to doubt the system clock. Amounts are in seconds.
@@ -59,7 +60,8 @@ impl ClockStatus {
         self.state.trusted.try_into().unwrap_or(0)
     }
 
-    /// The time to start a delay from, in seconds since 1970: the system time, unless that was set back.
+    /// The time to start a delay from, in seconds since 1970: the system time, unless that was set
+    /// back.
     pub fn latest(&self) -> u64 {
         self.state
             .observed
@@ -68,7 +70,7 @@ impl ClockStatus {
             .unwrap_or(0)
     }
 
-    /// By how many seconds deletions are held back.
+    /// How long deletions are delayed, in seconds.
     pub fn lag(&self) -> u64 {
         self.latest().saturating_sub(self.trusted())
     }
@@ -94,10 +96,11 @@ impl ClockStatus {
     }
 }
 
-/// Compares `host_now` (seconds since 1970) with the database's clock and the retention clock. Read-only.
+/// Compares `host_now` (seconds since 1970) with the database's clock and the retention clock.
+/// Read-only.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub async fn check_clock(store: &dyn ClockStore, host_now: u64) -> StoreResult<ClockStatus> {
     let (state, database_now) = store.read_clock().await?;
     Ok(ClockStatus::new(state, host_now, database_now, 0))
@@ -147,7 +150,8 @@ impl RetentionClock {
         }
     }
 
-    /// The time `delay` seconds from now, in seconds since 1970. Setting the clock back does not shorten it.
+    /// The time `delay` seconds from now, in seconds since 1970. Setting the clock back does not
+    /// shorten it.
     pub fn deadline(&self, delay: u64) -> u64 {
         let now = (self.system_clock)().max(self.high_water.load(Ordering::Relaxed));
         now.saturating_add(delay)
@@ -156,7 +160,7 @@ impl RetentionClock {
     /// Advances the clock and reads it. Logs when a problem appears or ends.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store fails.
     pub async fn read(&self) -> StoreResult<ClockStatus> {
         let mut previous = self.previous.lock().await;
         let (status, count) = loop {
@@ -165,7 +169,8 @@ impl RetentionClock {
             let count = UptimeCount::next(previous.map(|(_, count)| count), state.uptime, running);
             let status = ClockStatus::new(state, (self.system_clock)(), database_now, count.uptime);
             let next = status.state;
-            // Also once per period, for an excursion that no reading saw.
+            // Also clamp once per period, in case the clock jumped and returned between two
+            // readings.
             let needs_clamp = next.observed < state.observed - ClockState::TOLERANCE
                 || next.period_end != state.period_end;
             if needs_clamp && status.skew <= MAX_CLOCK_SKEW_SECONDS {
@@ -191,11 +196,11 @@ impl RetentionClock {
     }
 }
 
-/// Whether references to spaces are known well enough to delete anything: no restore is pending, and the
-/// pass backlog is empty or over an hour old. `now` is the retention clock's reading.
+/// Whether references to spaces are known well enough to delete anything: no restore is pending,
+/// and the pass backlog is empty or over an hour old. `now` is the retention clock's reading.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub async fn are_references_known(store: &dyn HostingStore, now: u64) -> StoreResult<bool> {
     let is_restored = store.is_restore_complete().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;

@@ -22,7 +22,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 
-/// By default, one in this many requests fails before taking effect, and one fails afterwards.
+/// By default, one in this many requests fails before taking effect. Failures after taking effect
+/// have the same rate.
 const FAIL_ONE_IN: u32 = 12;
 /// One in this many requests is delayed.
 const DELAY_ONE_IN: u32 = 10;
@@ -58,7 +59,8 @@ impl<S: ?Sized> Clone for FlakyBucket<S> {
 struct State {
     rng: StdRng,
     random_faults_disabled: bool,
-    /// One in this many requests fails before taking effect, and one fails afterwards.
+    /// One in this many requests fails before taking effect. Failures after taking effect have the
+    /// same rate.
     fail_one_in: u32,
     /// Number of requests so far, which is the logical clock for stale listings.
     now: u64,
@@ -236,7 +238,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
         bucket
     }
 
-    /// Makes one in `count` requests fail before taking effect, and one fail afterwards.
+    /// Makes one in `count` requests fail before taking effect, and as many fail after it.
     pub fn fail_one_in(&self, count: u32) {
         self.state().fail_one_in = count;
     }

@@ -5,7 +5,8 @@
 //!   [`metered_bucket`].
 //! - Other processes: [`postgres_server`] and [`cluster`]. [`services`] checks that a test declares
 //!   the programs it needs.
-//! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid traffic.
+//! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
+//!   traffic.
 //! - Assertions: [`poll`].
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.

@@ -2,7 +2,8 @@
 
 const TABLE: &str = include_str!("../../../tests/services");
 
-/// Whether `./test` runs without this service. A test that covers several backends leaves it out.
+/// Whether `./test` runs without this service. Tests that cover several backends use this to skip
+/// one.
 pub fn is_skipped(service: &str) -> bool {
     std::env::var("HOLDFAST_TEST_SKIP")
         .is_ok_and(|services| services.split(' ').any(|name| name == service))

@@ -47,7 +47,8 @@ pub struct Shape {
     pub clock: Clock,
     /// Versions of one long-lived record.
     pub chain: usize,
-    /// Further records, with `edits` edits each, spread over `collections` (at least one).
+    /// The number of other records. Each has `edits` edits, and they are spread over `collections`
+    /// collections (at least one).
     pub records: usize,
     pub edits: usize,
     pub collections: usize,

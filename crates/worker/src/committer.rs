@@ -19,7 +19,7 @@ use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
 
-/// Queued batches per shard. An engine has at most one.
+/// Queued batches per shard. Each engine has at most one batch queued.
 const QUEUE_CAPACITY: usize = 1_024;
 /// Bounds the duration of a transaction.
 const BATCHES_PER_COMMIT: usize = 64;
@@ -48,8 +48,8 @@ enum Command {
 }
 
 impl Committer {
-    /// Starts one task per shard, of which `concurrency` commit at a time. They end once all handles
-    /// are dropped and their queues are empty.
+    /// Starts one task per shard, of which `concurrency` commit at a time. They end once all
+    /// handles are dropped and their queues are empty.
     pub(crate) fn start(
         store: &Arc<dyn Store>,
         leases: &LeaseWatch,
@@ -87,8 +87,8 @@ impl Committer {
         self.shards.iter().any(mpsc::Sender::is_closed)
     }
 
-    /// Waits for the shard's queued batches. A space is opened only after this, because a batch from
-    /// its previous task would invalidate the state just loaded.
+    /// Waits for the shard's queued batches. A space is opened only after this, because a batch
+    /// from its previous task would invalidate the state just loaded.
     pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
         let (done, settled) = oneshot::channel();
         self.submit(shard, Command::Settle { done }).await?;
@@ -107,8 +107,9 @@ impl Committer {
         sent.map_err(|_| StoreFailure::NotOwner)
     }
 
-    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::NotOwner`] if
-    /// the lease has ended, and with [`StoreFailure::Unavailable`] while it is paused.
+    /// Commits a batch of a space that was opened under `lease`. Fails with
+    /// [`StoreFailure::NotOwner`] if the lease has ended, and with [`StoreFailure::Unavailable`]
+    /// while it is paused.
     pub(crate) async fn commit(
         &self,
         lease: Lease,
@@ -155,7 +156,7 @@ impl Task {
     async fn run(self, mut commands: mpsc::Receiver<Command>) {
         let mut group = Vec::new();
         while commands.recv_many(&mut group, BATCHES_PER_COMMIT).await > 0 {
-            // Never closed.
+            // Cannot fail, because the semaphore is never closed.
             let permit = self.permits.acquire().await;
             // Include the batches that arrived while waiting for the permit.
             while group.len() < BATCHES_PER_COMMIT

@@ -34,7 +34,8 @@ pub struct WorkerConfig {
     pub max_concurrent_commits: usize,
     /// Store connections that peers' downloads may occupy, at least 1.
     pub max_concurrent_bulk_reads: usize,
-    /// Bytes for messages that take unusually much memory to parse, such as long arrays of numbers.
+    /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
+    /// of numbers.
     pub parse_memory: usize,
     /// The age at which a commit is flushed to the bucket.
     pub flush_after: Duration,
@@ -52,7 +53,8 @@ pub struct WorkerConfig {
     pub peers_per_space: usize,
     /// How many times per minute one DID may replace its socket in a space (04 §7.2).
     pub replacements_per_minute: usize,
-    /// Estimated microseconds of CPU time per minute, across all spaces, above which an address is throttled.
+    /// Estimated microseconds of CPU time per minute, across all spaces, above which an address is
+    /// throttled.
     pub cpu_micros_per_address: u64,
     /// Limits that apply to each open space.
     pub engine: Arc<EngineConfig>,

@@ -1,8 +1,8 @@
 //! Decides when each space is flushed to the bucket. The flush job does the writing.
 //!
-//! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit reaches
-//! `flush_after`, or on request, it is drained up to a high-water mark: the newest version pending at
-//! that moment. Later commits start a new timer, so they never prolong a flush.
+//! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit
+//! reaches `flush_after`, or on request, it is drained up to a high-water mark: the newest version
+//! pending at that moment. Later commits start a new timer, so they never prolong a flush.
 
 use std::collections::{HashMap, HashSet};
 

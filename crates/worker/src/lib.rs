@@ -1,8 +1,9 @@
 //! The worker: runs an engine for each open space of the shards it owns.
 //!
 //! A message from a front-end passes through `connection` (routing and parsing), `space` (one task
-//! and engine per space), `verify` (signatures) and `committer` (group commit per shard). The stages
-//! are joined by bounded channels, so backpressure reaches only the sockets that feed a slow stage.
+//! and engine per space), `verify` (signatures) and `committer` (group commit per shard). The
+//! stages are joined by bounded channels, so backpressure reaches only the sockets that feed a slow
+//! stage.
 //!
 //! Modules import only from the layers below them, and `worker` wires them together:
 //!

@@ -8,7 +8,7 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
 };
 
-/// The limits that the engine, the parser and a space's admission enforce.
+/// Label values for the limits that the engine, the parser and a space's admission enforce.
 const LIMITS: &[&str] = &[
     "carry_space_bytes",
     "cpu",
@@ -75,7 +75,7 @@ pub struct WorkerMetrics {
     pub cpu_busy: Counter,
     pub limit_hits: IntCounterVec,
     pub connections: IntGauge,
-    /// Set by the creator of the link, which enforces it.
+    /// Set by the code that creates the link, because the link enforces this limit.
     pub connections_limit: IntGauge,
     pub open_spaces: IntGauge,
     pub space_opens: IntCounterVec,

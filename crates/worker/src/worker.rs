@@ -101,8 +101,8 @@ impl ShutdownSteps for Shutdown {
 
 impl Worker {
     /// Registers the worker, acquires those of its shards that are free, and starts all tasks. It
-    /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and `end`
-    /// is the link to the front-ends.
+    /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and
+    /// `end` is the link to the front-ends.
     ///
     /// # Errors
     /// If the database fails or the CPU pool cannot start.
@@ -121,7 +121,7 @@ impl Worker {
         let store = stores.spaces.with_middleware(middleware);
         metrics.total_shards.set(store.shards().into());
         let retention = Arc::new(RetentionClock::new(store.clone() as _, unix_seconds));
-        // Before any deadline is set.
+        // Read the clock before any retention deadline is computed.
         retention.read().await?;
         let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
 
@@ -256,8 +256,8 @@ impl Worker {
         self.readiness().is_ok()
     }
 
-    /// Checks that heartbeats succeed and that the database is not failing persistently.
-    /// A worker without shards is ready. The bucket is ignored, because commits do not depend on it.
+    /// Checks that heartbeats succeed and that the database is not failing persistently. A worker
+    /// without shards is ready. The bucket is ignored, because commits do not depend on it.
     ///
     /// # Errors
     /// The cause, for the operator.
@@ -284,8 +284,8 @@ impl Worker {
         self.manager.leadership()
     }
 
-    /// Whether the router, a committer or the lease manager has died. Their state cannot be rebuilt,
-    /// so the process must restart.
+    /// Whether the router, a committer or the lease manager has died. Their state cannot be
+    /// rebuilt, so the process must restart.
     pub fn has_failed(&self) -> bool {
         self.router.is_closed() || self.committer.has_failed() || self.manager.has_ended()
     }

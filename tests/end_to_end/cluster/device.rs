@@ -16,7 +16,7 @@ use minca_record::version::Version;
 use super::TIMEOUT;
 use crate::support::{new_device, replica};
 
-/// Shorter than the real client's, to hit more of the moments around a takeover.
+/// Shorter than the real client's delay, so that more dials coincide with a takeover.
 const REDIAL_DELAY: Duration = Duration::from_millis(300);
 
 pub struct Device {

@@ -15,7 +15,8 @@ use super::{TIMEOUT, log};
 
 pub const SPACES: usize = 200;
 
-/// Versions per second, over all spaces. More saturates two cores with unoptimised servers.
+/// Versions per second, over all spaces. A higher rate saturates two cores with unoptimised
+/// servers.
 const RATE: usize = 20;
 
 #[derive(Parser)]

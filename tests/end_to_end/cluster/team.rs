@@ -184,8 +184,8 @@ impl Team {
         }
     }
 
-    /// Asserts that removed members are rejected, and that a new device gets every version and file.
-    /// The other devices are idle, so the data can only come from the host.
+    /// Asserts that removed members are rejected, and that a new device gets every version and
+    /// file. The other devices are idle, so the data can only come from the host.
     pub async fn assert_served(&mut self) {
         self.assert_removals_hold().await;
         let mut reader = Device::new(&self.account, self.laptop.replica.space(), &self.urls, 0);

@@ -86,7 +86,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
         text.contains("uid 54322") && text.contains("fsGroup"),
         "{text}"
     );
-    // As the kubelet does for fsGroup.
+    // Set the group and mode as the kubelet does for fsGroup.
     run("chgrp -R 2000 data bucket; chmod -R g+rwX data bucket; chmod 2775 data bucket");
     Process::spawn(pod(root, 54322, "serve"), root, &[])
         .until_serving()

@@ -101,7 +101,7 @@ fn tls_parameters_match_libpq() {
         ("?sslmode=verify-full&sslrootcert=ca.key", Fails("PEM certificates")),
         ("?sslmode=verify-ca", Fails("`sslrootcert` is required")),
         ("?sslmode=verify-full&sslrootcert=system | SSL_CERT_FILE=other.crt", UNTRUSTED),
-        // Gets past TLS. libpq has `system` only since version 16.
+        // The TLS handshake succeeds. libpq supports `system` only since version 16.
         ("?sslrootcert=system&dbname=none | SSL_CERT_FILE=ca.crt", Fails("database does not exist")),
         ("?sslmode=require&sslrootcert=system", Refused("must be verify-full")),
         ("?user=cert_user&sslcert=cert_user.crt&sslkey=cert_user.key", Connects),

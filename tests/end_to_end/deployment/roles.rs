@@ -226,7 +226,7 @@ async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     assert!(text.contains("This is a loopback address"), "{text}");
     cluster[worker].proxy(Route::Link).heal();
 
-    // A pending backup is not a finding, and later keeps the worker in its shutdown.
+    // A pending backup is not reported as a problem. Later it delays the worker's shutdown.
     cluster[worker].proxy(Route::Bucket).blackhole();
     let tenant = Tenant::add(cluster.command(front, "carry add").into_std());
     tenant.write(&cluster[front].url(), "a").await;

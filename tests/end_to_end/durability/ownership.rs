@@ -55,7 +55,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
     assert!(refusal(&data, &[]).await.contains("was used with Postgres"));
     assert!(!data.join("holdfast.sqlite").exists());
 
-    // With a new data folder, only the bucket can tell.
+    // With a new data folder, only the bucket's owner record reveals the mistake.
     let pod = tempfile::tempdir().unwrap();
     let run = |command| expect_failure(holdfast(pod.path(), command).args([&key, &bucket]));
     for text in [

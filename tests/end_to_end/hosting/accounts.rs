@@ -232,7 +232,7 @@ async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
         assert!(hosted.iter().any(|row| row.space == carry), "{generation}");
     };
     use_host(0).await;
-    // Closed without the registry knowing, as by another device.
+    // Close the carry space without updating the registry, as another device might.
     edit_carry_space(&kit, &device, |carry| {
         close_carry_space(carry, now()).unwrap();
     })

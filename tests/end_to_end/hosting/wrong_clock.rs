@@ -1,4 +1,5 @@
-//! The binary under libfaketime. SQLite runs in the process, so host and database share the wrong clock.
+//! The binary under libfaketime. SQLite runs in the process, so host and database share the wrong
+//! clock.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -7,8 +7,8 @@ use holdfast::config::{Config, LoadedConfig};
 /// Timeout for operations that should complete quickly.
 pub const WAIT: Duration = Duration::from_secs(20);
 
-/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC and
-/// a spawned process uses a channel, so that one run covers both.
+/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC
+/// and a spawned process uses a channel, so that one run covers both.
 pub fn link_override() -> Option<String> {
     std::env::var("TEST_LINK").ok()
 }

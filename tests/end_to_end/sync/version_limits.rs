@@ -52,7 +52,7 @@ async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
     let deepest = create("app.c", nested);
     assert_eq!(deepest.object().depth(), 120);
 
-    // Hashes, so that Postgres cannot compress the name into an index row.
+    // The name consists of hashes, so that Postgres cannot compress it to fit an index row.
     let long: String = (0..2_000u32)
         .map(|n| ContentId::of(&n.to_be_bytes()).to_string())
         .collect();

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 
 use super::PAGE_SIZE;
 
-/// Bounds the delay that a lost notification causes.
+/// Polling interval, in case a notification is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This process's cache of the suspended addresses.
@@ -58,8 +58,8 @@ impl AddressList {
         }
     }
 
-    /// Starts a job that reloads the list whenever any process changes it. A failed reload keeps the
-    /// previous list.
+    /// Starts a job that reloads the list whenever any process changes it. A failed reload keeps
+    /// the previous list.
     pub fn spawn_reload(self: &Arc<Self>, runner: &Runner, store: &dyn Store) {
         self.reload_on(runner, store.listen(Topic::Addresses, POLL_INTERVAL));
     }

@@ -13,7 +13,7 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
-/// A shorter prefix could match a mistyped name.
+/// Minimum length of a worker id prefix. A shorter one could match a mistyped name.
 const MIN_ID_PREFIX: usize = 4;
 const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix (at least 4 \
     characters); `holdfast admin cluster` lists the workers";

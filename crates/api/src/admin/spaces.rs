@@ -187,7 +187,8 @@ pub(super) async fn add_space(
     let hosted = admin.audited(event, async move {
         let hosted = control.host_space(&space).await?;
         if has_explicit_key && hosted.read_key != space.read_key {
-            // The first call keeps the key of a space that was hosted for subscriptions only.
+            // If only subscriptions referenced the space, the first call kept its read key. A
+            // second call replaces it.
             return Ok(control.host_space(&space).await?);
         }
         Ok(hosted)

@@ -231,8 +231,9 @@ impl Admin {
                 let paid_until = subscription.paid_until;
                 change(&mut subscription);
                 if subscription.paid_until < paid_until {
-                    // A backup that is written but not yet recorded looks like a database rollback,
-                    // and merging it would restore the paid time.
+                    // Finish any pending backup before shortening the paid period. A backup that is
+                    // written but not yet recorded looks like a database rollback, and merging it
+                    // would undo this change.
                     let _ = service.back_up(&id).await;
                 }
                 subscription.revision += 1;

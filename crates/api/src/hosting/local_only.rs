@@ -1,4 +1,4 @@
-//! Keeps a host that is free for every account from serving other machines.
+//! Rejects remote requests to a host that offers free hosting to any account.
 //!
 //! Such a host listens on loopback only, but a reverse proxy, a tunnel or DNS rebinding can still
 //! bring in remote requests. This middleware rejects those it can recognise. `Origin` is not

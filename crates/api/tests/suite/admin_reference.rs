@@ -1,4 +1,5 @@
-//! Generates `docs/reference/admin-api.md` from the OpenAPI document, and checks that it is current.
+//! Generates `docs/reference/admin-api.md` from the OpenAPI document, and checks that it is
+//! current.
 
 use serde_json::Value;
 

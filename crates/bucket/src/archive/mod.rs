@@ -55,7 +55,7 @@ pub enum ArchiveError {
     Bucket(#[from] BucketError),
 }
 
-/// The parsed path of an archive entry. Raw paths are untrusted and have no other use.
+/// The parsed path of an archive entry. Raw paths are untrusted and are only ever parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum EntryPath {
     /// The list of the archive's contents.

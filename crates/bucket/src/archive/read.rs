@@ -37,7 +37,7 @@ pub struct ArchivedSpace {
 }
 
 impl ArchivedSpace {
-    /// The row for hosting this space. It has the initial read key; later keys come from the
+    /// The row for hosting this space, with its initial read key. Later keys come from the access
     /// history.
     pub fn to_new_space(&self) -> NewSpace {
         NewSpace::from(&self.constitution)
@@ -277,7 +277,7 @@ fn parse_manifest(
             let space = space.as_object()?;
             let id = ContentId::parse(space.get("id")?.as_str()?).ok()?;
             let segments = space.get("segments")?.as_u64()?;
-            // The member is optional if there are no files.
+            // `files` may be omitted if there are none.
             let files = space.get("files").map_or(Some(0), Value::as_u64)?;
             Some((id, EntryCounts { segments, files }))
         });

@@ -63,7 +63,7 @@ pub(crate) struct InstrumentedBackend {
 /// Whether the object store is working, even if the response is negative.
 fn is_healthy<T>(operation: &str, result: &Result<T>) -> bool {
     match result {
-        // For a write or a listing, this refers to the bucket itself.
+        // On a write or a listing, `NotFound` means that the bucket itself is missing.
         Err(Error::NotFound { .. }) => !matches!(operation, "put" | "list"),
         Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) | Ok(_) => true,
         Err(_) => false,

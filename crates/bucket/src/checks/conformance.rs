@@ -240,7 +240,8 @@ impl CheckRun<'_> {
     }
 
     async fn listing(&self) -> Result<(), CheckError> {
-        // Shares the prefix as a string, but is not below it.
+        // This key starts with the same characters but is outside the folder, so it must not be
+        // listed.
         self.bucket.put(&self.key("many-more"), "sibling").await?;
         let puts = self
             .listing_keys()

@@ -23,7 +23,8 @@ const SLOTS: u64 = 16;
 
 const MAX_SLOT_BYTES: u64 = 128;
 
-/// Writes the checkpoints of one process. Concurrent changes share one, as in a group commit.
+/// Writes the checkpoints of one process. Concurrent changes share a checkpoint, as in a group
+/// commit.
 pub(super) struct Checkpointer {
     store: Arc<dyn RecoveryStore>,
     is_shared: bool,
@@ -64,8 +65,9 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &Bucket) -> Result<(), BackupError> {
-        // This process cannot otherwise detect a rollback that lost only another process's commits.
-        // Compare before incrementing, so that failed attempts do not let a stale counter catch up.
+        // Comparing with the bucket is the only way to detect a rollback that lost only another
+        // process's commits. Compare before incrementing, so that failed attempts do not let a
+        // stale counter catch up.
         let mut compared = None;
         if self.is_shared {
             let next = self.store.watermark().await?.checkpoint + 1;
@@ -156,7 +158,7 @@ impl Bucket {
         &self,
         store: &dyn RecoveryStore,
     ) -> Result<CheckpointStatus, BackupError> {
-        // Read the bucket first, because other processes write to it last.
+        // Writers update the database before the bucket, so read in the opposite order.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;
         Ok(CheckpointStatus { watermark, slots })

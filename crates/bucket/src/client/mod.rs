@@ -134,7 +134,7 @@ impl Bucket {
         let payload = PutPayload::from_bytes(bytes.into());
         let put = self.store.put(&path, payload).await;
         put.map(drop).map_err(|error| match error {
-            // For a write, this refers to the bucket itself.
+            // On a write, `NotFound` means that the bucket itself is missing.
             object_store::Error::NotFound { .. } => {
                 BucketError::Unavailable(crate::error::describe(&error, &path))
             }

@@ -102,7 +102,7 @@ pub(crate) fn describe(error: &object_store::Error, key: &Path) -> String {
     }
 }
 
-/// Shorter strings cannot identify a space, writer or segment.
+/// Strings shorter than this cannot identify a space, writer or segment.
 const MIN_ID_LEN: usize = 16;
 
 /// The provider's message with identifiers redacted: the parts of `key`, and anything else that

@@ -49,9 +49,9 @@ pub async fn adopt_files(
     Ok(adopted)
 }
 
-/// Resets rows that may predate the bucket, so that their files are adopted or fetched again:
-/// stored files that have since been deleted, and unfinished deletions of files that may have been
-/// uploaded again.
+/// Resets file rows that may be older than the bucket's contents, so that the files are adopted or
+/// fetched again. This covers files recorded as stored that have since been deleted, and files
+/// recorded as being deleted that may have been uploaded again.
 async fn reset_stale_files(
     store: &dyn Store,
     bucket: &Bucket,

@@ -15,13 +15,14 @@ use crate::client::{Bucket, DeletionKind, READ_ATTEMPTS};
 use crate::error::{BackupError, BucketError};
 use crate::keys;
 
-/// Larger objects are rejected as invalid.
+/// Size limit of a metadata document. Larger objects are rejected as invalid.
 const MAX_DOCUMENT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The checksum member. A document without it is accepted unverified.
 const CHECKSUM_MEMBER: &str = "sum";
 
-/// Set if only subscriptions reference the space. A restore then checks whether they still do.
+/// The JSON member that is set if only subscriptions reference the space. A restore then checks
+/// whether they still do.
 const PASSED_MEMBER: &str = "passed";
 
 const CONCURRENT_READS: usize = 8;

@@ -18,7 +18,7 @@ use crate::client::{Bucket, DeletionKind, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys::REVISIONS;
 
-/// A larger object is not read.
+/// Size limit of a subscription document. Larger objects are not read.
 const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Documents read concurrently during a listing.
@@ -57,7 +57,8 @@ impl SubscriptionBackup {
                 let is_linear = store.is_subscription_backed_up(&row.id, lower).await?;
                 Some(merge(row, backup, is_linear)).filter(|merged| merged != row)
             }
-            // The row may have been paid since; the sweep decides again.
+            // The subscription may have been paid since the deletion, so keep it for the next sweep
+            // to re-evaluate.
             Self::Deleted(revision) if *revision >= row.revision => Some(Subscription {
                 revision: revision.saturating_add(1),
                 ..row.clone()
@@ -195,7 +196,7 @@ impl Bucket {
         Ok(self.subscription_objects().try_next().await?.is_some())
     }
 
-    /// All heads, which have no entry, followed by all revisions.
+    /// Lists all heads (with `None` as their [`Entry`]), followed by all revisions.
     fn subscription_objects(
         &self,
     ) -> BoxStream<'static, Result<(SubscriptionId, Option<Entry>), BucketError>> {
@@ -276,7 +277,8 @@ impl History<'_> {
         })
     }
 
-    /// The later of the head and the highest listed entry. The head compensates for a stale listing.
+    /// The later of the head and the highest listed entry. The head compensates for a stale
+    /// listing.
     async fn resolve(&self, latest: Option<Entry>) -> Result<SubscriptionBackup, BucketError> {
         let head = self.read(&document_name(&self.id)).await?;
         let Some(latest) = latest else {

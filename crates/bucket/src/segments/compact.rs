@@ -93,7 +93,7 @@ impl Compaction {
         };
         let mut selected = select_for_rewrite(segments, must_rewrite, segment_bytes as u64);
         let mut skipped = 0;
-        // Already queued for deletion, so they need no rewrite.
+        // Replaced segments are already queued for deletion and need no rewrite.
         let replaced = store.replaced_segments(space).await?;
         for segment in &listed {
             let key = SegmentKey::from(segment);

@@ -77,8 +77,8 @@ fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<Pac
 
 /// Uploads a segment and returns the row that the caller must record.
 ///
-/// Until then, the segment is queued for deletion in the store. Otherwise it could leak, if the PUT
-/// takes effect but reports a failure and listings lag.
+/// Until the row is recorded, the segment is queued for deletion in the store. Otherwise the object
+/// could leak if the PUT takes effect but reports a failure and listings lag.
 pub(super) async fn upload_segment(
     store: &dyn Store,
     bucket: &Bucket,

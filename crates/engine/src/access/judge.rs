@@ -42,29 +42,29 @@ const MEMORY_PER_BYTE: usize = 1;
 pub(crate) struct JudgeInput<'a> {
     /// The version, which passed 02 §9 steps 1–7.
     pub(crate) validated: &'a ValidatedVersion,
-    /// The root of the first version its chain names; its own for `seq` 0 (02 §4.1).
+    /// The root of the record's first version, which for `seq` 0 is this version (02 §4.1).
     pub(crate) creator: &'a Did,
     /// That first version, or `None` if it has not been read.
     pub(crate) first: Option<FirstVersion<'a>>,
 }
 
-/// The answer of 02 §9.4, with the protocol's reason where there is one.
+/// The result of judging a version (02 §9.4), with the protocol's reason where there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It counts.
+    /// The version takes effect.
     Stands,
-    /// It is stored and forwarded but does not count, for this reason.
+    /// The version is stored and forwarded but has no effect, for this reason.
     Withdrawn(&'static str),
     /// An access change, which is stored either way. [`Judge::withdrawal_reason`] gives its outcome
     /// after the replay.
     Change,
     /// A stub that only its body can settle: stored as its record's history.
     Unsettled,
-    /// Its writer saw access changes that are unknown here.
+    /// The version's writer saw access changes that are unknown here.
     SeenMissing,
-    /// The history does not name its root yet.
+    /// The history does not name the version's root yet.
     RootNotNamed,
-    /// It must not be stored.
+    /// The version must not be stored.
     Refused(&'static str),
     /// Retry once the replay has caught up.
     Replaying,
@@ -199,7 +199,7 @@ impl Judge {
                 .is_some_and(|key| self.history.is_known_invite(&key))
     }
 
-    /// The ids in `seen` that are neither in the history nor the constitution's.
+    /// The ids in `seen` that are not in the history, excluding the constitution's id.
     pub(crate) fn unknown_changes(&self, seen: &[ContentId]) -> impl Iterator<Item = ContentId> {
         let is_unknown =
             |id: &ContentId| *id != self.constitution.id() && !self.history.contains(id);
@@ -283,7 +283,7 @@ impl Judge {
         }
     }
 
-    /// Whether a read key is or was one of the space's.
+    /// Whether a read key is a current or former key of the space.
     fn is_known_read_key(&self, read_key: &Did) -> bool {
         self.constitution.read_key() == Some(read_key)
             || self
@@ -291,7 +291,7 @@ impl Judge {
                 .contains(&Text::from(read_key.to_string()))
     }
 
-    /// The read key that peers must prove, given the `known` one they prove now.
+    /// The read key that peers must prove, given the key `known` that is currently required.
     ///
     /// If the history does not contain `known`, the operator configured a newer key, and it is
     /// kept.

@@ -30,10 +30,11 @@ use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId};
 use crate::outbox::Outbox;
 
-/// A session that was evicted from the cache is admitted once more, and disconnected after its `who`.
+/// Capacity of the cache of former members' sessions. An evicted session can reconnect, and is
+/// disconnected again after its `who`.
 const MAX_BARRED_SESSIONS: usize = 256;
 
-/// How the stored read key relates to the history's.
+/// Whether the stored read key matches the one derived from the access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeyState {
     /// They were equal at the last comparison.
@@ -50,7 +51,7 @@ pub(crate) struct ReadAccess {
     /// The committed read key; `None` in a public space.
     read_key: Option<Did>,
     key_state: KeyState,
-    /// Sessions that were identified as a former member's, with their accounts.
+    /// Sessions that were identified as belonging to former members, with their accounts.
     barred: Cache<Did, Did>,
     /// Peers whose read access must be re-evaluated.
     pending_checks: BTreeSet<PeerId>,

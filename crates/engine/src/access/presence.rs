@@ -13,16 +13,17 @@ use crate::outbox::Outbox;
 /// Delay before a former member's socket is closed, for messages that are still in flight.
 const DISCONNECT_DELAY: Millis = 1_000;
 
-/// The longest delay while its versions are being committed: a member who leaves expects `stored`.
+/// Maximum disconnect delay while the peer's versions are being committed. A member who leaves
+/// still expects `stored`.
 const MAX_DISCONNECT_DELAY: Millis = 10_000;
 
 /// The result of the peer's latest `who`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Who {
     Awaited,
-    /// None arrived before the deadline.
+    /// No `who` arrived before the deadline.
     Overdue,
-    /// It proved no account.
+    /// The `who` proved no account.
     Anonymous,
     Account(Did),
 }
@@ -32,7 +33,8 @@ enum Who {
 enum State {
     Open,
     Held,
-    /// Closed at `close_at`, which moves up to `deadline` while the peer's versions are committed.
+    /// The socket closes at `close_at`. While the peer's versions are being committed, that is
+    /// postponed until about `deadline`.
     Silent {
         close_at: Millis,
         deadline: Millis,
@@ -45,7 +47,7 @@ enum State {
 pub(crate) struct Presence {
     id: PeerId,
     session: Did,
-    /// The read key that it proved in the handshake; `None` in a public space.
+    /// The read key that the peer proved in the handshake; `None` in a public space.
     read_key: Option<Did>,
     admitted_at: Millis,
     who: Who,
@@ -88,7 +90,8 @@ impl Presence {
         self.is_checking_who
     }
 
-    /// The peer's account, or else its session key, if the history names it (03 §3.4).
+    /// The peer's account or, failing that, its session key, if the access history names it
+    /// (03 §3.4).
     pub(crate) fn named_account(&self, judge: &Judge) -> Option<Did> {
         let mut accounts = self.account().into_iter().chain([self.session]);
         accounts.find(|account| judge.names(account))

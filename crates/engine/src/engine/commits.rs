@@ -33,8 +33,8 @@ impl Engine {
         false
     }
 
-    /// Commits the open group, and returns whether it did. It waits for the replay, so that a new
-    /// read key is committed with the access changes that cause it.
+    /// Commits the open group, and returns whether it did. The commit waits for the replay, so that
+    /// a new read key is committed with the access changes that cause it.
     pub(super) fn start_commit(&mut self, now: Millis) -> bool {
         if !self.ingest.can_commit()
             || !self.judge.is_settled()

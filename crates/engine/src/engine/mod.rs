@@ -190,7 +190,8 @@ impl Engine {
         self.ingest.poll_withheld(&self.judge, reads, now, out);
     }
 
-    /// A peer that was woken, else one whose CPU budget refilled, else the next to get an ingest slot.
+    /// The next peer to poll. Woken peers come first, then peers whose CPU budget has refilled,
+    /// then the next peer to get an ingest slot.
     fn next_to_poll(&mut self) -> Option<PeerId> {
         if let Some(id) = self.out.next_woken() {
             return Some(id);
@@ -283,8 +284,8 @@ impl Engine {
         matches!(self.principal(peer), Principal::Account(_))
     }
 
-    /// Whether a session must be refused: it was identified as a former member's, and the key that
-    /// it holds has not been changed yet (04 §6.3).
+    /// Whether a session must be refused: it was identified as belonging to a former member, and
+    /// the key that it holds has not been changed yet (04 §6.3).
     pub fn is_session_barred(&mut self, session: &Did) -> bool {
         self.judge.is_settled()
             && self

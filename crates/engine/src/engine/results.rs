@@ -11,8 +11,8 @@ use crate::rows::{RowSet, StoredVersion};
 type StoreResult<T> = Result<T, StoreFailure>;
 
 impl Engine {
-    /// Takes a read with its value, which is `None` if it failed. A failed lookup is not returned
-    /// but postponed, unless its peer has left.
+    /// Returns a finished read and its value, which is `None` if the read failed. A failed lookup
+    /// is postponed instead, unless its peer has left.
     fn finish_read<T>(
         &mut self,
         job: JobId,

@@ -32,8 +32,8 @@ pub enum FileEffect {
     /// Reserve `bytes` bytes of upload budget, waiting if necessary. The reservation lasts until it
     /// is released or its part is uploaded.
     ReserveBudget { job: JobId, bytes: usize },
-    /// Report when others are waiting for upload budget, because this space has some to spare. At
-    /// most one watch is active.
+    /// Report when other spaces are waiting for upload budget, so that this space can release its
+    /// spare budget. At most one watch is active.
     WatchBudget,
     /// Release a reservation.
     ReleaseBudget { job: JobId },

@@ -272,9 +272,9 @@ pub enum Metric {
 /// The result of judging a version: one of the four answers of 02 §9.5, or a case that needs none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Stored, and counts.
+    /// Stored, and takes effect.
     Stands,
-    /// Stored, but does not count.
+    /// Stored, but has no effect.
     Withdrawn,
     /// A stub stored as its record's history, which only its body can settle.
     Unsettled,

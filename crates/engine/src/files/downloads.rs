@@ -27,7 +27,8 @@ const MAX_ACTIVE: usize = 4;
 /// large message that is already being written to the socket.
 const KEEPALIVE_AFTER: Millis = 1_000;
 
-/// A reply starts no chunk this long after its request, and gives up on one that stalls this long.
+/// Time after a request at which its reply stops starting new chunks. Also the timeout for a
+/// stalled chunk.
 const REPLY_TIMEOUT: Millis = 20_000;
 
 /// Granularity of the two timers above.
@@ -66,7 +67,7 @@ struct Reply {
     /// Part and byte offset that the peer expects next.
     next: (Part, u64),
     reader: Reader,
-    /// Read and not sent yet.
+    /// Frames that have been read but not sent.
     ready: VecDeque<FileFrame>,
 }
 

@@ -31,7 +31,7 @@ const MAX_SOURCES: usize = 4;
 const MAX_PROBES: usize = 16;
 
 /// A pending file's sort key; the store lists the greatest first. It includes the size, because a
-/// peer that has a file lacks it under a wrong size.
+/// peer reports a file as missing when it is requested with the wrong size.
 pub(super) type FileKey = (u64, FileRef);
 
 /// A file being fetched.
@@ -54,10 +54,11 @@ pub(super) struct Fetch {
 /// The state of the chunk list, against which chunks are verified.
 #[derive(Debug)]
 enum ListState {
-    /// It may be in the bucket, with the parts uploaded earlier.
+    /// The list may be in the bucket, with the parts uploaded earlier.
     InBucket,
     Reading(JobId),
-    /// It must be requested from a peer. For a single chunk it is derived from that chunk.
+    /// The list must be requested from a peer. For a single-chunk file it is derived from the
+    /// chunk.
     Missing,
     Known(Arc<ChunkList>),
 }
@@ -218,8 +219,8 @@ impl Fetch {
         Some(Step::Reserve(part, bytes.min(size)))
     }
 
-    /// The chunks that have been outstanding longest at a single peer, and when to request them from
-    /// a second one.
+    /// The chunks that have been outstanding longest at a single peer, and when to request them
+    /// from a second one.
     pub(super) fn next_hedge(&self) -> Option<(Millis, PartSelection)> {
         let is_outstanding =
             |index: &u32| self.is_missing(*index) && self.request_count(*index) == 1;
@@ -373,8 +374,9 @@ impl Fetch {
         Progress::Verified
     }
 
-    /// Ends a request and returns whether it brought data, all valid. If so, the peer is asked again:
-    /// `missing` also lists chunks that did not fit in the reply. `None` for an unknown request.
+    /// Ends a request and returns whether it delivered data and all of that data was valid. If so,
+    /// the peer is asked again: `missing` also lists chunks that did not fit in the reply. `None`
+    /// for an unknown request.
     pub(super) fn finish_request(&mut self, peer: PeerId, id: RequestId) -> Option<bool> {
         let mut requests = self.requests.iter();
         let index = requests.position(|request| request.peer == peer && request.id == id)?;

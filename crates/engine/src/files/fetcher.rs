@@ -153,7 +153,8 @@ impl Fetcher {
             .min()
     }
 
-    /// Times out slow sources and starts due rescans. `has_input` is whether a peer's inbox has messages.
+    /// Times out slow sources and starts due rescans. `has_input` is whether a peer's inbox has
+    /// messages.
     pub(crate) fn tick(
         &mut self,
         has_input: impl Fn(PeerId) -> bool,
@@ -313,8 +314,8 @@ impl Fetcher {
 
     /// Whether `additional` bytes would exceed the space's or the subscribers' quota.
     ///
-    /// Only fetches that have made progress count, so an unavailable file blocks no other. A file
-    /// that `is_started` passed the subscribers' quota earlier and is exempt from it.
+    /// Only fetches that have made progress count, so an unavailable file blocks no other. If
+    /// `is_started`, the file already passed the subscribers' quota check and is exempt from it.
     fn exceeds_quota(&self, additional: u64, is_started: bool) -> bool {
         let active = self.fetches.iter().filter(|fetch| fetch.has_progress());
         let pending = active.map(Fetch::remaining_bytes).chain([additional]);
@@ -382,7 +383,8 @@ impl Fetcher {
         }
     }
 
-    /// Probes for a further source, and hedges overdue chunks so that a slow peer cannot stall a part.
+    /// Probes for a further source, and hedges overdue chunks so that a slow peer cannot stall a
+    /// part.
     fn use_idle_sources(
         &mut self,
         index: usize,

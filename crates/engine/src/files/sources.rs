@@ -11,14 +11,15 @@ use super::fetch::{Fetch, FileKey};
 use crate::config::EngineConfig;
 use crate::event::{Millis, PeerId};
 
-/// Senders of file-naming versions to remember as preferred sources.
+/// Maximum recent senders to remember. The sender of a version is a preferred source of its files.
 const MAX_SENDERS: usize = 256;
 
 /// Missing files recorded per peer. At this limit the peer is not asked again until the next round,
 /// which continues with other files.
 const MAX_MISSING: usize = 4_096;
 
-/// The next round repeats this many of the oldest, since files between them may have been skipped.
+/// The number of oldest missing files that the next round requests again, because files between
+/// them may have been skipped.
 const ROUND_OVERLAP: usize = 64;
 
 /// A peer that may be asked for files.
@@ -26,15 +27,15 @@ const ROUND_OVERLAP: usize = 64;
 struct FileSource {
     /// Requests in flight, in the order in which the peer replies.
     requests: Vec<RequestId>,
-    /// When it last sent any file message.
+    /// When the peer last sent any file message.
     last_activity: Millis,
     /// When the oldest request last completed a chunk, or became the oldest.
     last_progress: Millis,
     /// Request slots reserved for parts that await upload budget.
     reserved_slots: usize,
-    /// The scan during which it connected or was last busy.
+    /// The scan during which the peer connected or was last busy.
     last_busy_scan: u64,
-    /// Files it did not have in this round.
+    /// Files that the peer did not have in this round.
     missing: BTreeSet<FileKey>,
     /// The range covered by earlier rounds that overflowed `missing`. It is skipped until all other
     /// files have been tried.
@@ -66,14 +67,14 @@ impl FileSource {
         self.skipped = reached.zip(newest).map(|(from, to)| *from..=*to);
     }
 
-    /// Whether it has fewer than `max` requests. Reserved slots count only if `needs_budget`, so a
-    /// part that holds budget never waits for one that does not.
+    /// Whether the peer has fewer than `max` requests. Reserved slots count only if `needs_budget`,
+    /// so a part that holds budget never waits for one that does not.
     fn has_free_slot(&self, max: usize, needs_budget: bool) -> bool {
         let reserved = if needs_budget { self.reserved_slots } else { 0 };
         self.requests.len() + reserved < max
     }
 
-    /// When it times out. All requests share the deadline, because the peer replies in order.
+    /// When the peer times out. All requests share the deadline, because the peer replies in order.
     fn deadline(&self, config: &EngineConfig) -> Option<Millis> {
         let silent_at = self.last_activity + config.response_timeout;
         let stalled_at = self.last_progress + config.chunk_timeout;
@@ -129,7 +130,7 @@ impl Sources {
         self.scan += 1;
     }
 
-    /// Makes sources count as free again that were idle for a whole scan.
+    /// Makes sources that were idle for a whole scan count as free again.
     pub(super) fn reconsider_idle(&mut self) {
         for source in self.sources.values_mut() {
             source.last_busy_scan = self.scan;

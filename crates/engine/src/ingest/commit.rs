@@ -15,7 +15,7 @@ use crate::outbox::Outbox;
 use crate::reads::{Lookup, StoreReads};
 use crate::rows::Batch;
 
-/// How long after a live push another is expected.
+/// How long the space counts as receiving live writes after the last push.
 const LIVE_WINDOW: Millis = 1_000;
 
 /// Bytes of waiting versions read for one retry, plus at most one version.
@@ -180,7 +180,8 @@ impl Ingest {
         }
     }
 
-    /// Discards all uncommitted placements and requeues their versions, unless the space is lost.
+    /// Discards all uncommitted placements and requeues their versions, unless this process has
+    /// lost the space.
     pub(crate) fn on_commit_failed(
         &mut self,
         failure: StoreFailure,

@@ -30,7 +30,7 @@ const CARRY_SPACE_FULL: &str = "carry_space_bytes";
 pub(crate) struct IngestFilter {
     policy: IngestPolicy,
     holds: Holds,
-    /// Bodies were dropped since usage was last read, so it may be overestimated.
+    /// Bodies were dropped since usage was last read, so the usage may be an overestimate.
     is_usage_stale: bool,
     /// Bytes committed since the usage read in flight started.
     added_during_read: Option<u64>,
@@ -152,7 +152,8 @@ impl IngestFilter {
         self.is_usage_stale |= !batch.drop_bodies.is_empty();
     }
 
-    /// Marks a usage read as in flight if the space looks full but may not be. Returns whether it did.
+    /// Returns whether to read the usage from the store, and if so marks that read as in flight. A
+    /// read is needed when the space looks full by a stale estimate.
     pub(super) fn start_usage_read(&mut self) -> bool {
         let is_needed = self.is_full() && self.is_usage_stale && self.added_during_read.is_none();
         if is_needed {

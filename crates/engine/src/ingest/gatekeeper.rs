@@ -18,9 +18,9 @@ use crate::rows::VersionMeta;
 pub(super) enum Decision {
     /// Already stored in this form; only acknowledge it.
     Duplicate,
-    /// Place it. The verdict of an access change is not known until the replay has run.
+    /// Store the version. The verdict of an access change is not known until the replay has run.
     Store(Option<Verdict>),
-    /// Place it as withdrawn, for this reason.
+    /// Store the version as withdrawn, for this reason.
     Withdrawn(&'static str),
     /// Add it to the waiting set, for this reason. The ids are its absent `prev` and `genesis`.
     Later(Vec<ContentId>, &'static str),

@@ -26,11 +26,11 @@ struct InboundBatch {
 
 #[derive(Debug)]
 enum Stage {
-    /// With the id that each version claims.
+    /// Being validated. Holds the id that each version claims.
     Validating(Vec<Option<ContentId>>),
     /// Waiting for the sender's earlier batches to be validated.
     Validated(Vec<Candidate>),
-    /// This many candidates are not yet stored, waiting or refused.
+    /// Holds the number of candidates that are not yet stored, waiting or refused.
     Judging(usize),
 }
 

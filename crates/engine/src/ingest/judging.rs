@@ -141,7 +141,8 @@ impl Ingest {
         match decision {
             Decision::Duplicate => {
                 out.record(Metric::Judged(Verdict::Duplicate));
-                // The judge is unaware of it if its commit was wrongly reported as failed.
+                // The judge may not know this version, if its commit succeeded but reported
+                // failure.
                 judge.observe(&candidate.validated);
             }
             Decision::Store(verdict) => {

@@ -88,8 +88,9 @@ pub(crate) struct Ingest {
     commits: CommitControl,
     waiting: WaitingSet,
     withheld: WithheldScan,
-    /// Refused versions, so that they are not requested from the same session again. The key has
-    /// the session because a stranger's corrupted copy has the id of the genuine version (02 §9.5).
+    /// Refused versions, so that they are not requested from the same session again. The key
+    /// includes the session because a stranger's corrupted copy has the id of the genuine version
+    /// (02 §9.5).
     refusals: Cache<(Did, ContentId), &'static str>,
     /// Connected peers that have sent a version which had to wait.
     waiting_senders: BTreeSet<PeerId>,
@@ -165,7 +166,8 @@ impl Ingest {
         }
     }
 
-    /// Whether it can still take messages from a disconnecting peer, which cannot wait for capacity.
+    /// Whether the pipeline can still accept messages from a disconnecting peer, which cannot wait
+    /// for capacity.
     pub(crate) fn has_overflow_capacity(&self) -> bool {
         self.inbound.bytes() <= 2 * self.config.ingest_bytes
     }

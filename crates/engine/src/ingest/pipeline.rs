@@ -252,8 +252,8 @@ impl Pipeline {
         View::new(&self.overlay, rows)
     }
 
-    /// Settles a row that is in doubt. If `rows` has it, its commit succeeded after all, and the
-    /// open group takes over the follow-up.
+    /// Resolves a row whose commit had an unknown outcome. If `rows` contains it, the commit
+    /// succeeded after all, and the open group takes over the follow-up.
     pub(super) fn settle_doubt(&mut self, id: ContentId, rows: &RowSet) {
         if let Some(row) = self.in_doubt.remove(&id)
             && self.overlay.version(&id).is_none()

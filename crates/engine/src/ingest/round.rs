@@ -1,4 +1,4 @@
-//! A round of candidates and the rows read for them.
+//! A round: the validated versions (candidates) that are judged after one store read.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -39,7 +39,8 @@ impl Round {
         self.first_bodies.get(first)
     }
 
-    /// Takes the next candidate and parses the body of its first version, unless that was done.
+    /// Takes the next candidate and parses the body of its first version, unless it is already
+    /// parsed.
     pub(super) fn pop(&mut self) -> Option<Candidate> {
         let candidate = self.candidates.pop_front()?;
         if candidate.has_first

@@ -30,7 +30,7 @@ pub enum Stall {
 const ENTRY_MEMORY: usize = 640;
 const DEPENDENCY_MEMORY: usize = 144;
 
-/// The account an entry is charged to. Keys are free to make, so all accounts that the access
+/// The account an entry is charged to. Anyone can generate keys, so all accounts that the access
 /// history does not name share `None`.
 type Owner = Option<Did>;
 
@@ -290,9 +290,9 @@ impl WaitingSet {
 
     /// Starts a retry unless one is in flight, and returns its ids in dependency order.
     ///
-    /// Entries that wait only for earlier ids of the batch are included, so a chain advances
-    /// by a batch per commit instead of a link. No commit may be in flight: all bytes that are
-    /// not dirty must be readable.
+    /// Entries that wait only for earlier ids of the batch are included, so each commit advances a
+    /// dependency chain by a whole batch instead of one version. No commit may be in flight: all
+    /// bytes that are not dirty must be readable.
     pub(super) fn start_retry(&mut self, max_versions: usize, max_bytes: usize) -> Vec<ContentId> {
         let mut batch = Vec::new();
         if self.retrying.is_some() {
@@ -362,7 +362,8 @@ impl WaitingSet {
         }
     }
 
-    /// The unnamed share, where it has its own limit because anyone can add to it.
+    /// The share of accounts that the history does not name, if anyone can add to it and it
+    /// therefore has its own limit.
     fn strangers(&self) -> Option<&Share> {
         self.shares
             .get(&None)

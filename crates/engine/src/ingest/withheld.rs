@@ -36,7 +36,7 @@ enum ScanState {
     Due(Millis, Option<ContentId>),
     /// The page after this id is being read.
     Reading(JobId, Option<ContentId>),
-    /// This many versions remain to be judged of the page that ends with this id.
+    /// The number of versions left to judge in the current page, and the page's last id.
     Judging(usize, ContentId),
 }
 
@@ -96,7 +96,8 @@ impl WithheldScan {
         matches!(self.state, ScanState::Reading(reading, _) if reading == job)
     }
 
-    /// Applies the result of the read in flight, `None` if it failed. Returns the versions to judge.
+    /// Applies the result of the read in flight, `None` if it failed. Returns the versions to
+    /// judge.
     pub(super) fn on_page(
         &mut self,
         page: Option<Vec<StoredVersion>>,

@@ -23,7 +23,7 @@ const EXEMPT_CHANGES_PER_MINUTE: u64 = 60;
 /// Usage is reported to the driver once one address has accumulated this many microseconds.
 const REPORT_MICROS: u64 = 10_000;
 
-/// Usage is also reported once this many addresses have some.
+/// Usage is also reported once this many addresses have unreported usage.
 const REPORT_ADDRESSES: usize = 64;
 
 /// Timer granularity for throttled peers, so that several resume in one wake-up.

@@ -70,7 +70,7 @@ impl Inbox {
     }
 
     /// Takes the next message if backpressure, ordering and rate limits allow it. Otherwise
-    /// arranges for the peer to be polled again when they may.
+    /// arranges for the peer to be polled again when that may have changed.
     pub(crate) fn admit(
         &mut self,
         io: &mut PeerIo<'_>,
@@ -93,7 +93,8 @@ impl Inbox {
                 }
                 can_pipeline && fits
             }
-            // Comparing now would make the peer resend versions that are about to be stored.
+            // Comparing sums or items now would make the peer resend versions that are about to be
+            // stored.
             PeerMessage::Sync(Message::Hello(_) | Message::Reconcile(_)) => {
                 !ingest.is_ingesting_from(peer) && !ingest.is_retrying_for(peer)
             }
@@ -109,7 +110,7 @@ impl Inbox {
             _ => Ok(()),
         };
         let Err(limit) = admitted else {
-            // One message per slot, so that other peers get theirs.
+            // A slot covers one message, so that other peers are not starved.
             slots.release();
             return self.queue.pop_front();
         };

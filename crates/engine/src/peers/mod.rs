@@ -39,19 +39,19 @@ use crate::reconcile::PeerSync;
 /// Ids per `stored`. A receiver considers at most 2,000 (05 §4).
 const MAX_STORED_IDS: usize = 1_000;
 
-/// One peer's share of each component. The parts are independent and can be borrowed together.
+/// The per-peer state of each component. The parts are independent and can be borrowed together.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) connection: Connection,
     pub(crate) inbox: Inbox,
     pub(crate) sync: PeerSync,
     pub(crate) downloads: Downloads,
-    /// Its last message with a committed access change.
+    /// The peer's last message with a committed access change.
     last_access_change: Option<BatchId>,
 }
 
 impl Peer {
-    /// Whether its next message must wait for a response or a `who` check.
+    /// Whether the peer's next message must wait for a response or a `who` check.
     pub(crate) fn is_blocked(&self) -> bool {
         self.sync.is_responding() || self.connection.presence().is_checking_who()
     }

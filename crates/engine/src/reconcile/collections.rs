@@ -12,16 +12,16 @@ use crate::memory;
 /// Maximum `sys.*` collections repeated in every hello when the others are listed in rotation.
 const MAX_PINNED: usize = 100;
 
-/// Delays and rate limits count a hello once more for every this many collections, which bounds
+/// Collections per unit of hello weight. Delays and rate limits scale with the weight, which bounds
 /// hello traffic in bytes.
 const COLLECTIONS_PER_WEIGHT: usize = 50;
-/// The same for bytes of collection names, if that gives more.
+/// Bytes of collection names per unit of hello weight. The larger of the two weights applies.
 const NAME_BYTES_PER_WEIGHT: usize = 16 << 10;
 
 /// The fingerprints for one hello.
 pub(super) struct Page<'a> {
     pub(super) fingerprints: Vec<(&'a str, [u8; 16])>,
-    /// How many of them are not repeated in the next page.
+    /// The number of fingerprints that are not repeated in the next page.
     pub(super) rotating: usize,
 }
 

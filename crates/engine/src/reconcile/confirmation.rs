@@ -1,9 +1,9 @@
-//! Keeps a client from counting a write as kept that a quota made the host discard (05 §9).
+//! Prevents a client from treating a write as stored when a quota made the host discard it (05 §9).
 //!
-//! `stored` and matching sums are always true. But a client also confirms all its writes to a
-//! collection when its own reconciliation or `want` for it completes, and counts as synced when
-//! its last request ends in any way, `held: false` included. Only a reconciliation that times out
-//! has no such effect.
+//! `stored` and matching sums are always accurate. But a client also confirms all its writes to a
+//! collection when its own reconciliation or `want` for it completes, and counts as synced when its
+//! last request ends in any way, `held: false` included. Only a reconciliation that times out has
+//! no such effect.
 //!
 //! So where versions may be discarded, the host leaves the client's request open and reconciles
 //! the collection itself, which also sends the client what it lacks. It then completes the
@@ -17,7 +17,7 @@ use crate::connection::PeerIo;
 
 /// Discarded versions remembered per connection.
 const MAX_DISCARDED: usize = 10_000;
-/// Bytes of collection names, which the peer chooses, in either list.
+/// Maximum bytes of peer-chosen collection names in each list of [`Unconfirmed`].
 const MAX_NAME_BYTES: usize = 256 << 10;
 /// Approximate memory per entry of either list, without its name.
 const ENTRY_BYTES: usize = 128;

@@ -14,13 +14,13 @@ use crate::connection::PeerIo;
 use crate::event::Millis;
 use crate::ingest::Ingest;
 
-/// Hellos sent to a new peer, at most, when the collections do not fit in one.
+/// Maximum hellos sent to a new peer when the collections do not fit in one.
 const MAX_PAGES: usize = 32;
 
-/// Memory for collection names above which those from earlier hellos are dropped.
+/// Memory limit for queued collection names. Above it, names from earlier hellos are dropped.
 const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
 
-/// A slow round trip: how long a peer's next request is expected after a message.
+/// A pessimistic round-trip time, within which a peer's next request is expected.
 const ROUND_TRIP: Millis = 500;
 
 /// The contents of a peer's last hello, and the schedule of the hellos to send it.
@@ -179,8 +179,9 @@ impl PeerSync {
         let now = io.now();
         let mut differing = sets.collections().differing(hello, ingest.filter().holds());
         if !hello.reply {
-            // The opening hellos cross, and ours already starts an initiating peer's sessions. A
-            // reply right behind it would make the peer repeat them and download everything twice.
+            // Both sides send their opening hellos at once, and the host's already starts an
+            // initiating peer's sessions. An immediate reply would make the peer repeat them and
+            // download everything twice.
             let repeats_greeting = !io.host_initiates() && hello.depth == Depth::Full;
             let greeted_at = self.hellos.greeted_at.filter(|_| repeats_greeting);
             let earliest = greeted_at.map_or(now, |at| at + ROUND_TRIP);
@@ -227,7 +228,8 @@ impl PeerSync {
         if !(reply && initiates) {
             hellos.announce_at = io.now() + self.config.hello_interval;
         }
-        // A peer that initiates learns of collections only from hellos, so it gets all pages at first.
+        // A peer that initiates learns of collections only from hellos, so it gets all pages at
+        // first.
         let is_first = hellos.greeted_at.is_none();
         hellos.greeted_at.get_or_insert(io.now());
         let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
@@ -314,7 +316,7 @@ impl PeerSync {
         Some(self.next_pause(due, self.config.level_hello_interval, has_input))
     }
 
-    /// The first pause in the transfer from `due` on, at most `max_delay` later.
+    /// The time of the first pause in the transfer at or after `due`, capped at `due + max_delay`.
     fn next_pause(&self, due: Millis, max_delay: Millis, has_input: bool) -> Millis {
         let deadline = due.saturating_add(max_delay);
         match self.is_quiet() && !has_input {

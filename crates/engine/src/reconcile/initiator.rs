@@ -15,7 +15,7 @@ use crate::connection::PeerIo;
 use crate::event::Millis;
 use crate::ingest::Ingest;
 
-/// The sessions with one peer, and the collections queued for one.
+/// The active sessions with one peer, and the collections waiting for a session.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     active: Vec<Session>,
@@ -68,7 +68,8 @@ impl Sessions {
 
 impl PeerSync {
     /// Starts queued sessions. A collection waits while its previous differences are in transit,
-    /// which would be found again, and while the `sys.*` collections it depends on are incomplete.
+    /// because a new session would find them again. It also waits for the `sys.*` collections that
+    /// it depends on.
     pub(super) fn start_sessions(
         &mut self,
         io: &mut PeerIo<'_>,
@@ -179,7 +180,8 @@ impl PeerSync {
     /// dependency order.
     fn end_session(&mut self, session: Session, io: &PeerIo<'_>, ingest: &Ingest) {
         let ((collection, depth), have, mut need) = session.into_differences();
-        // A reversed session must fetch even during a restore: the peer takes its end as confirmation.
+        // A reversed session replaces one that the peer initiated (see `confirmation`). It must
+        // fetch even during a restore, because the peer treats its completion as confirmation.
         let is_being_restored = ingest.is_restoring()
             && io.host_initiates()
             && !is_access_collection(&Text::from(collection.as_str()));
@@ -198,7 +200,8 @@ impl PeerSync {
             }
         }
         self.offers.add(have.into_iter().rev(), &collection);
-        // After a reversed session, a hello with differing sums would restart the peer's, forever.
+        // After a reversed session, a hello with differing sums would make the peer start another
+        // session, in an endless loop.
         if io.host_initiates() {
             self.hellos
                 .owe_level(io.now() + self.config.level_hello_interval);

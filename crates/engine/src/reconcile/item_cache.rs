@@ -36,11 +36,11 @@ struct OpenSet {
     runs: Option<ItemRuns>,
     /// Peers blocked on items that are not loaded.
     waiting: VecDeque<PeerId>,
-    /// The spans that they need.
+    /// The spans that the waiting peers need.
     requested: Vec<Span>,
     /// The read in flight.
     reading: Option<JobId>,
-    /// The clock value when the first of them blocked. Items used since then are not evicted.
+    /// The clock value when the first waiting peer blocked. Items used since then are not evicted.
     needed_since: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! The host's side of reconciliation: the sums of all collections, and their items on demand.
 //!
-//! A collection's runs are loaded first, then the items that sessions reach. Runs must be consistent
-//! with the sums, so reading them excludes commits, and the two alternate. Items can be read at any
-//! time, because [`ItemRuns`] filters out those that are not in the sums yet.
+//! A collection's runs are loaded first, then the items that sessions reach. Runs must be
+//! consistent with the sums, so reading them excludes commits, and the two alternate. Items can be
+//! read at any time, because [`ItemRuns`] filters out those that are not in the sums yet.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::ops::Range;

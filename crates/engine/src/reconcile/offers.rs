@@ -61,7 +61,8 @@ impl Offers {
         }
     }
 
-    /// Starts the next read. One message may be in flight even if live writes keep the backlog filled.
+    /// Starts the next read. One message may be in flight even if live writes keep the backlog
+    /// filled.
     pub(super) fn poll(
         &mut self,
         io: &mut PeerIo<'_>,

@@ -73,7 +73,7 @@ impl MessageSizes {
     }
 }
 
-/// The batch size to try after `failed` versions were too much for one message.
+/// The batch size to try after a batch of `failed` versions did not fit in one message.
 fn reduced_batch_size(failed: usize) -> usize {
     (failed / 8).max(1)
 }
@@ -91,7 +91,7 @@ struct Want {
 /// Requests to one peer.
 #[derive(Debug)]
 pub(super) struct WantQueue {
-    /// Ids by position, so the remainder of a partial answer keeps its place.
+    /// Ids by position, so that the remainder of a partial answer keeps its place.
     queue: BTreeMap<u64, ContentId>,
     next_position: u64,
     in_flight: Vec<Want>,
@@ -265,7 +265,8 @@ impl WantQueue {
 }
 
 impl PeerSync {
-    /// Returns the versions of a message to ingest. Of an answer, these are the requested ones.
+    /// Returns the versions of a message to ingest. A response to a `want` is filtered down to the
+    /// requested versions.
     pub(crate) fn on_versions(
         &mut self,
         message: Versions,

@@ -7,7 +7,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use testkit::signer::{Draft, VersionSigner, key, private_space, space, to_stub, version_id};
 
-/// Returns a host and pens for the space's founder and for an unknown account.
+/// Returns a host and signers for the space's founder and for an unknown account.
 fn host_and_pens() -> (Host, VersionSigner, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);

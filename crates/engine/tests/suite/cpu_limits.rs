@@ -284,7 +284,7 @@ fn drain_offers(host: &mut Host) -> usize {
 fn versions_offered_after_a_session_are_charged_and_throttled() {
     for (micros_per_version, burst) in [(100, 5), (1, 20)] {
         let (mut host, mut pen) = host_and_pen(EngineConfig {
-            // Of this, the session's one round takes 1,600 in the first case.
+            // In the first case, the session's only round uses 1,600 of this budget.
             cpu_micros_per_minute: 4_000,
             costs: costs(SERVE, micros_per_version),
             ids_per_request: 5,

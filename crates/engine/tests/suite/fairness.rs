@@ -41,7 +41,7 @@ fn a_single_version_does_not_wait_for_another_peers_backlog() {
     while host.acknowledged(2).is_empty() {
         assert!(host.step(), "never acknowledged");
     }
-    // Counts the versions judged before it arrived and those committed with it.
+    // Includes the versions judged before peer 2's version arrived, and those in its commit.
     let stored = host.rows.versions.len();
     assert!(stored <= 30, "{stored} were committed first");
     host.settle();
@@ -72,7 +72,7 @@ fn commits_are_smaller_during_live_pushes() {
 }
 
 /// Queues versions from 50 peers, then `version` from another. Returns how many versions are stored
-/// when it is acknowledged.
+/// when `version` is acknowledged.
 fn stored_until_ack(
     host: &mut Host,
     pen: &mut VersionSigner,

@@ -253,7 +253,7 @@ fn verdicts_are_counted() {
     assert_eq!((count(Verdict::Stands), count(Verdict::Duplicate)), (1, 1));
 }
 
-/// An access change by the pen's account, with an arbitrary key and body.
+/// An access change by the signer's account, with an arbitrary key and body.
 fn access_change(pen: &mut VersionSigner, collection: &str, key: &str, body: &Value) -> Object {
     let draft = Draft {
         collection,

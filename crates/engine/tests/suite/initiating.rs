@@ -230,7 +230,7 @@ fn level_collections_are_reported_while_others_still_sync() {
     let differing = [("app.note", DIFFERS), ("app.film", DIFFERS)];
     host.receive_sync(2, hello(&differing, false));
     while host.step() {}
-    // The peer has a film that it is slow to send, and no note.
+    // The peer has a film that it is slow to send, and none of the host's notes.
     let film = Item {
         timestamp: 1,
         id: [7; 32],

@@ -1,6 +1,6 @@
 //! The host's side of the handshake, from the `101` to the welcome (04 §5.3).
 //!
-//! While the space's owner is unavailable, the handshake is held instead of refused. That
+//! While the space's owner is unavailable, the handshake is held instead of refused. Holding
 //! depends only on the shard, so it does not reveal whether the space exists.
 
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
@@ -66,7 +66,8 @@ where
             (HandshakeResult::OVERLOADED, Err(refused(code)))
         }
         Ok(Err(Refusal::Code(code))) => (classify(refused(code)), Err(refused(code))),
-        // Clients give up sooner than the host does, which must not hide an outage.
+        // Clients give up sooner than the host does. Count this as unavailable, or an outage would
+        // look like ordinary disconnects.
         Err(end) if progress.is_held && classify(end) == HandshakeResult::DISCONNECTED => {
             (HandshakeResult::UNAVAILABLE, Err(end))
         }
@@ -214,7 +215,7 @@ where
         match event {
             Ok(Event::Message(message)) => peer.early_message = Some(message),
             Ok(_) => {}
-            // The worker admitted the socket and closed it at once. The welcome is still due.
+            // The worker admitted the socket and closed it at once. The welcome must still be sent.
             Err(
                 end @ Disconnect::Close {
                     after_output: true, ..

@@ -120,7 +120,8 @@ pub(crate) struct Peer<S> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) permit: SocketPermit,
     pub(crate) socket: Socket<S>,
-    /// A message read while the handshake was held. The next read returns it.
+    /// A message that arrived while the handshake was waiting for a worker. The next read returns
+    /// it.
     pub(crate) early_message: Option<Incoming>,
     /// Bytes written but not yet credited to the worker.
     pub(crate) credit: usize,
@@ -256,7 +257,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         });
     }
 
-    /// Reports a closing socket, which buffers no input.
+    /// Reports the memory use of a closing socket, which buffers no input.
     pub(crate) fn report_closing_memory(&mut self) {
         self.receive_timer = None;
         self.report_memory(0);

@@ -31,10 +31,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 
-/// Maximum request target size in bytes; above it `414`.
+/// Maximum request target size in bytes. Longer targets get `414`.
 const MAX_TARGET: usize = 2048;
 
-/// Maximum total header size in bytes; above it `431`.
+/// Maximum total header size in bytes. Larger requests get `431`.
 const MAX_HEADERS: usize = 16 << 10;
 
 /// hyper's limit on the request line and headers together.
@@ -65,7 +65,7 @@ struct Outcome {
 #[derive(Clone, Copy)]
 pub(crate) struct Accepted {
     pub(crate) from: SocketAddr,
-    /// Whether shutdown had not begun, so that the connection may still upgrade.
+    /// Whether the connection was accepted before shutdown began. If so, it may still upgrade.
     pub(crate) predates_shutdown: bool,
 }
 
@@ -203,7 +203,8 @@ where
 }
 
 impl Connection {
-    /// Resolved per request, because a proxy reuses one connection for many clients.
+    /// The client's address. It is resolved per request, because a proxy reuses one connection for
+    /// many clients.
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
         let (peer, proxy) = (self.accepted.from.ip(), self.shared.trusted_proxy.as_ref());
         AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
@@ -347,7 +348,7 @@ async fn respond(
         .path_and_query()
         .map_or(0, |target| target.as_str().len());
     let mut response = if parts.method == Method::OPTIONS {
-        // Never refused: a failed preflight hides the actual refusal from the page.
+        // Preflights are never refused, because the page could then not see why its request failed.
         cors::preflight()
     } else if target_length > MAX_TARGET {
         refusal(StatusCode::URI_TOO_LONG)

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 pub(crate) struct MemoryBudget {
     limit: usize,
     limit_per_address: usize,
-    /// Sockets that each pin fewer bytes than this cannot exhaust the budget.
+    /// The eviction threshold in bytes. Sockets that each pin less cannot exhaust the budget.
     fair_share: usize,
     inner: Mutex<Inner>,
     metrics: FrontMetrics,

@@ -207,7 +207,7 @@ impl SocketPermit {
     }
 
     /// Counts the handshake as held instead of pending. Fails if held handshakes outnumber the free
-    /// sockets, which leaves half of the spare capacity to healthy shards.
+    /// sockets, so that half of the spare capacity remains for healthy shards.
     pub(crate) fn try_hold(&mut self) -> bool {
         if !self.is_held {
             let mut inner = self.sockets.inner.lock();

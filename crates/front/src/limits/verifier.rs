@@ -34,8 +34,8 @@ impl Verifier {
         self.queued.load(Ordering::Relaxed) >= self.max_queued
     }
 
-    /// Runs `check` once a permit is free. Only counted checks fill the queue. `None` after a panic
-    /// or during runtime shutdown.
+    /// Runs `check` once a permit is free. The wait counts towards the queue length only if
+    /// `is_counted`. `None` after a panic or during runtime shutdown.
     pub(crate) async fn run<T, F>(&self, is_counted: bool, check: F) -> Option<T>
     where
         T: Send + 'static,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(25);
-/// Jitter adds up to the same again.
+/// The maximum delay before jitter, which can double it.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,8 +80,9 @@ impl Router {
         futures::future::join(follow_map, coalesce_refreshes).await;
     }
 
-    /// A shard without an owner has not moved. Its lease may be renewed after a database outage,
-    /// and until then no other worker can change its spaces.
+    /// Whether a different worker now owns the space's shard. A shard without an owner has not
+    /// moved: its lease may be renewed after a database outage, and until then no other worker can
+    /// change its spaces.
     fn has_moved(&self, space: &ContentId, worker: &WorkerRef) -> bool {
         let owner = self.directory.owner(space);
         owner.is_some_and(|owner| owner != *worker)

@@ -99,7 +99,8 @@ impl Session {
         }
     }
 
-    /// Retries the requests and detaches the sockets of spaces that now have another owner.
+    /// For each space that now has another owner, drops its pending requests so that their
+    /// handshakes retry, and detaches its sockets.
     pub(super) fn detach(&self, has_moved: impl Fn(&ContentId) -> bool) {
         let mut table = self.table.lock();
         table
@@ -112,7 +113,8 @@ impl Session {
         }
     }
 
-    /// Retries all requests, and closes all sockets after their queued output.
+    /// Drops all pending requests so that their handshakes retry, and closes all sockets after
+    /// their queued output.
     pub(super) fn close(&self) {
         let mut table = self.table.lock();
         table.is_closed = true;
@@ -184,7 +186,7 @@ impl Drop for Route {
             && let Err(TrySendError::Full(closed)) =
                 self.link().try_send(ToWorker::Closed { connection })
         {
-            // These tasks are bounded: new admissions queue behind them.
+            // The number of these tasks is bounded, because new admissions queue behind them.
             let link = self.link().clone();
             tokio::spawn(async move { link.send(closed).await });
         }

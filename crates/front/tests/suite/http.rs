@@ -262,7 +262,7 @@ async fn upgrades_are_rate_limited_per_address() {
 async fn http_connections_are_limited() {
     let host = Host::start(|config| config.limits.http_connections = 1).await;
     let mut idle = TcpStream::connect(host.address).await.unwrap();
-    // The response proves that it was accepted, and keep-alive holds its permit.
+    // A response proves that the connection was accepted. Keep-alive then holds its permit.
     idle.write_all(b"GET /health HTTP/1.1\r\nHost: host\r\n\r\n")
         .await
         .unwrap();
@@ -315,7 +315,7 @@ async fn a_client_that_does_not_read_its_response_is_dropped() {
         .await
         .unwrap();
     unresponsive.readable().await.unwrap();
-    // Its permit is released although it never read.
+    // The unresponsive client's permit is released although it never read the response.
     loop {
         let mut stream = TcpStream::connect(host.address).await.unwrap();
         let _ = stream.write_all(&request_with_close("GET /health")).await;

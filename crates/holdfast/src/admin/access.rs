@@ -12,7 +12,8 @@ use crate::storage::private_file;
 
 /// A copy of the token in the data folder.
 pub(crate) const TOKEN_FILE: &str = "admin.token";
-/// The admin API's address in the data folder. A killed host leaves it behind.
+/// The file in the data folder that contains the admin API's address. A killed host leaves it
+/// behind.
 pub(crate) const ADDRESS_FILE: &str = "admin.address";
 
 const MIN_TOKEN_LENGTH: usize = 16;

@@ -176,7 +176,8 @@ impl AdminClient {
 
     fn not_listening(&self, cause: String) -> CallError {
         match &self.0 {
-            // A failed connection does not prove that the host is stopped. A free lock does.
+            // Only an unlocked data folder proves that the host is stopped; a failed connection
+            // does not.
             Target::Folder(data) => match store::is_folder_locked(data) {
                 Ok(false) => CallError::NoHost(format!("with the data folder {}", data.display())),
                 Ok(true) => CallError::Unreachable(cause),

@@ -103,7 +103,8 @@ async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result<Car
             let store = database.store();
             let mut hosted = store.add_space(&space).await?;
             if read_key.is_some() && hosted.read_key != space.read_key {
-                // The first call keeps the key of a space that was hosted for subscriptions only.
+                // If only subscriptions referenced the space, the first call kept its read key. A
+                // second call replaces it.
                 hosted = store.add_space(&space).await?;
             }
             wait_for_owner(&database, space.space).await?;

@@ -1,7 +1,7 @@
 //! The subcommands of `holdfast`. The binary's `cli` module lists them.
 //!
-//! Each module has the command's clap arguments and a `run` function. A command that can fail
-//! without an error message returns `false`.
+//! Each module has the command's clap arguments and a `run` function. If `run` returns `false`, the
+//! command failed and has already printed why.
 
 pub mod admin;
 pub mod bucket;

@@ -11,7 +11,7 @@ use worker::WorkerConfig;
 use super::settings::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig};
 
-/// Bytes. Well above the amount that a front-end acknowledges at once.
+/// Minimum send queue size in bytes, well above the credit that a front-end may withhold.
 const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 
 impl Config {
@@ -112,7 +112,7 @@ fn limits(limits: &LimitsConfig) -> Limits {
         message_memory_per_address: count(limits.message_memory_per_address),
         signature_threads: count(limits.signature_threads),
         signature_queue: count(limits.signature_queue),
-        // The protocol fixes the rest.
+        // The protocol fixes the remaining limits.
         ..Limits::default()
     }
 }

@@ -32,7 +32,7 @@ impl Environment {
     /// Variables that are not settings, apart from those Kubernetes injects.
     ///
     /// # Errors
-    /// One looks like a misspelled setting, whose default would silently apply.
+    /// A variable looks like a misspelled setting, whose default would silently apply.
     pub(super) fn unknown(&self) -> Result<Vec<String>, ConfigError> {
         let mut known = keys::all();
         known.push("config".to_owned());

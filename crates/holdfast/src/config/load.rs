@@ -17,7 +17,7 @@ use super::{file, keys};
 
 /// Settings for which an empty value is meaningful.
 const MAY_BE_EMPTY: [&str; 2] = ["hosting.price", "hosting.terms"];
-/// Settings for which almost any text is valid and selects different data.
+/// Settings that locate data. Almost any text is valid, so a mistake silently selects other data.
 const LOCATIONS: [&str; 4] = ["data", "host-key", "bucket.folder", "bucket.url"];
 const PLACEHOLDERS: [&str; 5] = ["$(", "${", "{{", "<no value>", "<nil>"];
 const EMPTY: &str = "the value is empty; set one, or remove the setting";

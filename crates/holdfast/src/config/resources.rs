@@ -88,7 +88,7 @@ struct Budget {
     key: &'static str,
     /// Bytes of memory per unit of the setting in a front-end.
     front_bytes: u64,
-    /// Likewise in a worker.
+    /// Bytes of memory per unit of the setting in a worker.
     worker_bytes: u64,
     /// Additional bytes for each end of the link between processes.
     link_bytes: u64,

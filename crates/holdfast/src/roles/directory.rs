@@ -1,6 +1,7 @@
 //! A front-end's cached map of shard owners, read from the database.
 //!
-//! A stale map costs time, never data, so the last one is kept while the database is unavailable.
+//! A stale map can delay requests but cannot lose data, so the last one is kept while the database
+//! is unavailable.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::transport::Connector;
 use crate::telemetry::metrics_server::NotReady;
 
-/// Covers lost notifications and expired leases.
+/// Polling detects lost notifications and expired leases.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A hung connection must not freeze the map.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -56,7 +56,7 @@ impl FrontRole {
         }
     }
 
-    /// Does not depend on workers: handshakes wait for an owner.
+    /// The readiness check. It ignores workers, because handshakes wait for an owner.
     pub(super) fn readiness(&self) -> ReadyCheck {
         let directory = Arc::clone(&self.directory);
         Arc::new(move || directory.readiness())

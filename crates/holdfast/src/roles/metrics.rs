@@ -98,7 +98,7 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
         let mut rows = BTreeMap::new();
         for metric in registry.descriptions() {
             let name = &metric.name;
-            // Their samples are not a complete list of values.
+            // The samples of these metrics do not cover every possible label value.
             let is_open_ended = name.ends_with("_info") || name.ends_with("http_requests_total");
             let label = |label: &String| {
                 let values: BTreeSet<_> = families

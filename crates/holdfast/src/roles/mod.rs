@@ -63,7 +63,7 @@ impl Host {
         config.check_cluster()?;
         config.hosting()?;
         let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
-        // First, so that health probes are answered however long the rest takes.
+        // Bind this port first, so that health probes are answered however long start-up takes.
         let port = MetricsPort::bind(config).await?;
         Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
     }
@@ -98,7 +98,8 @@ impl Host {
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
-        // Before the host key is created, so that a port conflict leaves no host behind.
+        // Bind before the host key is created, so that a port conflict does not leave a new key
+        // behind.
         let (public, address) = match metrics.front.clone() {
             Some(metrics) => {
                 let (listener, address) = listen(config.listen).await?;
@@ -118,7 +119,8 @@ impl Host {
         let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
         let credentials = link_credentials(config)?;
 
-        // The last fallible step: a failure after it would abandon leases.
+        // This must be the last fallible step, because a later failure would abandon the worker's
+        // leases.
         let worker = match metrics.worker {
             Some(metrics) => {
                 operator.set_unready("registering the worker");

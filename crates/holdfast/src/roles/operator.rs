@@ -22,7 +22,8 @@ pub(super) struct OperatorPorts {
     admin: Server,
 }
 
-/// Outlives start-up attempts and restarts, so that liveness probes are always answered.
+/// The metrics port. It outlives start-up attempts and restarts, so that liveness probes are always
+/// answered.
 pub(super) struct MetricsPort {
     registry: watch::Sender<Registry>,
     readiness: watch::Sender<ReadyCheck>,
@@ -90,7 +91,7 @@ impl MetricsPort {
 }
 
 impl OperatorPorts {
-    /// `/ready` and the admin API answer 503 until [`OperatorPorts::set_started`].
+    /// Binds the ports. `/ready` and the admin API answer 503 until [`OperatorPorts::set_started`].
     pub(super) async fn bind(
         config: &Config,
         metrics: Arc<MetricsPort>,

@@ -45,7 +45,8 @@ impl ProcessState {
         }
     }
 
-    /// Stays the same, so that a restarted host need not wait for its own leases to expire.
+    /// The lease holder id. It survives restarts, so that a restarted host need not wait for its
+    /// own leases to expire.
     pub(super) fn holder(&self) -> Holder {
         self.holder
     }
@@ -58,7 +59,8 @@ impl ProcessState {
         registry.add(self.rollbacks.clone()).map(drop)
     }
 
-    /// A running host may find its database rolled back to before its first use.
+    /// Selects the ownership checks. A restart accepts an empty database, because a rollback may
+    /// have gone back to before its first use.
     pub(super) fn purpose(&self) -> Purpose {
         match self.start {
             Start::First => Purpose::Serve,

@@ -31,7 +31,8 @@ impl Host {
     pub async fn failure(&self) -> Failure {
         let mut owned_shards = BTreeSet::new();
         loop {
-            // Read first and reported last, because a rollback can also take the leases away.
+            // Read before the rollback check but reported after it, because a rollback can also
+            // cause the loss of the leases.
             let fatal_error = self.fatal_error();
             let check = self.check_for_rollback(&mut owned_shards);
             if let Ok(Err(error)) = tokio::time::timeout(CHECK_TIMEOUT, check).await {
@@ -76,7 +77,8 @@ impl Host {
     /// Stops the host after [`Failure::Rollback`] and starts it again on the same addresses.
     ///
     /// # Errors
-    /// [`StorageError::HostKey`] if the database now belongs to another host. Other errors are retried.
+    /// [`StorageError::HostKey`] if the database now belongs to another host. Other errors are
+    /// retried.
     pub async fn restart(self, config: &Config) -> Result<Host, HostError> {
         tracing::error!(
             "database rollback detected: committed writes are missing; disconnecting devices, \

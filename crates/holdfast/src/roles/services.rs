@@ -1,4 +1,5 @@
-//! The dependencies of every role: database, bucket, host key and the services behind the HTTP APIs.
+//! The dependencies of every role: database, bucket, host key and the services behind the HTTP
+//! APIs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) struct Services {
     pub(super) key_origin: KeyOrigin,
     pub(super) control: Control,
     pub(super) addresses: Arc<AddressList>,
-    /// `None` if hosting is off, like `subscriptions`.
+    /// `policy` and `subscriptions` are `None` if hosting is disabled.
     pub(super) policy: Option<Policy>,
     pub(super) subscriptions: Option<Arc<SubscriptionService>>,
     jobs: Runner,

@@ -16,7 +16,8 @@ const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_PER_QUERY_TIME: u32 = 100;
 const NO_LABELS: &[&str] = &[];
 
-/// Vectors, even without labels, because only those can be removed again.
+/// Host-wide gauges. All are vectors, even those without labels, because only a vector's series can
+/// be removed.
 #[derive(Clone)]
 pub(super) struct TotalsMetrics {
     subscriptions: IntGaugeVec,

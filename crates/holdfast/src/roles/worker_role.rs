@@ -27,7 +27,7 @@ pub(super) struct WorkerRole {
     _totals: AbortOnDropHandle<()>,
 }
 
-/// In Kubernetes, the pod's name.
+/// The machine's host name, which in Kubernetes is the pod's name.
 fn host_name() -> String {
     sysinfo::System::host_name().unwrap_or_default()
 }

@@ -52,7 +52,7 @@ pub struct Database {
     hosting: Arc<dyn HostingStore>,
     audit: Arc<dyn AuditStore>,
     recovery: Arc<dyn RecoveryStore>,
-    /// Whether other processes may write to it.
+    /// Whether other processes may write to the database.
     is_shared: bool,
     /// Held until the database is closed. `None` for SQLite, whose store owns the lock.
     folder_lock: Option<File>,
@@ -149,7 +149,8 @@ impl Database {
         &self.recovery
     }
 
-    /// Whether a worker's registration is current. That of a killed worker lasts for one lease.
+    /// Whether any worker has an unexpired registration. A killed worker's registration expires
+    /// after one lease TTL.
     pub(crate) async fn has_workers(&self) -> Result<bool, store::StoreError> {
         Ok(self.is_shared && !self.store.cluster_snapshot().await?.workers.is_empty())
     }

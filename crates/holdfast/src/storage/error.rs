@@ -1,4 +1,4 @@
-//! The error of opening a host's storage, and which of its causes are temporary.
+//! Errors from opening a host's storage, classified as temporary or permanent.
 
 use bucket::{BackupError, BucketError, OWNER_KEY, ProbeError};
 use store::StoreError;

@@ -123,7 +123,8 @@ pub fn open_or_create(
     Ok((derive::identity_key(new_seed), KeyOrigin::Created))
 }
 
-/// Opens the host key without creating it. `None` means that a new host can create it.
+/// Opens the host key without creating it. `None` if there is neither a key nor data, so a key may
+/// be created.
 pub(crate) fn open(
     path: &Path,
     existing: &ExistingData,
@@ -228,7 +229,8 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
     let mode = metadata.mode() & 0o7777;
     let is_read_only =
         statvfs(path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
-    // Kubernetes mounts secrets as 0644 by default. Only the owner could change that.
+    // Kubernetes mounts secrets as 0644 by default. Only the file's owner can change the mode, so a
+    // file owned by another user may be world-readable.
     let forbidden = match metadata.uid() == geteuid().as_raw() {
         true => 0o066,
         false => 0o022,

@@ -31,7 +31,8 @@ pub(crate) enum Purpose {
     Serve,
     /// Accepts an empty database.
     Restore,
-    /// Accepts an empty database as a rolled-back copy, so that the original can still return.
+    /// Accepts an empty database as a rolled-back copy. It gets the database id recorded in the
+    /// bucket, so that the original database is still accepted if it comes back.
     Restart,
     /// Accepts an empty database or an empty bucket.
     Verify,

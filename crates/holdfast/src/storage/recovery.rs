@@ -39,7 +39,7 @@ pub struct RestoreSummary {
     pub scheduled: u64,
     /// Spaces whose interrupted deletion will be resumed.
     pub deleting: u64,
-    /// Spaces that the operator removed after the database's state. Their rows are kept.
+    /// Spaces that the operator removed after the database's state was saved. Their rows are kept.
     pub released: u64,
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
@@ -153,7 +153,8 @@ enum Scope {
     /// Those whose segments hold versions that the database lacks.
     Differing,
     All,
-    /// All. The bucket is known to be newer, so spaces that it no longer lists are released.
+    /// Like `All`, and also stops hosting spaces that the bucket no longer lists, because the
+    /// bucket is known to be newer.
     Recovery,
 }
 
@@ -256,11 +257,11 @@ impl<'a> Merge<'a> {
             restored.released = self.release_removed_spaces(listed).await?;
         }
         restored.deleting = self.resume_deletions().await?;
-        // After the spaces, so that a subscription does not create an empty one.
+        // Merge subscriptions after spaces, so that a subscription does not create an empty space.
         let secret = read_bucket_secret(&self.config.host_key_file())?;
         let (hosting, now) = (&**self.database.hosting(), unix_seconds());
         let merged = match api::hosting::restore(hosting, self.bucket, &secret, now).await {
-            // Unwrapped, because start-up recognises an outage by the error type.
+            // Return the inner error, because start-up recognizes an outage by the error type.
             Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
             Err(api::hosting::RestoreError::Bucket(error)) => return Err(error.into()),
             Ok(merged) => merged,
@@ -281,7 +282,8 @@ impl<'a> Merge<'a> {
         let store = self.store;
         let deleting = self.database.recovery().update_stale_spaces(lease, page);
         for space in deleting.await? {
-            // It was hosted again later. The deletion continues on the old rows only.
+            // The space was hosted again after its deletion began, so the deletion must affect only
+            // the old rows.
             store.quarantine(lease, &space).await?;
         }
         let mut count = store
@@ -307,8 +309,8 @@ impl<'a> Merge<'a> {
         Ok(count)
     }
 
-    /// Stops hosting the operator's spaces whose documents were written and later removed. Their data
-    /// is kept. Passes decide about all other spaces.
+    /// Stops hosting the operator's spaces whose documents were written and later removed. Their
+    /// data is kept. Whether other spaces stay hosted depends on their passes.
     async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
         for lease in &self.leases {
             let unwritten = self

@@ -85,7 +85,7 @@ impl MetricsServer {
             connections.retain(|task| !task.is_finished());
             if connections.len() >= MAX_CONNECTIONS
                 && let Some(mut oldest) = connections.pop_front()
-                // In a burst, even the oldest may not have been answered yet.
+                // In a burst, even the oldest connection may not have been answered yet.
                 && timeout(EVICTION_GRACE, &mut oldest).await.is_err()
             {
                 oldest.abort();

@@ -90,7 +90,7 @@ where
     let Some(provider) = provider else {
         return Ok(Box::new(registry.with(logs).with(filter)));
     };
-    // Only our own spans: those of libraries, and log events, may contain tenant data.
+    // Export only our own spans. Library spans and log events may contain tenant data.
     let spans = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("holdfast"))
         .with_location(false)

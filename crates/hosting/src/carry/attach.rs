@@ -137,7 +137,8 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
 /// # Errors
 /// Returns [`CarryInviteError`] if validation has become stricter since the space was attached.
 pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, CarryInviteError> {
-    // The date was checked on attach; a clock set back since must not invalidate the invite.
+    // Skip the check of the invite's creation time. It passed when the space was attached, and
+    // could fail now if the clock has been set back.
     parse_invite(&carry.invite, &carry.account, u64::MAX)
 }
 

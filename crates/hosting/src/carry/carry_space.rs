@@ -151,8 +151,8 @@ impl fmt::Debug for CarrySpaceReader {
 /// Whether the version's signer may write it in a carry space (08 §10.1). A key that signs under a
 /// note needs account-level write permission, except for access changes, which have their own rule.
 ///
-/// The host refuses other versions on ingest. Carry spaces are the only spaces that the host knows
-/// to be an account's own.
+/// The host refuses other versions on ingest. The check applies only to carry spaces, because the
+/// host cannot tell whether any other space is an account's own.
 pub fn may_write_in_carry_space(checked: &VerifiedVersion) -> bool {
     let version = &checked.version;
     let Some(proof) = version.proof() else {

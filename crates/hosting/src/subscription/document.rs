@@ -81,9 +81,9 @@ pub fn document_name(id: &SubscriptionId) -> String {
 
 /// Merges a subscription's database row with its backup. Returns `row` if the backup adds nothing.
 ///
-/// `is_linear` means that the database recorded a backup of the lower of the two revisions, so the
-/// higher one descends from it. Otherwise they may have diverged after a database rollback, and the
-/// result keeps the paid time of both.
+/// `is_linear` means that the higher revision is known to descend from the lower one, because the
+/// database recorded a backup of the lower one. Otherwise the two may have diverged after a
+/// database rollback, and the result has the later `paid_until`.
 pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subscription {
     let (newer, older) = match backup.revision > row.revision {
         true => (backup, row),
@@ -95,7 +95,8 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
         return merged;
     }
     merged.paid_until = newer.paid_until.max(older.paid_until);
-    // Neither side saw the other's attachment, so its absence is not a detach.
+    // The two copies were written independently, so a carry space or pass that is missing from one
+    // of them was not detached.
     if is_tie || row.created_at != backup.created_at {
         merged.quota = newer.quota.or(older.quota);
         if newer.referrer_id().is_none() {
@@ -112,7 +113,7 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
 /// Serializes a subscription as a bucket document.
 ///
 /// If `secret` is given, the members that grant access to hosted spaces or identify the payer are
-/// encrypted. Its nonce must be random and never reused.
+/// encrypted. The nonce passed with it must be random and never reused.
 ///
 /// # Errors
 /// Returns [`SealError`] only if the plaintext exceeds the AES-GCM size limit.

@@ -112,8 +112,9 @@ pub enum State {
 impl Subscription {
     /// Creates an unpaid subscription at `now`, in Unix seconds.
     ///
-    /// The revision starts at `now` so that it exceeds that of any document left in the bucket by
-    /// an earlier subscription with this id, which may have been deleted or lost with the database.
+    /// The revision starts at `now` so that it exceeds the revision of any stale backup in the
+    /// bucket. Such a backup can remain if an earlier subscription with this id was deleted, or was
+    /// lost with the database.
     pub fn new(id: SubscriptionId, now: u64) -> Subscription {
         Subscription {
             id,

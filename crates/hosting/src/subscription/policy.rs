@@ -13,7 +13,7 @@ pub const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;
 /// Default storage quota per subscription on a paid host.
 pub const DEFAULT_QUOTA_BYTES: u64 = 10 << 30;
 
-/// Which accounts the host serves, and on what terms.
+/// Which accounts the host serves, and their quota and grace period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Whether every subscription counts as paid.

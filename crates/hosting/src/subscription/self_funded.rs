@@ -85,7 +85,7 @@ pub fn accept_pass(
     if subscription.self_funded_pass().is_some() {
         return Ok(None);
     }
-    // Stored without the read seed, which a host has no use for.
+    // Stored without the read seed, which the host does not need.
     let stored = Value::from(pass_body(pass.space(), None));
     subscription.pass = Some(JsonText::from(&stored));
     subscription.revision += 1;

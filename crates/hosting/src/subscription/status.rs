@@ -38,7 +38,8 @@ pub struct Status {
     pub quota: Option<u64>,
     /// Set while usage is at or over the quota.
     pub full: Option<QuotaNotice>,
-    /// For a private space's own subscription: the current read key in the host's history (08 §7).
+    /// The space's current read key according to the host. Set only for a private, self-funded
+    /// space (08 §7).
     pub read_key: Option<Did>,
     /// The balance, if the host accepts payments.
     pub fund: Option<Fund>,

@@ -39,7 +39,8 @@ impl SweepAction {
             return SweepAction::Keep;
         }
         if is_lapsed {
-            // Otherwise, requesting a new invoice every week would extend hosting without payment.
+            // Detach even while an invoice is open. Otherwise a subscriber could extend hosting
+            // without paying by requesting a new invoice every week.
             return SweepAction::Detach(EndReason::Swept);
         }
         let is_allowed = match &subscription.carry {
@@ -80,7 +81,7 @@ impl OverdueFilter {
     /// started charging.
     pub fn at(policy: &Policy, now: u64) -> Option<OverdueFilter> {
         // If the host only recently started charging, all older subscriptions are in their grace
-        // period. The few unpaid ones created since then can wait.
+        // period. The few unpaid ones created since then are swept once that period ends.
         let is_in_grace = policy.charges_since.saturating_add(policy.grace_seconds) >= now;
         if policy.is_free || (policy.charges_since > 0 && is_in_grace) {
             return None;

@@ -143,7 +143,7 @@ fn merging_a_backup_keeps_paid_time_and_is_idempotent() {
         ..full()
     };
     for (row, backup, is_linear, expected) in [
-        // A descendant wins outright, even with a refund or a detach.
+        // In a linear history the higher revision wins, even after a refund or a detach.
         ((5, 20, true), (6, 10, false), true, (6, 10, false)),
         ((6, 10, false), (5, 20, true), true, (6, 10, false)),
         // Revision numbers were reused after a rollback.
@@ -151,7 +151,7 @@ fn merging_a_backup_keeps_paid_time_and_is_idempotent() {
         ((6, 30, false), (6, 20, true), false, (7, 30, true)),
         ((6, 10, true), (6, 20, false), true, (7, 20, true)),
         ((7, 10, true), (6, 20, false), false, (8, 20, true)),
-        // A backup that a crash left unrecorded does not undo a detach.
+        // A crash prevented the database from recording the backup. The later detach still wins.
         ((7, 20, false), (6, 20, true), false, (7, 20, false)),
     ] {
         let merged = merge(&make(row), &make(backup), is_linear);

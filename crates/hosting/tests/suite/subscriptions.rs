@@ -70,7 +70,7 @@ fn free_subscription_counts_as_paid_until_charging_starts() {
     assert_eq!(old.state(&policy, NOW), State::Grace);
     assert_eq!(SweepAction::decide(&old, &policy, NOW), SweepAction::Keep);
     assert_eq!(created(charges_since).state(&policy, NOW), State::Lapsed);
-    // The filter is empty until the grace period ends.
+    // There is no filter until the grace period ends.
     let grace_end = charges_since + 30 * DAY;
     assert_eq!(OverdueFilter::at(&policy, grace_end), None);
     assert!(OverdueFilter::at(&policy, grace_end + 1).is_some());

@@ -127,7 +127,7 @@ async fn expect<S, R: PartialEq + std::fmt::Debug>(
     }
 }
 
-/// The period is prime, so that misplaced fragments change the contents.
+/// A byte pattern with a prime period, so that misplaced fragments change the contents.
 fn payload(length: usize) -> Bytes {
     Bytes::from(Vec::from_iter(0..251).repeat(length / 251 + 1)).slice(..length)
 }

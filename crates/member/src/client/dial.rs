@@ -26,8 +26,8 @@ use super::stream::{self, SEND_BUFFER_BYTES, Stream};
 /// Timeout for connecting and upgrading, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 
-/// Timeout for each handshake step. Longer than a host delays a handshake while a shard has no
-/// owner.
+/// Timeout for each handshake step. It exceeds the time for which a host may delay the handshake
+/// while no worker owns the space's shard.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;

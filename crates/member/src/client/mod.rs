@@ -289,8 +289,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the next message while also sending, because two sides that only send would
-    /// deadlock.
+    /// Waits for the next message while also sending, because the connection would deadlock if both
+    /// sides blocked on writing.
     ///
     /// File data is queued one message at a time, and only when the queue is empty. Other messages
     /// therefore wait only behind file data that the socket has already accepted (05 §16.6).
@@ -374,7 +374,8 @@ impl Connection {
     fn apply_effects(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                // A replica has one connection at a time, so this was meant for an earlier one.
+                // A replica has one connection at a time, so this message was addressed to an
+                // earlier connection.
                 Effect::Send { to, .. } if to != self.node => {}
                 Effect::Send { payload, .. } => self.enqueue_sync(&payload),
                 Effect::Event(event) => {

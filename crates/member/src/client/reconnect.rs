@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 
-/// The shortest delay of each attempt. Jitter adds up to 100%, so the first delay is 0.5 to 1 s and
-/// the longest is 15 to 30 s.
+/// The delay before each attempt, without jitter. Jitter adds up to 100%, so the first delay is 0.5
+/// to 1 s and the longest is 15 to 30 s.
 const BASE_DELAYS: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(500))
     .with_max_delay(Duration::from_secs(15))

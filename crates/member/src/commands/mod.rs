@@ -117,7 +117,8 @@ pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Res
         Command::Delete(args) => records::delete(&folder()?, args, out),
         Command::List(args) => records::list(&folder()?, args, out),
         Command::File(args) => files::run(&folder()?, args, out).await,
-        // Boxed so that these large futures do not inflate every other command's.
+        // Boxed so that these large futures do not increase the size of the future that `run`
+        // returns.
         Command::Sync(args) => Box::pin(sync::sync(&mut folder()?, args, out)).await,
         Command::Host(args) => Box::pin(hosts::run(&mut folder()?, args, out)).await,
         Command::Access(args) => show::show(&folder()?, args, out),

@@ -51,7 +51,7 @@ pub fn create_invite(
     Ok(encode_invite(&signed, None))
 }
 
-/// Derives an account space from its label and bound (03 §13.1).
+/// Derives an account space from its label and context object, `bound` (03 §13.1).
 ///
 /// # Errors
 /// [`SpaceError::Constitution`] if `name` is too long.

@@ -191,7 +191,7 @@ impl HostClient {
             cause if error.is_connect() => CallError::Connect(cause),
             cause => CallError::Transport(cause),
         };
-        // Connects directly, as the WebSocket to the same host does.
+        // Bypass any proxy, because the WebSocket connection to the same host does not use one.
         let client = outbound::client_builder(&self.extra_roots)
             .map_err(|error| CallError::Connect(error.to_string()))?
             .no_proxy()

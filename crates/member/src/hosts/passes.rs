@@ -41,8 +41,8 @@ pub fn plan_update(known: &KnownSpace, existing: Option<&OpenedBody>) -> PassUpd
             Some(_) => PassUpdate::Delete,
         };
     }
-    // Use the newest key even if the local history does not list it yet, since an invited device
-    // has no other.
+    // Use the newest key even if the local history does not list it yet, because it is the only key
+    // that a newly invited device has.
     let key = space.space_keys().last();
     if space.is_private() && key.is_none() {
         return PassUpdate::Keep;

@@ -163,8 +163,8 @@ pub fn remove_host(
     registry.write_if_changed(HOSTING, &hosting_key(origin), None, now)
 }
 
-/// Returns the carry space generation to use with a host: the latest, or the next if the latest was
-/// removed.
+/// Returns the carry space generation to use with a host. This is the latest generation, or the
+/// following one if the latest was marked as removed.
 pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
     let host = host.to_string();
     let generation = |body: &Object| {
@@ -179,7 +179,8 @@ pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
         .unwrap_or(0)
 }
 
-/// Records a host as a carrier (06 §4.2).
+/// Records that the account shares a carry space with a host, which makes the host a *carrier*
+/// (06 §4.2).
 ///
 /// # Errors
 /// [`WriteError`].

@@ -10,8 +10,9 @@ use minca_record::line::Line;
 
 use super::Replica;
 
-/// Returns the cutoff for a change that reduces an account's permissions. It lists the end of the
-/// unbroken stored line for each of the account's keys and each collection.
+/// Returns the cutoff for a change that reduces an account's permissions. For each of the account's
+/// keys and each collection, it lists the last position up to which the line is stored without
+/// gaps.
 pub fn for_account(replica: &Replica, account: &Did) -> Object {
     for_keys(replica, &replica.signing_keys(account))
 }

@@ -36,8 +36,8 @@ impl Replica {
         seal_into(self.sync.files_mut(), content, &mut *self.randomness)
     }
 
-    /// Creates a record with an attached file. The body has the fields `name` and `file`, which
-    /// contains the key.
+    /// Creates a record with an attached file. The body has the fields `name` and `file`; the
+    /// latter contains the decryption key.
     ///
     /// # Errors
     /// [`WriteFileError`]. Neither the record nor the file is kept.

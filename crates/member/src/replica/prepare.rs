@@ -107,7 +107,7 @@ impl Replica {
             || self.should_retain(&write.collection, position.seq, write.body.is_none());
         let seen = match write.seen {
             Some(seen) => Some(seen),
-            // Without heads, the draft's default applies, which lists the constitution.
+            // Without heads, keep the draft's default `seen`, which lists only the constitution.
             None => Some(heads).filter(|heads| !heads.is_empty()),
         };
         let space = self.sync.gatekeeper().space();

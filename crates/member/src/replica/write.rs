@@ -133,7 +133,7 @@ impl Replica {
         self.write(Write::new(collection, None, Some(body)), now)
     }
 
-    /// Replaces the body of a record, which may be deleted.
+    /// Replaces the body of a record, even if the record is currently deleted.
     ///
     /// # Errors
     /// [`WriteError::NoRecord`] if `key` is unknown, or the errors of [`write`](Replica::write).

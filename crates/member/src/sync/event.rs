@@ -87,8 +87,8 @@ pub enum Event {
         /// The cause.
         error: MessageError,
     },
-    /// A peer sent an unknown version signed with this device's key. The device no longer knows
-    /// where its lines end and must rotate its key (02 §4.10).
+    /// A peer sent an unknown version signed with this device's key. The device no longer knows the
+    /// next free position in its lines and must rotate its key (02 §4.10).
     DeviceKeyReused {
         /// The version.
         id: ContentId,

@@ -31,7 +31,7 @@ pub(super) struct Ingest<'a> {
     pending: &'a mut PendingBuffer,
     store: &'a mut LocalStore,
     outbox: &'a mut Outbox,
-    /// Versions to acknowledge, new or not, by sender.
+    /// Versions to acknowledge, including those that were already stored, grouped by sender.
     accepted: BTreeMap<Did, Vec<ContentId>>,
     /// Newly stored versions, by sender.
     new: BTreeMap<Did, Vec<ContentId>>,

@@ -1,6 +1,6 @@
 //! A buffer for versions that cannot be judged yet. Each waits for its predecessor, its record's
-//! first version, an access change in its `seen`, or one that mentions its account (02 §9.5,
-//! "later").
+//! first version, an access change in its `seen`, or an access change that mentions its account
+//! (02 §9.5, "later").
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -18,14 +18,14 @@ const MAX_PENDING_BYTES: usize = 512 << 20;
 #[derive(Debug)]
 pub(super) struct PendingVersion {
     pub(super) verified: VerifiedVersion,
-    /// The peers to acknowledge once the version is stored.
+    /// The peers that sent the version. Each gets an acknowledgement once it is stored.
     pub(super) senders: BTreeSet<Did>,
     dependency: Dependency,
     bytes: usize,
 }
 
-/// The pending versions of a space. When it is full, the oldest is evicted; a later reconciliation
-/// finds it again.
+/// The pending versions of a space. When the buffer is full, the oldest version is evicted; a later
+/// reconciliation finds it again.
 #[derive(Debug, Default)]
 pub(super) struct PendingBuffer {
     versions: HashMap<ContentId, PendingVersion>,

@@ -93,7 +93,7 @@ fn description(mut example: Value) {
     assert_same(&ours.to_json(), example, &["remind", "bots", "fund"]);
 }
 
-/// The signature is illustrative, so only the last check may fail.
+/// The example's signature is not real, so the header must pass every check except that one.
 fn authorization(header: &str) {
     let fields: Vec<&str> = header.split(['=', ',']).collect();
     let (did, at) = (fields[1].parse().unwrap(), fields[3].parse().unwrap());

@@ -103,9 +103,9 @@ impl Builder {
         id
     }
 
-    /// Adds definitions of the role `deep`, each authorized only by the previous one, until the
-    /// history has `len` events. The authors, `ADMINS + 1` and `ADMINS + 2`, hold `deep` through a
-    /// chain of `links` nested roles. Returns the new head.
+    /// Adds a *definer chain*: definitions of the role `deep`, each authorized only by the previous
+    /// one, until the history has `len` events. The authors, `ADMINS + 1` and `ADMINS + 2`, hold
+    /// `deep` through a chain of `links` nested roles. Returns the new head.
     pub fn add_definer_chain(
         &mut self,
         seen: &[ContentId],

@@ -168,8 +168,8 @@ fn cyclic_nesting(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-/// A definer chain through `links` nested roles, followed by changes whose permission checks walk
-/// the whole chain.
+/// A chain of role definitions (see [`Builder::add_definer_chain`]), followed by changes whose
+/// permission checks walk the whole chain.
 fn definer_chain(builder: &Builder, size: usize, links: usize) -> Builder {
     let mut built = builder.empty_copy();
     let mut seen = built.add_definer_chain(&[], &[("/role", "[]")], links, size / 2);

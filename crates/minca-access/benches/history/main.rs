@@ -255,8 +255,8 @@ fn bench_judge(builder: &Builder) {
     );
 }
 
-/// Judges records with uncached `seen` values. A revoke outside every view strikes into it, so each
-/// view needs its own replay.
+/// Judges records with uncached `seen` values. Every view contains an event that is struck by a
+/// revoke outside the view, so each view needs its own replay.
 fn bench_uncached_view(builder: &Builder) {
     let mut chain = chain(builder, 2_000);
     let last = chain.events.last().unwrap().id;

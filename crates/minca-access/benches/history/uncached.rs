@@ -37,8 +37,8 @@ pub const SHAPES: [(&str, Shape); 12] = [
     ("a key revoked and forked repeatedly", revokes),
 ];
 
-/// If `struck` is set, adds a first event that [`strike`] later strikes, and returns it as a
-/// `seen`.
+/// If `struck` is set, adds a first event that [`strike`] later strikes, and returns the `seen`
+/// list for the next event.
 fn add_strike_target(built: &mut Builder, struck: bool) -> Vec<ContentId> {
     if !struck {
         return Vec::new();
@@ -61,8 +61,8 @@ fn define(name: String, deleted: bool) -> Kind {
     }
 }
 
-/// A definer chain through `links` nested roles, followed by changes whose permission checks all
-/// have different arguments.
+/// A chain of role definitions (see [`Builder::add_definer_chain`]), followed by changes whose
+/// permission checks all have different arguments.
 fn definer_chain(builder: &Builder, size: usize, links: usize, struck: bool) -> Builder {
     let mut built = builder.empty_copy();
     let allowed_grants = [("/role", "[]"), ("/collection/define", "[]")];
@@ -110,7 +110,7 @@ fn openers(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-/// A policy of maximum weight that visits every element of `.roles` and holds.
+/// A policy of maximum weight that evaluates to true after visiting every element of `.roles`.
 fn max_weight_policy(salt: usize) -> String {
     // `all` and `and` count towards the limit.
     let statements: Vec<String> = (0..MAX_POLICY_STATEMENTS - 2)
@@ -229,8 +229,9 @@ fn roles_and_removals(builder: &Builder, size: usize) -> Builder {
     built
 }
 
-/// Concurrent definitions that all have the founder as first definer, which forces a search for
-/// each. They are followed by changes from a member that need the result.
+/// Concurrent definitions that all have the founder as first definer, so that the first definer of
+/// each must be searched for. They are followed by changes from a member whose permission checks
+/// depend on that search.
 fn contested(builder: &Builder, size: usize) -> Builder {
     let mut built = builder.empty_copy();
     let name = || "app.chat".to_owned();

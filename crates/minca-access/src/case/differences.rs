@@ -1,4 +1,4 @@
-//! Compares the outcome of a replay with a case's `expect` object.
+//! Compares the outcome of a replay with a test case's `expect` object.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Errors from parsing a case, with the path of the offending value.
+//! Errors from parsing a JSON test case, with the path of the offending value.
 
 use std::fmt;
 

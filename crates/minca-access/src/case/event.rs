@@ -1,4 +1,4 @@
-//! Parses the events of a case.
+//! Parses the events in a JSON test case.
 
 use minca_record::command::is_command;
 use minca_record::constitution::{MAX_GRANTS, is_role_name, is_title, parse_nests};

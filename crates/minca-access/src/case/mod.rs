@@ -42,7 +42,7 @@ pub struct Case {
 pub struct Probe {
     /// The version's id.
     pub id: ContentId,
-    /// The account that the version speaks for.
+    /// The account on whose behalf the version was signed.
     pub root: Did,
     /// The heads that its writer had seen.
     pub seen: Vec<ContentId>,

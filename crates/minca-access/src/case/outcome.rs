@@ -1,4 +1,4 @@
-//! Replays a case and serializes the outcome in the format of `expect`.
+//! Replays a test case and serializes the outcome in the format of `expect`.
 
 use std::collections::BTreeSet;
 
@@ -93,8 +93,8 @@ impl Case {
         ]))
     }
 
-    /// Whether each account is named. Covers the accounts listed in `expect`, or by default every
-    /// account that the case mentions.
+    /// Evaluates [`History::is_named`] for each account. Covers the accounts listed in `expect`, or
+    /// by default every account that the case mentions.
     fn named(&self, history: &History) -> Object {
         let queried = self.queried_keys("named").unwrap_or_else(|| {
             let mut accounts: BTreeSet<Text> =

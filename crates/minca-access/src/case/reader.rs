@@ -1,4 +1,4 @@
-//! Typed access to the members of a case's JSON objects.
+//! Typed access to the members of a test case's JSON objects.
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

@@ -1,4 +1,5 @@
-//! Cutoffs: how much of an account's earlier writing survives a reduction (03 §6.3).
+//! Cutoffs: the lists of an account's earlier versions that still stand after a reduction, such as
+//! a removal or a revoke (03 §6.3).
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,7 @@ pub struct Event {
     pub id: ContentId,
     /// The record's key.
     pub key: Box<str>,
-    /// The account the version speaks for.
+    /// The account on whose behalf the version was signed.
     pub root: Did,
     /// The key that signed it.
     pub author: Did,

@@ -77,8 +77,9 @@ pub struct History {
     arena: Arena,
     strike_index: StrikeIndex,
     pending: PendingEvents,
-    /// The accounts that any added event assigns a role, and the keys of all added invites.
+    /// The accounts that are assigned a role by any added event.
     named: NameMap<()>,
+    /// The keys of all added invites.
     known_invites: NameMap<()>,
 
     /// The validity of the first `settled_count` placed events.
@@ -87,8 +88,9 @@ pub struct History {
     validity_status: ValidityStatus,
     /// Incremented by each revalidation, which makes cached views stale.
     revision: u64,
-    /// The latest valid events, and the merge of all valid events.
+    /// The latest valid events.
     heads: Vec<EventIndex>,
+    /// The merge of all valid events.
     current: MergedState,
     /// The cached result of [`History::is_key_due`].
     key_due: Option<bool>,

@@ -17,7 +17,7 @@ pub struct InvitationDraft<'a> {
     pub key: Option<&'a SpaceKey>,
     /// The role, for a role invite.
     pub role: Option<&'a str>,
-    /// The space's relays, or the inviter's if it has none. May be empty.
+    /// The space's relays, or the inviter's relays if the space has none. May be empty.
     pub relays: &'a [&'a str],
     /// Pinned nodes that store the space: the inviter's and the space's own, never those learned
     /// from another invite. May be empty.

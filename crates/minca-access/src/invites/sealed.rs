@@ -19,13 +19,13 @@ pub const MAX_INFLATED_BYTES: usize = 64 * 1024;
 
 /// The body's `v`.
 const BODY_VERSION: u64 = 2;
-/// Matches `CompressionStream`. Readers accept any level.
+/// The level that a browser's `CompressionStream` uses. Readers accept any level.
 const COMPRESSION_LEVEL: u8 = 6;
 
 /// A sealed invite and its pin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedInvite {
-    /// The text to leave in mailboxes, unmodified.
+    /// The text to upload, unmodified, to the relays' mailboxes.
     pub blob: String,
     /// The hash prefix by which links identify the blob.
     pub pin: [u8; 16],

@@ -20,7 +20,7 @@ pub enum KeyBoxError {
     /// The box is addressed to another account.
     #[error("`to` must be the account that opens the box")]
     WrongRecipient,
-    /// The box was sealed to another member key or with another bound.
+    /// The box was sealed to another member key or with different associated data.
     #[error("`sealed` cannot be decrypted with the member key for this space, key id and account")]
     DecryptionFailed,
     /// The decrypted payload does not contain a key.

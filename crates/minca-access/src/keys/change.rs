@@ -13,11 +13,11 @@ use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 /// The maximum number of entries read from `earlier`. Later entries are ignored.
 pub const MAX_EARLIER_KEYS: usize = 1_000;
 
-/// Why a key change's `earlier` is malformed. A reader takes no keys from such a change, but it
-/// still counts in the access history.
+/// Why a key change's `earlier` is malformed. A reader learns no keys from such a change, but the
+/// change still counts in the access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EarlierKeysError {
-    /// `earlier` was not sealed under the new key, or has a different bound.
+    /// `earlier` was not sealed under the new key, or has different associated data.
     #[error("`earlier` must be an envelope under the new key, bound to the space and its key id")]
     DecryptionFailed,
     /// The plaintext is not a JSON array.

@@ -19,8 +19,8 @@ pub fn member_key_body(key: &AgreementPublicKey) -> Object {
 
 /// Returns the member key of `account`: the winner among its valid versions (02 §4.3).
 ///
-/// `standing` lists current, first and retained versions that stand. Versions of other records or
-/// by other accounts are ignored.
+/// `standing` contains the stored versions (current, first or retained) that stand. Versions of
+/// other records or by other accounts are ignored.
 pub fn current_member_key<'a>(
     account: &Did,
     standing: impl IntoIterator<Item = &'a VerifiedVersion>,

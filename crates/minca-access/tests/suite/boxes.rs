@@ -142,8 +142,8 @@ fn only_boxes_from_the_reader_or_a_key_changer_count() {
         let body = seal_box(test_space(), &key, &to, &member(1).public(), &member(9));
         (by, Value::from(body.unwrap()))
     };
-    // Sealed by a key changer, by an unauthorized account, for another key, and by the reader
-    // itself.
+    // In order: a box from a key changer, a box from an unauthorized account, a box for another
+    // key, and a box that the reader sealed itself.
     let boxes = [
         make_box(changer, a, 7),
         make_box(helper, b, 7),
@@ -257,7 +257,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn box_opens_only_with_the_right_key_and_bound(
+    fn box_opens_only_with_the_right_key_and_associated_data(
         key in any::<[u8; 32]>(),
         ephemeral in 1u8..,
         change in 0usize..4,

@@ -1,4 +1,4 @@
-//! Tests for parsing the case format and for its error messages.
+//! Tests for parsing the JSON test case format and for its error messages.
 
 use crate::support::cases::{cases, differences};
 use minca_access::case::{Case, CaseError, JsonType};

@@ -140,7 +140,8 @@ fn long_chain_is_revalidated_when_its_first_event_is_struck() {
     assert_eq!(history.status(&id(CHAIN_LEN - 1)), Some(Status::Applied));
 }
 
-/// A revoke strikes into the views of 300 different `seen` values, so each needs its own replay.
+/// Queries 300 different `seen` values. Each view contains an event that is struck by a revoke
+/// outside the view, so each needs its own replay.
 #[test]
 fn view_cache_stays_within_its_budget() {
     const BUDGET: usize = 64 << 10;

@@ -131,7 +131,7 @@ fn disarming_a_stepdown_invalidates_cached_views() {
         scenario.add_from_device(ALICE, 2, &[], assign(DAN, "member")),
         scenario.add(ANN, &[], assign(BOB, "member")),
     ];
-    // A strike from outside gives the view its own cached validity.
+    // A strike from outside the view forces a separate replay, whose result is cached.
     scenario.add(ANN, &[], remove(ANN));
     let mut history = scenario.history();
     assert!(
@@ -304,7 +304,7 @@ fn key_is_due_while_a_member_of_its_own_view_is_not_a_reader() {
     let outcome = scenario.replay();
     assert_eq!(outcome.status(dan), "struck");
     assert!(outcome.key_due());
-    // The struck assignment own_role in the own view of every later key, until a removal.
+    // The struck assignment stays in the own view of every later key, until a removal.
     let second = scenario.add(ALICE, &[key_change, demotion], key("b", 2));
     assert!(scenario.replay().key_due());
     let removal = scenario.add(ALICE, &[second], remove(DAN));
@@ -367,7 +367,7 @@ fn record_that_depends_on_a_struck_change_is_withdrawn() {
 }
 
 #[test]
-fn unauthorized_record_by_a_revoked_key_is_judged_withdrawn_but_refused_standing() {
+fn unauthorized_record_by_a_revoked_key_is_withdrawn_by_judge_but_refused_by_standing() {
     let mut scenario = Scenario::new(&[ALICE]);
     let bob = scenario.add(ALICE, &[], assign(BOB, "member"));
     scenario.add_from_device(BOB, 0, &[bob], revoke(BOB, 1));

@@ -42,7 +42,8 @@ pub struct Grant {
 
 impl RoleDefinition {
     /// Parses a definition. Returns `None` if it is malformed or `is_valid_grant` rejects a grant.
-    /// That function must check the members of a grant other than `cmd` and `pol`.
+    /// Only a grant's `cmd` and `pol` are validated here; `is_valid_grant` must check its other
+    /// members.
     pub fn from_json(
         object: &Object,
         is_valid_grant: impl Fn(&Object) -> bool,

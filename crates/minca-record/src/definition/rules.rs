@@ -12,7 +12,7 @@ use crate::version::Version;
 /// The collection rule that a version violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// The key has the shape of a derived key, but no `onePer` rule derives that shape.
+    /// The record key has a form reserved for `onePer`, but the collection has no matching rule.
     #[error(
         "a `one:` key needs a `onePer` rule in force: with `@author` for an owned key, without it \
          for a shared key"
@@ -158,8 +158,8 @@ fn check_tags(
             let actual: BTreeSet<_> = list.iter().map(Value::as_str).collect();
             expected.iter().map(|tag| Some(tag.as_str())).eq(actual)
         }
-        // Clients read a string as a list of its characters, and skip other values if there are
-        // no topics.
+        // Match how clients treat malformed `tags`: they iterate over a string's characters, and
+        // accept any other non-array value if the collection has no topics.
         Some(Value::String(text)) => text.is_empty() && expected.is_empty(),
         Some(_) => definition.topics.is_empty(),
     };

@@ -39,9 +39,9 @@ impl DefinitionStatus {
         }
     }
 
-    /// Combines the concurrent candidates from the access history. One candidate resolves to
-    /// itself. Several are unreadable if any is, in force if all are valid and equal, and otherwise
-    /// contested.
+    /// Combines the concurrent candidates from the access history. A single candidate is returned
+    /// unchanged. With several, the result is `Unreadable` if any candidate is unreadable, `Valid`
+    /// if all are valid and equal, and `Contested` otherwise.
     pub fn resolve(candidates: impl IntoIterator<Item = DefinitionStatus>) -> DefinitionStatus {
         use DefinitionStatus::{Contested, Unreadable, Valid};
         let combine = |one, other| match (one, other) {
@@ -75,7 +75,8 @@ impl DefinitionStatus {
         }
     }
 
-    /// A key shaped like a derived one needs a `onePer` rule that derives keys of that shape.
+    /// Whether a new record may use `key`. The forms `one:…` and `<owner>.one:…` are reserved for
+    /// `onePer` rules: the second for rules that include `@author`, the first for all others.
     fn allows_key(&self, key: &str) -> bool {
         let owned_name = owner_part(key).and_then(|owner| key.get(owner.len() + 1..));
         let parts = self

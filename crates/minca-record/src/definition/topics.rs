@@ -26,7 +26,7 @@ const TAG_BYTES: usize = 16;
 const PUBLIC_TOPICS: &str = "minca/public-topics/v1|";
 const TOPIC_TAGS: &str = "minca/topic-tags/v1";
 
-/// A topic: the location in a version of the values by which it can be looked up.
+/// A body field or link role whose values are tagged, so that versions can be looked up by value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Topic {
     /// A dotted path of 1 to 4 field names.
@@ -46,7 +46,7 @@ impl Topic {
         is_path.then(|| Topic::Path(text.into()))
     }
 
-    /// The topic in source form.
+    /// The topic as written in a definition.
     fn text(&self) -> String {
         match self {
             Topic::Path(path) => path.to_string(),

@@ -38,9 +38,9 @@ pub fn parse_date_time(text: &str) -> Option<i64> {
 
 /// Whether a client's `Date.parse` might accept `text` (02 §9.3).
 ///
-/// Beyond the standard format, each JavaScript engine accepts forms of its own, and refusing an
-/// access change that clients accept stalls a space. So this only rejects text without a digit,
-/// and `YYYY-MM-DDTHH:mm` with a field out of range.
+/// Beyond the standard format, each JavaScript engine accepts forms of its own, and sync of a space
+/// would stall if the host refused an access change that clients accept. This function therefore
+/// only rejects text without a digit, and `YYYY-MM-DDTHH:mm` with a field out of range.
 pub(crate) fn may_be_time(text: &Text) -> bool {
     let rest = text.as_wtf8();
     let has_digit = || rest.iter().any(u8::is_ascii_digit);

@@ -3,7 +3,7 @@
 use crate::crypto::hash::{sha256, sha256_of_parts};
 use crate::encoding::hex;
 
-/// Size of a chunk and of a sealed record, in bytes (256 KiB).
+/// Size of a chunk, in bytes (256 KiB). Each chunk is one RFC 8188 record.
 pub const CHUNK_SIZE: u64 = 262_144;
 
 /// Maximum stored size of a file, in bytes.

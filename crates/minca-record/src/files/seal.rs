@@ -1,5 +1,7 @@
 //! File encryption with the record format of RFC 8188 §2, without its header (05 §16.6). Only
 //! members use this; a host never decrypts a file.
+//!
+//! In this file, a "record" is an RFC 8188 record (one encrypted chunk), not a record of a space.
 
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use hkdf::Hkdf;
@@ -19,7 +21,8 @@ pub const RECORD_CONTENT_SIZE: usize = CHUNK_SIZE as usize - OVERHEAD;
 const MORE: u8 = 1;
 const LAST: u8 = 2;
 
-/// The key and salt of one file, stored in a record body. They must not be reused for another file.
+/// The key and salt of one file, stored in the body of the version that references it. They must
+/// not be reused for another file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct FileKey {
     /// The input keying material, random.

@@ -45,17 +45,18 @@ pub fn invite_key(secret: &[u8; 32]) -> SigningKey {
     identity_key(&hkdf::<32>(secret, SPACE_INVITE))
 }
 
-/// Derives the invite secret from a short link's `S` (03 §7.7).
+/// Derives the invite secret from a short link's secret (`S` in 03 §7.7).
 pub fn invite_link_secret(link: &[u8]) -> [u8; 32] {
     hkdf(link, INVITE_LINK_SECRET)
 }
 
-/// Derives the key that encrypts a short link's invite from the link's `S` (03 §7.7).
+/// Derives the key that encrypts a short link's invite from the link's secret (`S` in 03 §7.7).
 pub fn invite_link_seal_key(link: &[u8]) -> [u8; 32] {
     hkdf(link, INVITE_LINK_SEAL)
 }
 
-/// The mailbox topic of a short link with this pin (03 §7.7).
+/// Derives the mailbox topic under which a short link's sealed invite is stored. `pin` is the hash
+/// prefix that identifies that invite (03 §7.7).
 pub fn invite_topic(pin: &[u8]) -> [u8; 32] {
     sha256(format!("{INVITE_TOPIC}{}", base64url::encode(pin)).as_bytes())
 }

@@ -37,9 +37,9 @@ pub enum DidError {
 
 /// The DID of a P-256 key whose point is known to be on the curve.
 ///
-/// Only a version's `author` may hold an uncompressed point. Peers compare DIDs as strings, so
-/// that form is a different identity from the compressed one. Compressed DIDs sort as their
-/// strings do.
+/// Only a version's `author` may encode an uncompressed point. Peers compare DIDs as strings, so
+/// that form is a different identity from the compressed one. Compressed DIDs sort as their strings
+/// do.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Did {
     // The base58btc alphabet is in ASCII order and all compressed DIDs have the same length, so
@@ -57,10 +57,10 @@ impl Did {
         Ok(PublicKey::parse(text)?.did())
     }
 
-    /// Parses a version's author or root, which may hold an uncompressed point (01 §4).
+    /// Parses a version's author or root, which may encode an uncompressed point (01 §4).
     ///
     /// # Errors
-    /// As [`Did::parse`], if it has neither form.
+    /// Returns [`DidError`] unless the input is a valid DID, compressed or uncompressed.
     pub fn parse_author(text: &str) -> Result<Did, DidError> {
         Ok(PublicKey::parse_author(text)?.did())
     }

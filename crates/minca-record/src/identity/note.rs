@@ -59,13 +59,13 @@ pub struct Requirement<'a> {
     pub arguments: Object,
 }
 
-/// A verified note: well-formed, about its issuer or one space, and signed by its issuer. Its time
-/// bounds are checked separately, by [`Note::is_valid_at`].
+/// A verified note: it is well-formed, is signed by its issuer, and has either the issuer or a
+/// space as its subject. Its time bounds are checked separately, by [`Note::is_valid_at`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Note {
     issuer: Did,
     audience: Did,
-    /// The only space the note applies in; `None` if it is about the whole account.
+    /// The space that the note is restricted to, or `None` if it covers the whole account.
     space: Option<Box<str>>,
     command: Text,
     policy: Policy,
@@ -129,7 +129,7 @@ impl UnverifiedNote {
         self.note.issuer
     }
 
-    /// Checks the subject, that the audience is `author`, and the signature.
+    /// Validates the subject and the signature, and checks that the audience is `author`.
     pub fn verify(self, author: &Did) -> Result<Note, NoteError> {
         if !self.is_subject_valid {
             return Err(NoteError::Subject);

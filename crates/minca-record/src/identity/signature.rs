@@ -45,7 +45,7 @@ impl PublicKey {
     /// Parses a version's `author`, which may also hold an uncompressed point (01 §4).
     ///
     /// # Errors
-    /// As [`PublicKey::parse`], if it has neither form.
+    /// Returns [`DidError`] unless the input is a valid DID, compressed or uncompressed.
     pub fn parse_author(did: &str) -> Result<PublicKey, DidError> {
         match Did::parse_uncompressed(did) {
             Some(did) => Ok(PublicKey::from_did(did)),

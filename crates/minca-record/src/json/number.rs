@@ -48,7 +48,7 @@ pub(super) fn parse_number(rest: &str) -> Result<(f64, usize), (usize, JsonError
             as f64;
         return Ok((if negative { -value } else { value }, end));
     }
-    // Anything that passed the grammar above parses. An overflow yields infinity.
+    // The syntax was checked above, so `parse` cannot fail. An overflow yields infinity.
     let value: f64 = rest[..end]
         .parse()
         .map_err(|_| (0, JsonErrorKind::NumberOverflow))?;

@@ -11,7 +11,7 @@ use super::{Object, Text, Value};
 pub const MAX_MESSAGE_DEPTH: usize = 128;
 
 /// Hard limit on nesting depth, whatever the caller requests. Dropping, comparing and serializing
-/// values is recursive, and this keeps it well within any thread's stack.
+/// values is recursive, and this limit prevents a stack overflow.
 pub const MAX_PARSE_DEPTH: usize = 1024;
 
 /// Maximum total elements in all unclosed arrays and, separately, total members in all unclosed
@@ -72,8 +72,9 @@ pub enum JsonErrorKind {
 /// Unclosed arrays and objects are limited to [`MAX_OPEN_ITEMS`].
 ///
 /// Time is linear in the input, or O(n log n) for an object with unsorted names. For adversarial
-/// input such as `[0,0,0…]`, the result uses up to 16 bytes of memory per input byte, and parsing
-/// peaks at 48. Typical messages use 2 to 4. Callers that parse concurrently must budget for this.
+/// input such as `[0,0,0…]`, the result uses up to 16 bytes of memory per input byte, and up to 48
+/// bytes during parsing. Typical messages use 2 to 4 bytes. Callers that parse concurrently must
+/// budget for this.
 pub fn from_slice(text: &[u8], max_depth: usize) -> Result<Value, JsonError> {
     let text = std::str::from_utf8(text).map_err(|error| JsonError {
         kind: JsonErrorKind::NotUtf8,

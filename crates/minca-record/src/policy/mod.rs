@@ -39,9 +39,9 @@ impl Policy {
         Ok(Policy { statements })
     }
 
-    /// The number of statements plus selector steps. Evaluation does about this much work per value
-    /// in the arguments, so callers that evaluate untrusted policies on untrusted bodies must bound
-    /// the product.
+    /// The number of statements plus selector steps. The cost of evaluation is roughly this weight
+    /// times the number of values in the arguments. Callers that evaluate untrusted policies on
+    /// untrusted bodies must bound that product.
     pub fn weight(&self) -> usize {
         self.statements.iter().map(Statement::weight).sum()
     }
@@ -54,7 +54,8 @@ impl Policy {
             .all(|statement| statement.outcome_without_body(arguments) == Outcome::True)
     }
 
-    /// Whether any selector that starts at the arguments reads [`BODY_ARGUMENT`].
+    /// Whether any selector reads [`BODY_ARGUMENT`]. Selectors inside `all` or `any` are relative
+    /// to an element and do not count.
     pub fn reads_body(&self) -> bool {
         self.statements.iter().any(Statement::reads_body)
     }

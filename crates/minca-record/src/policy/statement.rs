@@ -219,7 +219,8 @@ impl Statement {
         1 + nested
     }
 
-    /// Whether any selector that starts at the arguments reads [`BODY_ARGUMENT`].
+    /// Whether any selector reads [`BODY_ARGUMENT`]. Selectors inside `all` or `any` are relative
+    /// to an element and do not count.
     pub(super) fn reads_body(&self) -> bool {
         match &self.0 {
             Kind::Equal(selector, _)

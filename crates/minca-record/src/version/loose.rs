@@ -106,7 +106,7 @@ impl LooseVersion {
         }
         let created_ms = version.created_at().as_str().and_then(parse_date_time);
         let created_ms = created_ms.ok_or(LooseVersionError::CreatedAt)?;
-        // `None` before 1970, when no note is valid.
+        // A time before 1970 becomes `None`. No note is valid at such a time.
         let created = u64::try_from(created_ms.div_euclid(1000)).ok();
         let author = check_signed(&version).map_err(LooseVersionError::Signature)?;
         if created.is_some_and(|at| at > now_seconds.saturating_add(MAX_CLOCK_SKEW)) {

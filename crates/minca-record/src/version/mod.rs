@@ -139,7 +139,7 @@ impl Version {
         self.deleted
     }
 
-    /// The heads of the access history that the writer knew, at most 64, or empty if `seen` is
+    /// The heads of the access history that the writer knew (at most 64). Empty if `seen` is
     /// absent. The space id stands for the constitution. An entry that is not a content id maps to
     /// an id that no version has.
     pub fn seen(&self) -> &[ContentId] {

@@ -34,7 +34,7 @@ pub fn is_shared_key(key: &str) -> bool {
     key.strip_prefix("one:").is_some_and(|hex| is_hex(hex, 40))
 }
 
-/// Derives the owner part of the keys of the account with DID `root` (02 §4.1).
+/// Derives the prefix that marks a record key as owned by the account `root` (02 §4.1).
 pub fn derive_owner_part(root: &str) -> String {
     let digest = sha256_of_parts(&[OWNER_LABEL, root.as_bytes()]);
     BASE32_NOPAD.encode(&digest[..16]).to_ascii_lowercase()

@@ -119,8 +119,8 @@ impl ShapeError {
     }
 }
 
-/// Whether check 16 applies. A version of a space must have a `log`. A loose version must not,
-/// which is checked separately.
+/// Whether `log` is required (check 16 of 02 §4.6). A version of a space must have a `log`. A loose
+/// version must not, which is checked separately.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogRule {
     Required,
@@ -233,7 +233,8 @@ fn reference_text(value: &Value) -> Option<&Text> {
 }
 
 /// Parses `log.prev` or an entry of `seen`. A string that is not a content id is allowed but
-/// matches no version, so it maps to the hash of bytes that are not JSON.
+/// matches no version, so it is mapped to an id that no version can have: the hash of bytes that
+/// are not JSON.
 fn reference(value: &Value) -> Option<ContentId> {
     ContentId::from_json(value).or_else(|| {
         let digest = sha256_of_parts(&[b"\0", reference_text(value)?.as_wtf8()]);

@@ -250,8 +250,8 @@ pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), Ve
     Err(VersionError::NotForAccount)
 }
 
-/// Step 6: a first version's key must be shared or owned by `root`. In `sys.*` it must be neither
-/// (02 §4.1).
+/// Step 6: a first version's record key must be a shared key or be owned by `root`. In `sys.*`
+/// collections, neither form is allowed (02 §4.1).
 ///
 /// # Errors
 /// [`VersionError::KeyOwner`].

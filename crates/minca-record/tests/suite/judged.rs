@@ -101,7 +101,7 @@ impl Host {
         }
     }
 
-    /// 02 §9.4 A.
+    /// Judges a version in an access collection (02 §9.4 A).
     fn judge_access(&self, checked: &VerifiedVersion) -> Verdict {
         let version = &checked.version;
         if !version.retain() {
@@ -124,7 +124,7 @@ impl Host {
         STANDS
     }
 
-    /// 02 §9.4 B.
+    /// Judges a version in any other collection (02 §9.4 B).
     fn judge_ordinary(&self, checked: &VerifiedVersion) -> Verdict {
         let version = &checked.version;
         if !version.seen().iter().all(|seen| self.is_known(*seen)) {

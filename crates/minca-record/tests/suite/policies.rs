@@ -220,7 +220,7 @@ fn reference_matches(pattern: &[char], text: &[char]) -> bool {
     }
 }
 
-/// Arguments, optionally with a body, that most of the generated statements select from.
+/// Command arguments, optionally with a body. Most generated selectors find a value in them.
 fn arguments() -> impl Strategy<Value = Object> {
     let scalar = prop_oneof![
         Just(Value::Null),
@@ -334,8 +334,8 @@ proptest! {
         prop_assert_eq!(outcome(&twice), outcome(&statement));
     }
 
-    /// A peer that cannot read the body refuses only what every peer refuses, and its verdict does
-    /// not depend on the body.
+    /// A peer that cannot read the body must accept every write that a peer with the body accepts,
+    /// and its verdict does not depend on the body.
     #[test]
     fn blind_evaluation_accepts_whatever_full_evaluation_accepts(statement in statements(), arguments in arguments()) {
         let policy = Policy::from_json(&to_value(&json!([statement]))).unwrap();

@@ -24,7 +24,7 @@ pub struct HostView<'a> {
 /// Determines which clients a host admits to a space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpaceAccess {
-    /// The space is not hosted. The client is rejected after the same work as for a private space.
+    /// The space is not hosted. Rejecting the client takes the same work as for a private space.
     NotHosted,
     /// A public space. Any client that proves its session key is admitted.
     Public,

@@ -8,12 +8,12 @@ use super::Nonce;
 pub const PEER_LABEL: &str = "minca-peer/v3";
 
 /// The string H, signed by a hello's `sig` and `read`. `space` is the decoded id from the request,
-/// and `nonce` is the node's.
+/// and `nonce` comes from the node's challenge.
 pub fn hello_label(space: &str, client: &Did, node: &Did, nonce: &Nonce) -> Vec<u8> {
     format!("{PEER_LABEL}|client|{space}|{client}|{node}|{nonce}").into_bytes()
 }
 
-/// The string W, signed by a welcome's `sig`. `nonce` is the client's.
+/// The string W, signed by a welcome's `sig`. `nonce` comes from the client's hello.
 pub fn welcome_label(space: &str, node: &Did, nonce: &Nonce) -> Vec<u8> {
     format!("{PEER_LABEL}|server|{space}|{node}|{nonce}").into_bytes()
 }

@@ -41,8 +41,8 @@ pub struct Reconciled {
 pub enum ReconcileReply {
     /// The peer does not hold the collection. The session ends.
     NotHeld,
-    /// The peer's Negentropy message. It is empty if the peer could not parse ours; an empty
-    /// message fails to parse in turn, which fails the session.
+    /// The peer's Negentropy message. It is empty if the peer could not parse our message. Parsing
+    /// the empty message then fails, which ends the session.
     Message(Vec<u8>),
     /// The message is missing or cannot be decoded. The session fails.
     Unreadable,

@@ -18,8 +18,8 @@ const MAX_FILE_OVERHEAD_BYTES: usize = 256;
 /// Writes a `hello`. `sums` has the fingerprint of each held, non-empty collection. Peers ignore a
 /// hello with more than [`MAX_HELLO_COLLECTIONS`](super::MAX_HELLO_COLLECTIONS) of them.
 ///
-/// Names over 512 bytes share a budget of [`MAX_VERSION_BYTES`] and are omitted beyond it, so that
-/// the message stays within 16 MiB.
+/// Collection names over 512 bytes share a budget of [`MAX_VERSION_BYTES`]. Names that exceed the
+/// budget are omitted, so that the message stays within 16 MiB.
 pub fn write_hello<'a>(
     out: &mut Vec<u8>,
     holds: &Holds,

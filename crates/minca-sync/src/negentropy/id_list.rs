@@ -21,7 +21,8 @@ pub(super) struct IdListComparison {
 }
 
 impl IdListComparison {
-    /// `list` is a sequence of 32-byte ids. `local` has the indices of the items between `bounds`.
+    /// `list` is a sequence of 32-byte ids. `local` contains the indices of the items between
+    /// `bounds`.
     pub(super) fn new(list: &[u8], bounds: (Bound, Bound), local: Range<usize>) -> Self {
         let ids: Vec<[u8; 32]> = message::ids(list).collect();
         let mut sorted: Vec<usize> = (0..ids.len()).collect();

@@ -27,8 +27,8 @@ impl FrameLimit {
         self.0.is_some_and(|limit| length > limit - HEADROOM)
     }
 
-    /// Number of 32-byte ids that may be appended to a message of `length` bytes. An id is appended
-    /// as long as the limit was not reached before it. The list header does not count.
+    /// Number of 32-byte ids that may be appended to a message of `length` bytes. The limit is
+    /// checked before each id, so the last one may cross it. The list header does not count.
     pub(super) fn id_capacity(self, length: usize) -> usize {
         match self.0 {
             None => usize::MAX,

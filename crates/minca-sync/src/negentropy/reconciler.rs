@@ -67,8 +67,8 @@ struct Cursor {
     bound: Bound,
     /// The highest bound seen so far.
     max_bound: Bound,
-    /// The item index of `max_bound`. `None` only during lookahead, when computing it needs items
-    /// that are not loaded.
+    /// The item index of `max_bound`. `None` only during lookahead, if the items needed to compute
+    /// it are not loaded.
     index: Option<usize>,
     /// Whether a skip range must be written before any other output.
     skip_pending: bool,
@@ -154,8 +154,8 @@ impl Reconciler {
 
     /// Recomputes the stored indices from their bounds if the set has changed.
     ///
-    /// Output for earlier ranges is kept. It is only a snapshot in any case, and restarting would
-    /// never finish on a set that is written faster than it can be loaded.
+    /// Output for earlier ranges is kept. A reply may be out of date on arrival anyway, and
+    /// restarting would never finish if the set changes faster than it can be loaded.
     fn refresh_indices(&mut self, set: &impl ItemSet) -> Result<(), NotLoaded> {
         let current = set.generation();
         if self.generation.is_some_and(|previous| previous != current) {
@@ -231,7 +231,7 @@ impl Reconciler {
         if let Some(comparison) = self.comparison.take() {
             return self.compare(set, comparison);
         }
-        // The message was validated, so the only alternative to a range is the end.
+        // The message was validated, so this fails only at the end of the message.
         let Ok(Some(range)) = self.cursor.reader.next(message) else {
             self.is_finished = true;
             return Ok(());

@@ -5,7 +5,7 @@ use crate::{item::Item, sum::Sum};
 /// Maximum number of items in a run. A run that exceeds it is split in two.
 ///
 /// A session on a large, uncached collection reads all run summaries once, then the items of about
-/// 40 runs. For a million items, about 100 items per run minimizes the total.
+/// 40 runs. For a million items, about 100 items per run minimizes the total amount read.
 pub const MAX_RUN_ITEMS: usize = 128;
 
 /// The summary of at most [`MAX_RUN_ITEMS`] consecutive items.

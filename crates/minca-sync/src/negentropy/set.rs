@@ -7,7 +7,7 @@ use crate::{item::Item, sum::Sum};
 
 /// A sorted set of items (05 §2), addressed by index.
 ///
-/// An implementation may keep only some items in memory. A method that needs others returns
+/// An implementation may keep only some items in memory. A method that needs unloaded items returns
 /// [`NotLoaded`], and the caller retries after loading them. Successful results must not depend on
 /// which items are loaded.
 pub trait ItemSet {

@@ -182,7 +182,8 @@ fn client_checks_match_vectors() {
                 check_welcome(Message::from_json(welcome).frame(), &view, &challenge, 0)
                     .map_err(|_| Close::ProtocolError)
             }
-            // The vector predates account pins: only the welcome can fail a pin (04 §5.2).
+            // This vector predates account pins. A pin mismatch is now detected in the welcome, not
+            // in the challenge (04 §5.2).
             (Ok(_), None) if case["id"] == "pin" => continue,
             (Ok(_), None) => {
                 let sends_hello = expect.get("hello").or(expect.get("sendsHello"));

@@ -35,8 +35,8 @@ fn limit() -> impl Strategy<Value = u64> {
     ]
 }
 
-/// Two overlapping sets. The number of items per second varies, and in some cases the ids share a
-/// prefix. Enough of each id stays random that sums do not collide.
+/// Two overlapping sets. The number of items that share a timestamp varies, and in some cases the
+/// ids share a prefix. Enough of each id stays random that sums do not collide.
 fn sets() -> impl Strategy<Value = (Vec<Item>, Vec<Item>)> {
     let size = prop_oneof![2 => 0usize..70, 3 => 0usize..600, 2 => 1000usize..2500];
     let diff_permille = prop_oneof![Just(0u32), Just(1), Just(20), Just(200), Just(1000)];

@@ -7,7 +7,7 @@ use minca_sync::shallow::{Depth, is_always_shallow};
 use crate::vectors::load_vectors;
 
 #[test]
-fn upstream_examples() {
+fn shallow_set_membership_matches_the_upstream_examples() {
     let mut checked = 0;
     for case in load_vectors("upstream/04-05-07.json")["cases"]
         .as_array()
@@ -34,7 +34,7 @@ fn upstream_examples() {
 }
 
 #[test]
-fn deletes_and_versions_of_lines_are_always_shallow() {
+fn deletes_and_versions_with_line_record_keys_are_always_shallow() {
     assert!(is_always_shallow("key", 3, false, true));
     let hash = "abcdefghijklmnopqrstuvwx27";
     for (key, expected) in [
@@ -49,7 +49,7 @@ fn deletes_and_versions_of_lines_are_always_shallow() {
 }
 
 #[test]
-fn only_true_asks_for_shallow_sets() {
+fn shallow_sets_are_requested_only_by_boolean_true() {
     for fields in [
         r#""type":"hello","sums":{}"#,
         r#""type":"reconcile","id":1,"collection":"a""#,

@@ -32,9 +32,10 @@ pub struct PendingMetadata {
 /// The extent of a space's unflushed versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushBacklog {
-    /// The sequence number of the oldest.
+    /// The sequence number of the oldest unflushed version.
     pub first: u64,
-    /// The sequence number of the newest. Versions committed later get higher ones.
+    /// The sequence number of the newest unflushed version. Versions committed later get higher
+    /// ones.
     pub last: u64,
     /// The size of the oldest version's envelope and body, in bytes.
     pub first_bytes: u64,

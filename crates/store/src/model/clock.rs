@@ -23,16 +23,17 @@ pub struct ClockState {
 }
 
 impl ClockState {
-    /// The confirmation period, in seconds. It equals the longest retention, so a deadline stamped by a slow
-    /// clock still gets its full delay when the clock is corrected.
+    /// The confirmation period, in seconds. It equals the longest retention, so a deadline stamped
+    /// by a slow clock still gets its full delay when the clock is corrected.
     pub(crate) const PERIOD: i64 = PASS_REMOVED_RETENTION_SECONDS.cast_signed();
 
-    /// Steps up to this many seconds are accepted at once. Also the most running time that one reading can
-    /// add, because the monotonic clock can jump too, as when a virtual machine resumes.
+    /// Steps up to this many seconds are accepted at once. Also the most running time that one
+    /// reading can add, because the monotonic clock can jump too, as when a virtual machine
+    /// resumes.
     pub(crate) const TOLERANCE: i64 = 120;
 
-    /// The state of a database that has never served. If it has subscriptions it was restored, and the
-    /// newest one is the only evidence of the time besides the clock.
+    /// The state of a database that has never served. If it has subscriptions it was restored, and
+    /// the newest one is the only evidence of the time besides the clock.
     pub(crate) fn initial(now: u64, newest_subscription: Option<i64>) -> ClockState {
         let now = to_integer(now);
         let trusted = newest_subscription.unwrap_or(now).min(now);

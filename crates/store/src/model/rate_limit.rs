@@ -30,8 +30,8 @@ impl RateLimit {
         RateLimit { count, period: DAY }
     }
 
-    /// In microseconds: the time, the cost of a request, and the bounds between which
-    /// `refilled_at` throttles. A later value is ignored, because only a wrong clock can produce it.
+    /// Returns `[now, cost, low, high]` in microseconds. A key is throttled if its `refilled_at` is
+    /// in `(low, high]`. A later value is ignored, because only a wrong clock can produce it.
     pub(crate) fn parameters(self, now: u64) -> [i64; 4] {
         let now = to_integer(now).saturating_mul(SECOND);
         let cost = self.period / i64::from(self.count.max(1));

@@ -34,7 +34,7 @@ pub struct RollbackDetector {
 struct Counters {
     checkpoint: i64,
     epoch: Option<i64>,
-    /// By shard.
+    /// The write count of each shard.
     writes: HashMap<i64, i64>,
 }
 

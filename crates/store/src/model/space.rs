@@ -14,8 +14,8 @@ pub struct NewSpace {
     pub space: ContentId,
     /// Canonical JSON of the constitution, without the `id` member.
     pub constitution: Vec<u8>,
-    /// The read key that admits readers to a private space. It is the constitution's, unless the
-    /// operator supplied a later one.
+    /// The read key that admits readers to a private space. It comes from the constitution, unless
+    /// the operator supplied a later key.
     pub read_key: Option<Did>,
 }
 
@@ -87,7 +87,7 @@ pub struct SpaceCounters {
     pub unflushed: Vec<ContentId>,
 }
 
-/// The size of the whole host.
+/// Host-wide counts of spaces, bytes and subscriptions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Spaces in the database, including those that await deletion.

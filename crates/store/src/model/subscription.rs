@@ -25,9 +25,9 @@ pub struct SubscriptionChange<'a> {
     pub replaces: Option<u64>,
     /// The signed request that caused the change, if any.
     pub request: Option<&'a AcceptedRequest>,
-    /// The space that the subscription references directly: its carry space, or the space itself if
-    /// that pays for itself. Required when the carry space or pass changes. Otherwise harmless: the
-    /// carry space's passes are processed again.
+    /// The space that the subscription references directly: its carry space, or a self-funded
+    /// space. Required when the carry space or pass changes. Otherwise harmless: the carry space's
+    /// passes are processed again.
     pub space: Option<&'a NewSpace>,
     /// Whether the change comes from a backup. The space is then restored, unless it already has a
     /// row.

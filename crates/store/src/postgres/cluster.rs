@@ -20,8 +20,8 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row;
 
-/// Milliseconds until a lease or heartbeat expires. One renewed in the future has expired: the
-/// clock was set back since.
+/// Milliseconds until a lease or heartbeat expires. A renewal time in the future counts as expired,
+/// because it means that the clock was set back.
 const REMAINING: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 

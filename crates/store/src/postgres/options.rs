@@ -16,9 +16,9 @@ pub const RESERVED_CONNECTIONS: u32 = 3;
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// An operation has only a few statements, so a longer one means that the server is unreachable.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The operation timeout in lease durations, if that is shorter.
+/// The operation timeout as a multiple of the lease duration, up to [`MAX_OPERATION_TIMEOUT`].
 const LEASES_PER_OPERATION: u32 = 4;
-/// A transaction may be idle for a lease duration divided by this.
+/// The idle-in-transaction timeout is the lease duration divided by this.
 const IDLE_TIMEOUTS_PER_LEASE: u32 = 3;
 /// The lock timeout as a fraction of a lease, so that a writer gives up before its lease expires.
 /// It exceeds the idle timeout, so a new owner outlasts a stalled transaction.

@@ -211,7 +211,8 @@ impl Pool {
         if last.idle_since.elapsed() >= PING_AFTER {
             let ping = timeout(PING_TIMEOUT, last.connection.ping()).await;
             if !matches!(ping, Ok(Ok(()))) {
-                // The others are probably dead too. Reserved ones get their own ping.
+                // The other idle connections are probably dead too. Reserved ones are pinged
+                // separately.
                 self.general.idle.lock().clear();
                 return None;
             }
@@ -238,7 +239,8 @@ impl Pool {
             .when(|error| error.is_transient() && started.elapsed() < retry_for)
             .await
             .map_err(|error| error.to_string());
-        // After a slow failure, fail fast for a moment: a series of operations then waits once.
+        // After a slow failure, fail fast for a moment, so that consecutive operations do not each
+        // wait.
         let is_slow = started.elapsed() > retry_for + PING_TIMEOUT;
         let retry_at = if is_slow {
             Instant::now() + PING_TIMEOUT

@@ -31,8 +31,8 @@ const RUNS: &str = "SELECT requested.position - 1, r.first, r.items, r.sum, r.sh
 /// the seconds in between, and the last second.
 ///
 /// With a single row comparison, Postgres would scan to the end of a second, which can contain
-/// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space for
-/// each span. Only a statement that uses `is_shallow` reads the table.
+/// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space
+/// for each span. Only a statement that uses `is_shallow` reads the table.
 pub(super) const SPAN_ITEMS: &str = "CROSS JOIN LATERAL (
         SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
         WHERE space = requested.space AND collection = requested.collection
@@ -86,9 +86,9 @@ const VERSIONS: &str = "WITH ids AS MATERIALIZED (
 /// The number of versions that one statement measures.
 const UNFLUSHED_PAGE: i64 = 1_000;
 
-/// Of the next `$4` unflushed versions after number `$2`, those that fit into `$3` bytes, and always
-/// the very first. Also selects each version's number and the running total of bytes. During a
-/// restore, skips the versions that were read from the bucket.
+/// Selects up to `$4` unflushed versions after number `$2` that fit into `$3` bytes. The very first
+/// version is always included. Also selects each version's number and the running total of bytes.
+/// During a restore, skips the versions that were read from the bucket.
 const UNFLUSHED: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.no,
         measured.bytes::bigint
     FROM (

@@ -39,7 +39,7 @@ pub(crate) enum Access {
 /// 3. the carry spaces ([`BackendTransaction::lock_carry_spaces`]), which covers their passes;
 /// 4. the rows of the affected spaces ([`BackendTransaction::lock_spaces`]).
 ///
-/// Everything that it reads afterwards is current and stays so.
+/// Everything that it reads afterwards stays current until the transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     Plain,

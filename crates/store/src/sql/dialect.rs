@@ -1,8 +1,8 @@
 //! The text of a statement for each database.
 //!
 //! Write a statement once, as a `&str` in Postgres syntax with `$1` parameters. SQLite understands
-//! most of that, and [`SQLITE_REWRITES`] lists the other constructs that may be used. If that is not
-//! enough, or the databases need different query plans, use [`Sql::PerDatabase`].
+//! most of that, and [`SQLITE_REWRITES`] lists the other constructs that may be used. If that is
+//! not enough, or the databases need different query plans, use [`Sql::PerDatabase`].
 
 use std::borrow::Cow;
 
@@ -34,7 +34,8 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
     ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),
     ("= ANY ($3)", "IN (SELECT unhex(value) FROM json_each($3))"),
-    // `/*sqlite …*/` is a comment in Postgres and part of the statement in SQLite, for planner hints.
+    // `/*sqlite …*/` is a comment in Postgres and part of the statement in SQLite, for planner
+    // hints.
     ("/*sqlite ", ""),
     ("*/", ""),
 ];

@@ -1,7 +1,7 @@
 //! The store's implementation, shared by SQLite and Postgres.
 //!
-//! [`operations`] implements each store trait once, on [`SqlStore`]. It reaches the database through
-//! a [`Backend`], using statements in the portable subset that [`dialect`] describes.
+//! [`operations`] implements each store trait once, on [`SqlStore`]. It reaches the database
+//! through a [`Backend`], using statements in the portable subset that [`dialect`] describes.
 
 pub(crate) mod backend;
 pub(crate) mod collection_name;

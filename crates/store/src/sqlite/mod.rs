@@ -49,8 +49,8 @@ const PROBE: [&str; 3] = [
 struct SqliteBackend {
     /// A single connection.
     writer: SqlitePool,
-    /// A single connection that does not check foreign keys, for deleting versions. `records` has no
-    /// index on its versions, so each check would scan that table.
+    /// A single connection that does not check foreign keys, for deleting versions. `records` has
+    /// no index on its versions, so each check would scan that table.
     unchecked_writer: SqlitePool,
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].

@@ -33,8 +33,8 @@ pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const PREPARED_STATEMENTS: usize = 256;
 /// The rows buffered ahead of a reader. One row can be a version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
-/// The same for the writer. Its rows are short, and splitting a run reads many, so a small buffer
-/// would wake the two threads for every row.
+/// The rows buffered ahead of the writer. Its rows are short, and splitting a run reads many, so a
+/// small buffer would wake the two threads for every row.
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
 /// The writer's page cache. A negative value is in KiB.
 const WRITER_CACHE: &str = "-16384";
@@ -85,8 +85,8 @@ impl SqlStore {
 impl SqliteBackend {
     pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
-        // SQLite would create it world-readable, and a volume's root often is too.
-        // If this fails for a reason that matters, connecting reports it.
+        // SQLite would create the file world-readable, and the root of a volume is often
+        // world-readable too. If this fails for a reason that matters, connecting reports it.
         let _ = File::options()
             .write(true)
             .create_new(true)

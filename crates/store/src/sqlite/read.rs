@@ -32,7 +32,7 @@ pub(super) const RUNS: &str = "SELECT requested.key, (
     CROSS JOIN collections c ON c.space = s.space AND c.name = requested.value
     WHERE s.id = ?1";
 
-/// With `?4`, which selects the full set, only the index is read.
+/// If `?4` is true, this selects the full set and only the index is read.
 pub(super) const ITEMS: &str =
     "WITH requested (position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
         SELECT key, value ->> 0, unhex(value ->> 1), value ->> 2, unhex(value ->> 3)

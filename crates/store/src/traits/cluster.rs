@@ -100,7 +100,8 @@ pub trait ControlStore: Send + Sync {
     /// scheduled. `now` is in seconds since 1970.
     async fn import_space(&self, space: &NewSpace, now: u64) -> StoreResult<bool>;
 
-    /// At most `limit` outbox rows of the shards that `owner` has leased, optionally of one space only.
+    /// At most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
+    /// only.
     async fn pending_changes(
         &self,
         owner: Holder,
@@ -108,8 +109,8 @@ pub trait ControlStore: Send + Sync {
         limit: usize,
     ) -> StoreResult<Vec<SpaceChange>>;
 
-    /// Deletes outbox rows. This needs no fence: the caller owned the shard when it read them, so any
-    /// later owner opens the spaces in their changed state.
+    /// Deletes outbox rows. This needs no fence: the caller owned the shard when it read them, so
+    /// any later owner opens the spaces in their changed state.
     async fn complete_changes(&self, ids: &[i64]) -> StoreResult<()>;
 
     /// Whether `scope` has outbox rows. Ignores released shards, which have no peers.

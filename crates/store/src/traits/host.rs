@@ -15,7 +15,7 @@ use crate::model::{
 #[async_trait]
 pub trait AuditStore: Send + Sync {
     /// Records a call before it is executed and returns the entry's number. Also deletes a few
-    /// entries that are more than `AUDIT_RETENTION_SECONDS` older.
+    /// entries that predate the call by more than `AUDIT_RETENTION_SECONDS`.
     async fn begin_audit_entry(&self, call: &AuditedCall) -> StoreResult<u64>;
 
     /// Records the outcome of a call. Only the first outcome is stored.
@@ -36,15 +36,16 @@ pub trait ClockStore: Send + Sync {
     async fn read_clock(&self) -> StoreResult<(ClockState, u64)>;
     /// Stores the successor of the state last read. False if another process stored one first.
     async fn swap_clock(&self, next: &ClockState) -> StoreResult<bool>;
-    /// Pulls back schedules stamped after `now` (seconds since 1970) by a clock that was ahead.
+    /// Clamps the timestamps and deadlines written by a clock that was ahead of `now` (seconds
+    /// since 1970).
     async fn clamp_timestamps(&self, now: i64) -> StoreResult<()>;
 }
 
 /// Storage for shared rate limits. `now` is in seconds since 1970.
 #[async_trait]
 pub trait RateLimitStore: Send + Sync {
-    /// Atomically counts a request for `key`. If the key is throttled, writes nothing and returns the
-    /// time to wait.
+    /// Atomically counts a request for `key`. If the key is throttled, writes nothing and returns
+    /// the time to wait.
     async fn charge_rate_limit(
         &self,
         key: &[u8; 32],
@@ -52,14 +53,14 @@ pub trait RateLimitStore: Send + Sync {
         now: u64,
     ) -> StoreResult<Option<Duration>>;
 
-    /// Deletes the keys that have their full burst again, and returns their number.
+    /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.
     async fn prune_rate_limits(&self, now: u64) -> StoreResult<u64>;
 }
 
 /// The store operations that detect a rollback and recover from it.
 #[async_trait]
 pub trait RecoveryStore: Send + Sync {
-    /// This store's memory of the database's counters.
+    /// The detector that tracks the counters this store has seen.
     fn detector(&self) -> &RollbackDetector;
     /// Reads the current watermark.
     async fn watermark(&self) -> StoreResult<Watermark>;
@@ -72,9 +73,9 @@ pub trait RecoveryStore: Send + Sync {
     async fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreResult<()>;
     /// Schedules every space of a shard for restore, and cancels its pending segment deletions.
     async fn invalidate_shard(&self, lease: &Lease) -> StoreResult<()>;
-    /// Updates existing rows that are older than their metadata backups. Returns those that are
-    /// being deleted; [`ScrubStore::quarantine`](crate::ScrubStore::quarantine) gives such a space
-    /// a new row.
+    /// Updates existing rows that are older than their metadata backups. Returns the spaces that
+    /// are being deleted; [`ScrubStore::quarantine`](crate::ScrubStore::quarantine) gives such a
+    /// space a new row.
     async fn update_stale_spaces(
         &self,
         lease: &Lease,

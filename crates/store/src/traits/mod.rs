@@ -1,5 +1,5 @@
-//! The store's operations, by subject. Unless noted, a method fails only if the database does or,
-//! if it takes a lease, if that lease is no longer current.
+//! The store's operations, by subject. Unless noted, a method fails only if the database fails or
+//! the lease passed to it is no longer current.
 
 mod backup;
 mod cluster;
@@ -85,10 +85,11 @@ pub trait MaintenanceStore: Send + Sync {
     /// `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 
-    /// Records that passes were pending at `seen_at`, or that none are. Returns since when every check
-    /// has found some. Times are in seconds since 1970.
+    /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the
+    /// current unbroken backlog. Times are in seconds since 1970.
     async fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreResult<Option<u64>>;
 
-    /// Counts all spaces and subscriptions, with a scan of both tables. `now` is in seconds since 1970.
+    /// Counts all spaces and subscriptions, with a scan of both tables. `now` is in seconds
+    /// since 1970.
     async fn totals(&self, policy: &Policy, now: u64) -> StoreResult<Totals>;
 }

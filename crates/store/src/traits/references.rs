@@ -2,11 +2,12 @@
 //!
 //! A space is hosted while the operator references it, a subscription has attached it as its carry
 //! space, or a pass within the quota names it, unless the space or the account is suspended. A
-//! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single pass.
+//! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single
+//! pass.
 //!
-//! Every change to a reference updates the hosting state in the same transaction. A space that loses
-//! its last reference is *orphaned*, and is deleted after a retention period. A restored space is
-//! *unclaimed* until a subscription references it.
+//! Every change to a reference updates the hosting state in the same transaction. A space that
+//! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
+//! space is *unclaimed* until a subscription references it.
 //!
 //! [`Subscription::referrer_id`]: hosting::subscription::Subscription::referrer_id
 
@@ -104,8 +105,8 @@ pub trait PassStore: Send + Sync {
         delete_at: u64,
     ) -> StoreResult<()>;
 
-    /// The space that a pass at record key `key` names, for when the pass itself is unreadable. Finds
-    /// only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
+    /// The space that a pass at record key `key` names, for when the pass itself is unreadable.
+    /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
     async fn space_by_pass_key(
         &self,
         carry_space: &ContentId,
@@ -120,8 +121,8 @@ pub trait QuotaStore: Send + Sync {
     async fn usage(&self, carry_space: &ContentId) -> StoreResult<Usage>;
 
     /// Finds the attached carry spaces that are at their quota or have waiting or frozen passes.
-    /// The quota is the largest [`quota`](hosting::subscription::Subscription::quota) among the attaching subscriptions, with
-    /// `quota` as the default; `None` is unlimited.
+    /// The quota is the largest [`quota`](hosting::subscription::Subscription::quota) among the
+    /// attaching subscriptions, with `quota` as the default; `None` is unlimited.
     ///
     /// Examines at most `limit` carry spaces after `after`, in id order. Also returns the cursor
     /// for the next call, or `None` at the end. Very cheap if no quota is set at all.
@@ -135,8 +136,9 @@ pub trait QuotaStore: Send + Sync {
     /// Records a carry space's quota state, and the complete lists of its waiting and frozen
     /// spaces. An active pass never returns to waiting.
     ///
-    /// A space is frozen while all carry spaces that pass it freeze it and the operator does not
-    /// reference it. Its files are paused while none of them is under its quota.
+    /// A space is frozen while every carry space with a pass for it lists it as frozen, unless the
+    /// operator references it. Its files are paused while none of those carry spaces is under its
+    /// quota.
     async fn set_quota_state(
         &self,
         carry_space: &ContentId,
@@ -145,8 +147,8 @@ pub trait QuotaStore: Send + Sync {
         level: QuotaLevel,
     ) -> StoreResult<()>;
 
-    /// Records whether a carry space is at its quota at `now`, and returns since when it has been
-    /// recorded as such; `None` if it is not. Times are in seconds since 1970.
+    /// Records whether a carry space is at its quota at `now`, and returns when that was first
+    /// recorded; `None` if it is not. Times are in seconds since 1970.
     async fn track_quota_reached(
         &self,
         carry_space: &ContentId,

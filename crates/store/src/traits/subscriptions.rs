@@ -101,7 +101,7 @@ pub trait SubscriptionStore: Send + Sync {
         limit: usize,
     ) -> StoreResult<Vec<(SubscriptionId, u64)>>;
 
-    /// Records that the backup of a subscription swept at `revision` needs no more deleting.
+    /// Records that the backup of a subscription swept at `revision` no longer needs to be deleted.
     async fn mark_subscription_backup_deleted(
         &self,
         id: &SubscriptionId,

@@ -61,7 +61,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster without nodes. `flags` have the form `--name=value` and apply to all nodes.
+    /// Creates a cluster without nodes. `flags` have the form `--name=value` and apply to all
+    /// nodes.
     pub fn new(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
         Cluster::create(binary.into(), flags, Server::start(), true)
     }
@@ -267,7 +268,8 @@ impl Cluster {
         }
     }
 
-    /// The binary with space-separated `arguments` and a node's settings. It bypasses the proxies.
+    /// A command that runs the binary with space-separated `arguments` and a node's settings. It
+    /// bypasses the proxies.
     pub fn command(&self, id: NodeId, arguments: &str) -> tokio::process::Command {
         let node = &self[id];
         let mut command = self.base_command(arguments);
@@ -297,8 +299,8 @@ impl Cluster {
         command
             .args(arguments.split_whitespace())
             .stdin(Stdio::null());
-        // Use environment variables, which allow overrides and which commands ignore if they do not
-        // apply.
+        // Pass the flags as environment variables, so that they can be overridden and commands can
+        // ignore the ones that do not apply.
         for flag in &self.flags {
             let (name, value) = flag
                 .trim_start_matches('-')

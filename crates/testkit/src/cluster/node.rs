@@ -45,7 +45,7 @@ pub struct Node {
     pub(super) name: String,
     pub(super) role: Role,
     pub(super) log: PathBuf,
-    /// Devices, metrics, admin and link.
+    /// The public, metrics, admin and link ports.
     pub(super) ports: [TcpSocket; 4],
     /// Indexed by [`Route`]; `None` in a direct cluster.
     pub(super) proxies: Option<[Proxy; 3]>,

@@ -45,7 +45,7 @@ impl Server {
         command
             .args(["--clean", "--single-transaction", "--dbname=postgres"])
             .arg(self.folder.path().join("dump"));
-        // It can lose a deadlock against a running host.
+        // Retry, because the restore can be aborted by a deadlock with a running host.
         assert!((0..5).any(|_| command.status().unwrap().success()));
     }
 

@@ -13,8 +13,8 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts PgBouncer with stock settings plus `settings`, lines such as `pool_mode =
-    /// transaction`.
+    /// Starts PgBouncer with its defaults plus `settings`, which are lines such as
+    /// `pool_mode = transaction`.
     pub fn start(server: &Server, settings: &str) -> PgBouncer {
         crate::services::assert_declared("pgbouncer");
         let port = free_port();

@@ -1,4 +1,4 @@
-//! A Postgres server on TCP with TLS and password logins, and `psql` to compare with.
+//! A Postgres server on TCP with TLS and password logins, plus helpers for running `psql`.
 
 use std::fs::Permissions;
 use std::net::TcpListener;
@@ -29,8 +29,9 @@ pub fn free_port() -> u16 {
 
 impl Server {
     /// Starts a server with the superusers `app` (password `s3cret`), `cert_user`, `tls_user` and
-    /// `plain_user`. Its directory has `NAME.crt` and `NAME.key` for the self-signed `ca` and
-    /// `other`, and for `server`, `expired` and `cert_user`, which `ca` signed. All are for `localhost`.
+    /// `plain_user`. Its directory contains five certificates for `localhost`, each as `NAME.crt`
+    /// and `NAME.key`. `ca` and `other` are self-signed. `server`, `expired` and `cert_user` are
+    /// signed by `ca`.
     pub fn with_tls() -> Server {
         let port = free_port();
         let mut server = Server::prepare(&[

@@ -26,9 +26,9 @@ const MAX_INLINE_BYTES: usize = 32 << 10;
 /// Longer messages could occupy a pool thread for a second, so they get a thread that the
 /// operating system can preempt.
 const MAX_POOLED_BYTES: usize = 1 << 20;
-/// Upper bound on those threads (04 §7.2).
+/// Maximum threads for messages over [`MAX_POOLED_BYTES`] (04 §7.2).
 const MAX_LARGE_PARSES: usize = 4;
-/// An ordinary message has at most one JSON value per this many bytes.
+/// The minimum average size of a JSON value in an ordinary message. Denser messages have an excess.
 const BYTES_PER_VALUE: usize = 8;
 /// Excess bytes that a connection may hold without a reservation, so that small messages never
 /// wait for another peer.
@@ -79,8 +79,8 @@ impl Parser {
         }
     }
 
-    /// Parses one message. Waiting ends on `disconnected`, because the front-end's budget no longer
-    /// covers the message from then on.
+    /// Parses one message. Stops waiting once `disconnected` is cancelled, because the front-end's
+    /// memory budget then no longer covers the message.
     pub(crate) async fn parse(
         &self,
         from: Submitter,
@@ -184,7 +184,8 @@ fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
 fn parse_sync(payload: Value) -> PeerMessage {
     match Message::from_json(payload) {
         Ok(Message::Versions(mut message)) => {
-            // Dropping large invalid entries can be slow, so do it here instead of on the space's task.
+            // Dropping large invalid entries can be slow, so do it here instead of on the space's
+            // task.
             message.versions.retain(|entry| entry.as_object().is_some());
             PeerMessage::Sync(Message::Versions(message))
         }

@@ -34,7 +34,8 @@ impl RouterHandle {
     pub(crate) async fn disconnect(&self, space: ContentId, cause: DisconnectCause) {
         let (done, closed) = oneshot::channel();
         let input = Input::Disconnect { cause, done };
-        // Either fails only if the router or the space's task has ended, and its peers with it.
+        // Sending or waiting fails only if the router or the space's task has ended, in which case
+        // the peers are already disconnected.
         let _ = self.commands.send((space, input)).await;
         let _ = closed.await;
     }
@@ -234,7 +235,8 @@ impl Router {
     /// Removes a finished task, or restarts it if a connection can still send to it.
     fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
-            // The closed channel closes its connections. The next peer reopens the space.
+            // Connections close when they find the task's channel closed. The next peer reopens the
+            // space.
             tracing::error!("a space's task failed; its peers will reconnect");
             self.spaces.retain(|_, task| !task.is_closed());
             return;

@@ -109,7 +109,7 @@ impl StoreMonitor {
 
     fn record_failure(&self, operation: Operation, error: &StoreError) {
         self.probe_due.store(true, Ordering::Relaxed);
-        // These may concern a single space. The probe finds out whether they affect all.
+        // These errors may concern a single space. The probe checks whether they affect all spaces.
         let is_isolated = operation != Operation::Probe
             && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
         if is_isolated && matches!(error, StoreError::Corrupt(_)) {

@@ -343,7 +343,8 @@ impl Upload {
             return Ok(Some(recorded));
         }
         let writer = self.writer().await?;
-        // Without the version that names it, the file would look orphaned after a database rollback.
+        // Flush the referencing version now, or the file would look orphaned after a database
+        // rollback.
         self.uploader.flush_queue.expedite(self.space);
         let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {

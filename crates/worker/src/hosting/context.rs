@@ -1,4 +1,4 @@
-//! The hosting store, policy and retention clock that the hosting code works with.
+//! Shared dependencies of the hosting code: its store, policy and retention clock.
 
 use std::sync::Arc;
 

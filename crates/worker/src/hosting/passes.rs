@@ -39,7 +39,8 @@ const PAGE_BYTES: usize = 4 << 20;
 const STRIPES: usize = 256;
 const READERS_PER_STRIPE: usize = 8;
 
-/// Readers by carry space, with the invites they were made from: making one verifies signatures.
+/// Readers by carry space, with the invites they were built from. Cached because building a reader
+/// verifies signatures.
 type ReaderCache = HashMap<ContentId, (Vec<Carry>, Readers)>;
 
 /// Whether a commit in a carry space may change the effect of its passes.
@@ -139,8 +140,8 @@ impl PassApplier {
         task.await.map_err(aborted)?
     }
 
-    /// Retries [`PassApplier::apply`] with backoff until it succeeds. Drop the future when the lease
-    /// is lost.
+    /// Retries [`PassApplier::apply`] with backoff until it succeeds. Drop the future when the
+    /// lease is lost.
     pub(crate) async fn apply_with_retry(self: &Arc<Self>, lease: Lease, carry_space: ContentId) {
         let apply = || self.apply(lease, carry_space);
         let backoff = jobs::backoff(Duration::from_secs(1), Duration::from_secs(30));
@@ -148,8 +149,8 @@ impl PassApplier {
         let _ = apply.retry(backoff).await;
     }
 
-    /// Applies the oldest changed passes of a carry space. False if there were none, or some could not
-    /// be applied.
+    /// Applies the oldest changed passes of a carry space. False if there were none, or some could
+    /// not be applied.
     pub(crate) async fn apply_page(
         &self,
         lease: &Lease,

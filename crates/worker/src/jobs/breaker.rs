@@ -7,7 +7,8 @@ use tokio::time::{Duration, Instant, timeout};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens when a write fails and a probe of the bucket fails too. One space's failure does not open it.
+/// Opens when a write fails and a probe of the bucket fails too. One space's failure does not open
+/// it.
 pub(super) struct CircuitBreaker {
     bucket: Bucket,
     cooldown: Duration,

@@ -59,7 +59,8 @@ impl SpaceJob for Compactor {
 }
 
 impl Compactor {
-    /// Releases its locks between steps, so that the space's own flush and a pause wait for one step only.
+    /// Compacts one space. Releases the locks between steps, so that the space's own flush and a
+    /// pause wait for one step only.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
         let (store, bucket) = (&*self.store, &self.bucket);
         let mut compaction = {

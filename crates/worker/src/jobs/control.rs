@@ -1,7 +1,7 @@
 //! Applies the control changes that any process commits through [`store::Control`].
 //!
-//! Disconnects, flushes and the pause are separate jobs, so one that waits for the bucket or for a busy
-//! space delays no other. A request stays in the database until it has been applied.
+//! Disconnects, flushes and the pause are separate jobs, so one that waits for the bucket or for a
+//! busy space delays no other. A request stays in the database until it has been applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,8 +113,8 @@ impl Outbox {
         Ok(Next::Done)
     }
 
-    /// Triggers the jobs that the changes need, then deletes their rows. After a crash or a handover,
-    /// the next owner's first scan finds the same work.
+    /// Triggers the jobs that the changes need, then deletes their rows. After a crash or a
+    /// handover, the next owner's first scan finds the same work.
     async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
         if changes.is_empty() {
             return Ok(());

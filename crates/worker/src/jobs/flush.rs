@@ -98,8 +98,8 @@ impl Flusher {
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
     }
 
-    /// Finds pending versions that the queue does not track. A previous owner's are flushed at once:
-    /// restarting their timer at every handover could postpone them indefinitely.
+    /// Finds pending versions that the queue does not track. Versions left by a previous owner are
+    /// flushed at once: restarting their timer at every handover could postpone them indefinitely.
     async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let Some(lease) = self.leases.for_shard(shard) else {
             return Ok(Next::Done);
@@ -173,8 +173,9 @@ impl Flusher {
         Ok(flushed)
     }
 
-    /// Backs up everything committed before this call, with one attempt per space. Returns false if a
-    /// space failed or stalled, or a lease was paused or ended. The jobs keep retrying either way.
+    /// Backs up everything committed before this call, with one attempt per space. Returns false if
+    /// a space failed or stalled, or a lease was paused or ended. The jobs keep retrying either
+    /// way.
     pub(super) async fn flush_all(&self) -> bool {
         let leases = self.leases.current().clone();
         self.breaker.close();

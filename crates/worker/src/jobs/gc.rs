@@ -119,7 +119,8 @@ impl SpaceJob for SpaceDeletion {
         };
         let _repair = gc.repairs.guard(lease, space);
         let deletion = delete_space(&*gc.store, &gc.bucket, lease, &space, unix_seconds());
-        // A large space takes too long for a pause to wait, and deletion can resume anywhere.
+        // A pause cancels the deletion instead of waiting: a large space takes too long, and
+        // deletion can resume at any point.
         let Some(result) = gc.pause.unless_paused(deletion).await else {
             return Ok(Next::Continue);
         };

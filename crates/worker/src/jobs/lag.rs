@@ -1,4 +1,5 @@
-//! Reports how far the bucket lags behind the database, and logs when the lag stays above its bound.
+//! Reports how far the bucket lags behind the database, and logs when the lag stays above its
+//! bound.
 
 use std::sync::Arc;
 

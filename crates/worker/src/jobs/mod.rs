@@ -1,7 +1,7 @@
 //! The worker's background jobs, for the shards it owns.
 //!
-//! The database records all pending work. Scans and local commits put it into in-memory queues keyed
-//! by space, so a slow or failing space occupies one slot of one job and nothing else.
+//! The database records all pending work. Scans and local commits put it into in-memory queues
+//! keyed by space, so a slow or failing space occupies one slot of one job and nothing else.
 //!
 //! Each job is a struct of the handles it uses. To add one that runs per space, implement
 //! `scan::SpaceJob`, add its queue to [`Queues`], and start it in [`Jobs::start`].

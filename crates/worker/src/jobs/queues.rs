@@ -51,8 +51,8 @@ impl Queues {
         self.passes.spaces()
     }
 
-    /// Finds the pending work of a shard whose lease was just acquired or resumed. Jobs drop the work
-    /// of a lease that is not valid, and rely on this to find it again.
+    /// Finds the pending work of a shard whose lease was just acquired or resumed. Jobs drop the
+    /// work of a lease that is not valid, and rely on this to find it again.
     pub(crate) fn scan(&self, shard: Shard) {
         if shard == Shard::LEADER {
             return self.expire_uploads.trigger(());

@@ -10,7 +10,7 @@ use tokio::time::Duration;
 use super::pause::Pause;
 use crate::shards::LeaseWatch;
 
-/// Keeps a delay derived from a setting of zero from causing a busy loop.
+/// Lower bound on intervals, so that a setting of zero does not cause a busy loop.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How often to scan for work that becomes due after `delay`.

@@ -26,7 +26,8 @@ const THROTTLE: ScrubThrottle = ScrubThrottle {
 /// Approximate memory that a scrub needs per version.
 const VERSION_BYTES: u64 = 200;
 
-/// A scrub may use `space_memory` divided by this, in addition to that budget.
+/// A scrub's memory limit is `space_memory` divided by this. It does not count against
+/// `space_memory`.
 const MEMORY_DIVISOR: u64 = 4;
 
 /// The result of scrubbing one space.

@@ -12,7 +12,7 @@ use engine::Millis;
 /// The assumed size of a space until its first report.
 pub(crate) const INITIAL_BYTES: usize = 256 << 10;
 
-/// An active space is not asked to free less than this.
+/// The smallest amount that an active space is asked to free.
 const MIN_RECLAIM_BYTES: usize = 64 << 10;
 
 /// The memory that an open space last reported.

@@ -49,7 +49,7 @@ impl CpuPool {
             thread.spawn(move || {
                 while let Some(task) = queue.pop() {
                     let started = Instant::now();
-                    // The panic hook reports it, and the caller sees a dropped channel.
+                    // The panic hook reports a panic, and the caller sees a dropped channel.
                     let _ = catch_unwind(AssertUnwindSafe(task));
                     busy.inc_by(started.elapsed().as_secs_f64());
                 }

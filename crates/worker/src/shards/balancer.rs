@@ -1,8 +1,8 @@
 //! Reconciles this worker's leases with the target assignment.
 //!
-//! Each round compares one snapshot of the cluster with the lease table, so the next round repairs a
-//! failed request or a lost reply. A handover drains a shard and removes its lease from the table;
-//! the following round releases it in the database.
+//! Each round compares one snapshot of the cluster with the lease table, so the next round repairs
+//! a failed request or a lost reply. A handover drains a shard and removes its lease from the
+//! table; the following round releases it in the database.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -98,9 +98,9 @@ impl Balancer {
         }
     }
 
-    /// Marks this worker as draining and hands its shards over. Without a successor it keeps them and
-    /// also acquires the free ones, so that its final flush covers the shards it released to a worker
-    /// that then stopped too. Returns whether every shard has an owner.
+    /// Marks this worker as draining and hands its shards over. Without a successor it keeps them
+    /// and also acquires the free ones, so that its final flush covers the shards it released to a
+    /// worker that then stopped too. Returns whether every shard has an owner.
     pub(super) async fn leave(&mut self) -> bool {
         self.is_leaving = true;
         let rounds = async {

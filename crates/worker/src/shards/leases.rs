@@ -23,7 +23,8 @@ pub(super) struct Entry {
     pub(super) lease: Lease,
     /// When it was acquired or last resumed.
     pub(super) valid_since: Instant,
-    /// Counted from before the request, so never later than the expiry in the database.
+    /// Measured from before the request was sent, so it is never later than the expiry in the
+    /// database.
     pub(super) valid_until: Instant,
     /// Each of the shard's open spaces holds one receiver.
     pub(super) phase: watch::Sender<Phase>,
@@ -167,8 +168,8 @@ impl LeaseWatch {
 
     /// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
     ///
-    /// The clock is checked before every poll: a process that was frozen in the middle of a job must
-    /// not send the job's next request to the bucket, which cannot fence it.
+    /// The clock is checked before every poll: a process that was frozen in the middle of a job
+    /// must not send the job's next request to the bucket, which cannot fence it.
     pub(crate) async fn while_valid<T>(
         &self,
         lease: Lease,

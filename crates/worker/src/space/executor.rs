@@ -60,7 +60,7 @@ pub(super) struct Executor {
     trace: WriteTrace,
 }
 
-/// How the space's commits concern passes.
+/// Whether the space can contain passes, and whether a commit is changing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Passes {
     NotACarrySpace,
@@ -70,7 +70,7 @@ enum Passes {
 }
 
 impl Executor {
-    /// For a space that was opened under `lease`.
+    /// An executor for a space that was opened under `lease`.
     pub(super) fn new(
         services: &EffectServices,
         leases: LeaseWatch,
@@ -261,8 +261,8 @@ impl Executor {
         None
     }
 
-    /// Withholds the result while the lease is not valid. It may then contain a new owner's commits,
-    /// and this engine would not know which members that owner has removed.
+    /// Withholds the result while the lease is not valid. The result could then contain a new
+    /// owner's commits, and this engine would not know which members that owner has removed.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,

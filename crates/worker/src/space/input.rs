@@ -52,9 +52,9 @@ pub(crate) enum Input {
 pub(crate) enum DisconnectCause {
     /// The bucket has versions that must be restored first.
     RestoreNeeded,
-    /// The current read key.
+    /// The space's read key is now this one.
     ReadKey(Option<Did>),
-    /// The current state; `None` if the space is no longer hosted.
+    /// The space's hosting state is now this one; `None` if the space is no longer hosted.
     HostingState(Option<HostingState>),
 }
 

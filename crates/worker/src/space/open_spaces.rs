@@ -1,4 +1,5 @@
-//! The hosting state that each open space's task uses, so that a change wakes only the affected tasks.
+//! The hosting state that each open space's task uses, so that a change wakes only the affected
+//! tasks.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -66,8 +66,8 @@ impl SpaceOpener {
         }
     }
 
-    /// Waits for a peer, opens the space and runs it until it closes. Afterwards `inputs` may contain
-    /// a late join.
+    /// Waits for a peer, opens the space and runs it until it closes. Afterwards `inputs` may
+    /// contain a late join.
     pub(crate) async fn serve(
         &self,
         space: ContentId,
@@ -241,7 +241,7 @@ impl Waiters {
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
             ),
-            // From connections that are already closed.
+            // These come from connections that are already closed.
             Input::Message { .. } | Input::Barrier(..) | Input::Credit { .. } => {}
         }
     }

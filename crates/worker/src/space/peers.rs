@@ -100,7 +100,8 @@ impl Peers {
             .retain(|(peer, _)| engine.has_pending_messages(*peer));
     }
 
-    /// Peers admitted with the old key stay connected, because they learn the new key from the space.
+    /// Peers admitted with the old key stay connected, because they learn the new key from the
+    /// space.
     pub(super) fn set_read_key(&mut self, read_key: Did) {
         self.state.read_key = Some(read_key);
         self.registration.set_state(self.state);

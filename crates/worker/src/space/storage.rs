@@ -82,7 +82,8 @@ impl SpaceStorage {
         &*self.store
     }
 
-    /// Loads a space. `lease` predates the first read, so the result is current for as long as it lasts.
+    /// Loads a space. `lease` predates the first read, so the result is current for as long as it
+    /// lasts.
     pub(super) async fn load(
         &self,
         space: ContentId,
@@ -97,7 +98,7 @@ impl SpaceStorage {
         if stored.policy.is_carry_space
             && let Some(passes) = &self.passes
         {
-            // A peer that finds itself level concludes that its passes are in effect.
+            // Apply passes first: a peer whose sums match assumes that its passes are in effect.
             passes.apply(lease, space).await?;
         }
         let constitution = parse_constitution(space, &stored.constitution).ok_or_else(|| {

@@ -192,8 +192,8 @@ impl SpaceTask {
                 }
                 Some(Action::ReadKeyChanged(read_key)) => self.peers.set_read_key(read_key),
                 Some(Action::Count(metric)) => self.metrics.count(metric),
-                // The store can report a lost lease or an unhosted space before this worker notices.
-                // Peers redial, and either reach the new owner or are refused.
+                // The store can report a lost lease or an unhosted space before this worker
+                // notices. Peers redial, and either reach the new owner or are refused.
                 Some(Action::Abandon) => {
                     self.peers.disconnect_all(Close::TryAgainLater).await;
                     return Flow::End;
@@ -246,7 +246,7 @@ impl SpaceTask {
                 self.bucket_reader.request_restore(done);
                 None
             }
-            // The callers intercept it, because it can end the task.
+            // The callers handle this input, because it can end the task.
             Input::Disconnect { .. } => None,
         }
     }
@@ -306,8 +306,8 @@ impl SpaceTask {
         }
     }
 
-    /// Runs a restore until peers can be admitted. On failure, rejects the waiting peers and returns
-    /// false; the next join retries.
+    /// Runs a restore until peers can be admitted. On failure, rejects the waiting peers and
+    /// returns false; the next join retries.
     async fn restore_access(
         &mut self,
         inputs: &mut Receiver<Input>,

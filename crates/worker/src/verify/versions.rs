@@ -29,7 +29,7 @@ type Check = fn(&mut Validator, Value, ContentId) -> Outcome;
 pub(crate) struct Outcomes {
     /// In the order of the input.
     pub(crate) results: Vec<Outcome>,
-    /// Notes that were verified because they were not cached.
+    /// The number of notes that missed the cache and had to be verified.
     pub(crate) notes: u64,
 }
 
@@ -103,7 +103,7 @@ async fn run_checks(
             Outcomes { results, notes }
         }));
     }
-    // Last task first: the caller is then woken about once instead of once per task.
+    // Await the last task first, so that the caller is woken about once instead of once per task.
     let mut all = Outcomes::default();
     for task in tasks.into_iter().rev() {
         let outcomes = task.await?;

@@ -185,7 +185,7 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
         .sync_until_level(&mut device, TIMEOUT)
         .await
         .unwrap();
-    // Leaves no background write that could reach the fence first.
+    // Flush, so that no background write can reach the fence first.
     flush(cluster, node).await;
 
     let shard = format!(

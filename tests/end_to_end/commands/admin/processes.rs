@@ -42,7 +42,7 @@ async fn a_cluster_drains_its_leader_and_returns_it_to_service_through_a_front_e
 
     for (worker, cause) in [
         (other.id.as_str(), "no other worker could take over"),
-        // Both run on this machine.
+        // Both workers run on this machine and have the same name.
         (&other.name, "several workers match"),
         ("missing", "no live worker"),
     ] {

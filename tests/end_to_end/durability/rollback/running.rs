@@ -147,7 +147,7 @@ async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
     eventually_eq!(deployment.versions().await, Some(2));
     deployment.assert_rollbacks(1).await;
 
-    // Again, with the host killed as well. The backup still has its leases.
+    // Repeat with the host killed as well. The backup still contains the host's leases.
     deployment.host.kill();
     deployment.server.revert_to_snapshot();
     let flags = ["--store-url", &deployment.server.url()];

@@ -159,7 +159,8 @@ async fn stale_rows_neither_delete_nor_hide_objects() {
     for stale in [
         // The segment was compacted, and the file deleted and uploaded again.
         "UPDATE segments SET writer = zeroblob(16); UPDATE files SET writer = zeroblob(16)",
-        // Both were about to be deleted, and were written again under the same keys.
+        // A segment and a file were about to be deleted, and were written again under the same
+        // keys.
         "INSERT INTO replaced_segments (space, counter, writer, name)
              SELECT space, counter, writer, name FROM segments;
          DELETE FROM segments;

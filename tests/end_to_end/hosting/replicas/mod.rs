@@ -35,7 +35,7 @@ use crate::support::{
 };
 use subscriber::Subscriber;
 
-/// One for each of two processes.
+/// One shard for each of the two processes.
 const SHARDS: u32 = 2;
 
 const LEASE_SECONDS: u32 = 5;

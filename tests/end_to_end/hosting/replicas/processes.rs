@@ -143,7 +143,7 @@ async fn the_survivor_of_a_kill_takes_over_subscription_jobs_and_all_spaces() {
     assert!(deployment.stored_subscription(&lapsed).await.is_some());
 
     first.kill();
-    // No process writes subscription backups now, and a change is not acknowledged until one does.
+    // The surviving process must acknowledge changes, although it may answer 503 at first.
     let attach = late.attach_request();
     until("a change is acknowledged", async || {
         let response = send(&second, &attach).await;

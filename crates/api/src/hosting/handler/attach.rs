@@ -92,7 +92,8 @@ impl Handler {
             let attached =
                 current.and_then(|mut subscription| subscription.detach().then_some(subscription));
             let Some(subscription) = attached else {
-                // Recorded so that a replay cannot undo a later attach.
+                // There is nothing to detach, but record the request so that replaying it cannot
+                // undo a later attach.
                 return Ok(store.accept_request(&request).await?);
             };
             let change = SubscriptionChange {

@@ -1,8 +1,8 @@
 //! Rate limits of the hosting API (08 §17.2).
 //!
 //! Per-minute limits protect one process and live in its memory. Hourly and daily limits are shared
-//! through the database. Keys cost nothing to generate, so a shared limit is charged only for a
-//! subscription that exists or is about to be created.
+//! through the database. Anyone can generate subscription keys, so a shared limit is charged only
+//! for a subscription that exists or is about to be created.
 
 use std::hash::Hash;
 use std::sync::Arc;

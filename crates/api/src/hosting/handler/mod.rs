@@ -76,8 +76,8 @@ impl Handler {
 
     /// Handles a request and returns a signed status.
     ///
-    /// An address that fails too often gets 429, except for valid status reads: every device polls, and
-    /// many share an address.
+    /// An address that fails too often gets 429, except for valid status reads: every device polls,
+    /// and many share an address.
     pub(super) async fn handle(
         self: &Arc<Self>,
         client: AddressKey,
@@ -145,14 +145,15 @@ impl Handler {
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         self.service.back_up(id).await.map_err(|error| {
-            // No job reports a bucket that only this process cannot reach.
+            // Logged here, because the leader's jobs would not notice if only this process cannot
+            // reach the bucket.
             tracing::warn!(%error, "could not back up a subscription; check the bucket");
             ApiError::unavailable()
         })
     }
 
-    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait too,
-    /// because the original request may have timed out here.
+    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait
+    /// too, because the original request may have timed out here.
     async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         let Some(subscription) = self.service.store.subscription(id).await? else {
             return Ok(());
@@ -197,8 +198,9 @@ impl Handler {
                 until: since.saturating_add(policy.grace_seconds),
             });
         }
-        // A client that reads such a status from a paid host closes its carry space permanently
-        // (06 §4), so the status must first be confirmed against the backup.
+        // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
+        // closes its carry space permanently (06 §4). Such a status must first be confirmed against
+        // the backup.
         let is_dropped = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);

@@ -54,7 +54,7 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
         }
         Ok::<_, StoreError>(ids)
     };
-    // The caller's listener does the polling.
+    // No timer is needed, because the caller's listener already polls.
     Ok(context.backups.refill(Duration::MAX, find).await?)
 }
 

@@ -84,7 +84,8 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
     let sweeps = Queue::default();
     sweeps.trigger(());
     runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
-    // Each term starts at a different id, so that terms shorter than a scan starve no subscription.
+    // Each term starts at a different id, so that every subscription is eventually scanned even if
+    // terms are shorter than a full scan.
     let start = ContentId::of(&lease.term().to_be_bytes());
     runner.spawn_periodic(
         job("quota"),

@@ -1,4 +1,4 @@
-//! The quota scan, which freezes and releases spaces according to usage (08 §17.1).
+//! The quota scan, which freezes and unfreezes spaces according to usage (08 §17.1).
 
 use minca_record::content_id::ContentId;
 use store::{StoreError, quota_usage};
@@ -41,7 +41,7 @@ impl SubscriptionService {
         }
     }
 
-    /// Freezes or releases the spaces of one carry space.
+    /// Freezes or unfreezes the spaces of one carry space according to its usage.
     pub(crate) async fn apply_quota(&self, carry_space: &ContentId) -> Result<(), StoreError> {
         let (_, usage) = quota_usage(&*self.store, &self.policy, carry_space).await?;
         let waiting: Vec<_> = usage.waiting.iter().map(|(space, _)| *space).collect();

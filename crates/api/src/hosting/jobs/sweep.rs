@@ -132,7 +132,7 @@ impl SubscriptionService {
         }
     }
 
-    /// Rereads the subscription first: it may have been paid since the scan.
+    /// Sweeps one subscription. Rereads it first, because it may have been paid since the scan.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
@@ -142,7 +142,7 @@ impl SubscriptionService {
         while let Some(mut subscription) = self.store.subscription(id).await? {
             let revision = subscription.revision;
             if subscription.state(&self.policy, now) == State::Lapsed {
-                // The bucket may know of a payment that the database has lost.
+                // The backup may contain a payment that the database has lost.
                 match self.reconcile(id).await {
                     Ok(true) => continue,
                     Ok(false) => {}

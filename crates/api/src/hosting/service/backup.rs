@@ -17,7 +17,8 @@ use super::{MAX_ATTEMPTS, SubscriptionService, WAIT_TIMEOUT};
 const FLUSH_BATCH_SIZE: usize = 8;
 
 impl SubscriptionService {
-    /// Backs up all pending subscriptions. Returns whether that succeeded, and logs the cause if not.
+    /// Backs up all pending subscriptions. Returns whether that succeeded, and logs the cause if
+    /// not.
     pub(crate) async fn flush(&self) -> bool {
         let result = self.back_up_pending().await;
         if let Err(error) = &result {
@@ -26,8 +27,9 @@ impl SubscriptionService {
         result.is_ok()
     }
 
-    /// Backs up all pending subscriptions, unless a worker remains to do so as the leader. Call it
-    /// after this process's worker has stopped. Returns false after a failure, which it logs.
+    /// Backs up all pending subscriptions, unless another worker remains that will do so as the
+    /// leader. Call it after this process's worker has stopped. Returns false after a failure,
+    /// which it logs.
     pub async fn flush_if_last(&self) -> bool {
         let snapshot = self.cluster.cluster_snapshot().await;
         let workers = snapshot

@@ -28,7 +28,7 @@ pub(super) const MAX_ATTEMPTS: u32 = 8;
 /// Rows per database query.
 pub(super) const PAGE_SIZE: usize = 500;
 
-/// The fallback for lost notifications.
+/// Polling interval, in case a notification is lost.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a request waits for the bucket or for another process.

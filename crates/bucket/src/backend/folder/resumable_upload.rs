@@ -30,7 +30,8 @@ const UPLOAD_TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// syncing a whole part would take ten times as long as the commit.
 const SYNC_INTERVAL_BYTES: usize = 1 << 20;
 
-/// All parts but the last have [`FILE_PART_BYTES`] bytes, so offsets are known in any upload order.
+/// All parts but the last have [`FILE_PART_BYTES`] bytes, so a part's offset does not depend on the
+/// upload order.
 #[async_trait]
 impl MultipartStore for FolderStore {
     async fn create_multipart(&self, key: &Path) -> Result<MultipartId> {

@@ -12,8 +12,8 @@ use super::location::Location;
 use super::staging::{PublishMode, StagedFile};
 use super::{blocking, publish_staged};
 
-/// Each part's offset is the total length of the earlier parts, so writes can finish in any order.
-/// Dropping an incomplete upload removes its file.
+/// An upload in progress. Each part's offset is the total length of the earlier parts, so writes
+/// can finish in any order. Dropping an incomplete upload removes its file.
 #[derive(Debug)]
 pub(super) struct FolderUpload {
     key: Path,

@@ -14,9 +14,9 @@ use super::secret::Reloader;
 use super::{OpenError, Secret, listing};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Covers sending the request and receiving the headers, and then each read of the body. There is
-/// no total timeout, because files can be large. Uploading a 64 MiB segment in this time needs
-/// 0.6 MB/s.
+/// Timeout for sending the request and receiving the headers, and then for each read of the body.
+/// There is no total timeout, because files can be large. Uploading a 64 MiB segment in this time
+/// needs 0.6 MB/s.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The retry policy for one request. It is short, because callers retry on their own and other

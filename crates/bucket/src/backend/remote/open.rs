@@ -55,7 +55,8 @@ impl RemoteBucket {
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, server);
         }
         if let Some((key_id, secret)) = key {
-            // The builder's own key settings would add an unrelated session token from the environment.
+            // Use a credential provider, because the builder's own key settings would add an
+            // unrelated session token from the environment.
             let credentials = Reloader::new([key_id, secret], |values| {
                 // `object_store` panics on an invalid header value.
                 if !values[0].bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -76,7 +77,7 @@ impl RemoteBucket {
         &self,
         service_account: Option<&Secret>,
     ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
-        // The builder refuses two keys, so the environment is only a fallback.
+        // The builder fails if it is given two keys, so the environment is only a fallback.
         let builder = match service_account {
             Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(key.initial()),
             None => GoogleCloudStorageBuilder::from_env(),
@@ -89,7 +90,8 @@ impl RemoteBucket {
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_base_url(endpoint.as_str());
         }
-        // A store is the only way to get a token provider, so each reload builds one.
+        // `object_store` exposes a token provider only through a store, so each reload builds a
+        // store.
         let template = builder.clone();
         let credentials = if let Some(key) = service_account {
             Reloader::new([key], move |values| {

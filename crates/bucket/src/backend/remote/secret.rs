@@ -76,7 +76,7 @@ pub(super) struct Reloader<T> {
 }
 
 struct State<T> {
-    /// Includes failures, so that each is logged once.
+    /// The result of the last read. Errors are stored too, so that each is logged once.
     last_read: Result<Vec<String>, String>,
     value: T,
 }

@@ -101,7 +101,7 @@ impl ObjectStore for FaultyBackend {
             let (objects, fault) = (Arc::clone(&objects), faults.step());
             async move {
                 let path = path?;
-                // Some providers fail on a missing object. It still counts as a step.
+                // Deleting a missing object fails on some providers, but still counts as a step.
                 let deleted = match fault {
                     Some(FaultTiming::Before) => Ok(()),
                     _ => objects.delete(&path).await,

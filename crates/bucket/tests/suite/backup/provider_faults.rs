@@ -21,7 +21,8 @@ async fn random_provider_faults_lose_nothing_and_deletions_complete(backend: Bac
         let _seed_guard = SeedGuard(seed);
         faults_seen.extend(run(backend, seed).await);
     }
-    // Every fault except corrupt reads: nothing is read while the store has all data.
+    // Expect every fault except corrupt reads, because the bucket is not read while the store has
+    // all data.
     assert_eq!(faults_seen.len(), 5, "{faults_seen:?}");
 }
 

@@ -191,7 +191,7 @@ fn a_space_stays_within_its_share_of_the_memory_budget() {
             fixture.send_done(peer, &want, Vec::new());
         }
     }
-    // A file of 6 MiB has a part of 5 and one of 1.
+    // A file of 6 MiB has a 5 MiB part and a 1 MiB part.
     let reserved = fixture.host.files.peak_reserved;
     assert!(
         (4 * (6 << 20)..=8 * (5 << 20)).contains(&reserved),

@@ -67,7 +67,7 @@ impl Client {
         self.versions.contains_key(&version_id(version))
     }
 
-    /// Stores a version, or replaces it with this form of it.
+    /// Stores a version, replacing any earlier copy (whole or stub).
     pub fn store(&mut self, version: &Object) {
         let (timestamp, id) = Version::from_json(version.clone().into()).unwrap().item();
         self.versions.insert(

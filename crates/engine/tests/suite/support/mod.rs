@@ -10,7 +10,7 @@ use engine::EngineConfig;
 use host::Host;
 use testkit::signer::{VersionSigner, key, space};
 
-/// Returns a host with its space's founder connected as peer 1, and the founder's pen.
+/// Returns a host with its space's founder connected as peer 1, and the founder's signer.
 pub fn host_and_pen(config: EngineConfig) -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);

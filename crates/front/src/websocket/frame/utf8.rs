@@ -19,7 +19,8 @@ impl Utf8Validator {
             part = rest;
             match std::str::from_utf8(&self.partial[..self.partial_len]) {
                 Ok(_) => self.partial_len = 0,
-                // Four bytes are a character or an error, so the array is never overrun.
+                // Four bytes always decode to a character or an error, so the array is never
+                // overrun.
                 Err(error) if error.error_len().is_none() => {}
                 Err(_) => return false,
             }

@@ -18,7 +18,7 @@ use super::dialer::{CONCURRENCY, Dialer, redial_delay};
 /// Approximate size of one response.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// Longer than a host's per-minute rate limits can delay a response.
+/// Exceeds the longest delay that a host's per-minute rate limits can cause.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The versions that the host acknowledged to one device.

@@ -50,7 +50,8 @@ fn heap_bytes(signed: &SignedMessage) -> u64 {
 pub struct Script {
     /// How they are pushed.
     pub kind: PushKind,
-    /// The author. Each socket needs its own, because sockets with one key replace each other.
+    /// The author. Each socket needs its own device, because sockets with the same key replace each
+    /// other.
     pub device: Device,
     /// The messages, in sending order.
     pub messages: Vec<SignedMessage>,
@@ -154,7 +155,7 @@ impl ScriptPlan {
     }
 }
 
-/// Random text, which compresses to no less than three quarters.
+/// Random text, which compresses to no less than three quarters of its size.
 fn random_text(length: usize, randomness: &mut dyn Randomness) -> Result<String> {
     let mut bytes = vec![0; (length * 3).div_ceil(4)];
     randomness.fill(&mut bytes)?;

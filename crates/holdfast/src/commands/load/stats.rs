@@ -7,7 +7,7 @@ use member::client::{ConnectError, ConnectionError, DialError};
 use super::report::{ConnectionStats, IntervalReport, RunReport, Summary};
 use super::signing::PushKind;
 
-/// Distinct error messages kept. The host chooses part of their text.
+/// Distinct error messages kept. The limit is needed because the host controls part of their text.
 const MAX_ERRORS: usize = 32;
 
 #[derive(Debug, Default)]

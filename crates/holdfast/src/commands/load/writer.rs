@@ -1,4 +1,5 @@
-//! One simulated device: it sends its script on schedule, redials, and resends unacknowledged messages.
+//! One simulated device: it sends its script on schedule, redials, and resends unacknowledged
+//! messages.
 //!
 //! It never reconciles, so it cannot hide a lost version by uploading it again.
 

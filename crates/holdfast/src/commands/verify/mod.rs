@@ -134,7 +134,7 @@ impl Verifier<'_> {
             if self.report.recovered || ownership.lacks_record() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
             }
-            // First, because repairs based on stale rows would damage the bucket.
+            // Recover first, because repairs based on stale rows would damage the bucket.
             recovery::recover(self.config, self.database, &self.bucket).await?;
             self.bucket = self
                 .bucket
@@ -153,7 +153,8 @@ impl Verifier<'_> {
             recovery::merge(self.config, self.database, &self.bucket, false).await?;
             self.count_unknown_spaces().await?;
         }
-        // Before the slow part, because it fails without the host key.
+        // Subscriptions are verified before the slow scan of spaces, so that a missing host key is
+        // reported early.
         let (config, database, report) = (self.config, self.database, &mut self.report);
         subscriptions::verify(config, database, &self.bucket, self.should_repair, report).await?;
         let mut after = None;
@@ -181,7 +182,8 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Reads in the order in which a worker removes a space: row, pending change, document.
+    /// Whether the bucket lists a space that the database does not host. Reads the row, the pending
+    /// change and the document in the order in which a worker removes them.
     async fn is_unknown(&self, space: &ContentId) -> Result<bool> {
         // A suspended space is not served, but stays listed while it is referenced.
         let state = self

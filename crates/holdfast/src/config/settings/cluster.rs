@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::{Config, DEFAULT_DATA};
 
-/// Fixed, because a stateless process has nowhere to record a random port.
+/// The default admin port without a data folder. It is fixed, because a stateless process has
+/// nowhere to record a random port.
 const STATELESS_ADMIN_PORT: u16 = 4442;
 
 /// The components that a process runs.

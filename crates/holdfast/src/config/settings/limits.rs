@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::config::units;
 
-/// The front-end's token buckets count in 32 bits.
+/// The front-end stores rates and bursts as `u32`.
 const MAX_READ_BYTES: u64 = 4 * GB;
 
 /// Connection limits and timeouts of one process.

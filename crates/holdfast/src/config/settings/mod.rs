@@ -333,7 +333,8 @@ fn parse_header(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_log_filter(text: &str) -> Result<String, &'static str> {
-    // The library reads any other word, such as `warning`, as a module, and then logs nothing.
+    // `tracing_subscriber` treats any other word, such as `warning`, as a module name, and then
+    // logs nothing.
     let has_level = |part: &str| {
         part.contains('=')
             || part

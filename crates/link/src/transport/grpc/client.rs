@@ -28,8 +28,9 @@ use crate::{
 const BUFFERED_FRAMES: usize = 32;
 /// Senders wait while this many messages are queued. The front-end's budget bounds their bytes.
 const MAX_QUEUED_MESSAGES: usize = 1 << 16;
-/// The front-end's budget stops covering a connection once it closes. If the queue then exceeds
-/// this many bytes, the connection's unsent (and therefore unacknowledged) messages are dropped.
+/// A closed connection no longer counts against the front-end's memory budget. If the queue exceeds
+/// this many bytes when a connection closes, its unsent (and therefore unacknowledged) messages are
+/// dropped.
 const MAX_BYTES_AFTER_CLOSE: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// A session could not be opened.
@@ -130,7 +131,8 @@ async fn read(
     Ok(())
 }
 
-/// Returns once the front-end has dropped either half of its end and the queue is empty.
+/// Sends queued messages. Returns once the front-end has dropped its receiver or all of its
+/// senders, and the queue is empty.
 async fn write(
     mut messages: mpsc::Receiver<ToWorker>,
     to_network: mpsc::Sender<pb::ToWorker>,

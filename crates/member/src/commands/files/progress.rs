@@ -73,7 +73,7 @@ impl<'a> FileProgress<'a> {
         if self.lines_printed.is_some_and(|printed| printed < lines) {
             self.lines_printed = Some(lines);
             let (position, size) = (HumanBytes(position), HumanBytes(self.size));
-            // A closed output is reported by the next write that matters.
+            // Ignore write errors for progress lines. Printing the final result reports them.
             let _ = writeln!(self.out, "  {position} of {size}");
         }
     }

@@ -43,8 +43,8 @@ pub(crate) async fn update_hosts(
             Ok(_) => {}
             Err(error) => writeln!(out, "Could not update a host: {}", display_error(&error))?,
         }
-        // Keyed by subscription. If two devices subscribed concurrently, the one that lost learns
-        // the winning subscription here.
+        // Keyed by subscription. If two devices subscribed concurrently, the device whose
+        // subscription was superseded picks up the winning one here.
         updated.insert(host.subscription_key().did());
     }
     close_unused_carry_spaces(folder, timeouts, out).await?;
@@ -175,8 +175,8 @@ fn known_spaces(folder: &MemberFolder) -> Result<Vec<KnownSpace>> {
         .filter(|entry| entry.purpose != Purpose::Carry);
     let known = entries.map(|entry| {
         let replica = folder.replica(entry)?;
-        // Keep the pass until the host has stored the change that leaves the space. It cannot relay
-        // that change once it stops hosting the space.
+        // Keep the pass until the host has stored the change that leaves the space. Otherwise the
+        // host would drop the space before it could relay that change to the other members.
         let unconfirmed = replica.store().unconfirmed(&replica.device().did());
         let is_former = replica.gatekeeper().history().is_former_member(&account);
         Ok(KnownSpace {
@@ -257,8 +257,8 @@ pub(super) async fn close_unused_carry_spaces(
     Ok(())
 }
 
-/// Closes a carry space and notifies its host. Deletes the local copy once the host knows or the
-/// retry period has expired.
+/// Closes a carry space and notifies its host. Deletes the local copy once the host has been
+/// notified or the retry period has expired.
 async fn close_and_notify(
     folder: &mut MemberFolder,
     carry: &mut SpaceEntry,

@@ -75,7 +75,8 @@ pub(super) async fn leave(
     with_hint(remove_carrier(&mut registry, &carry, UnixTime::now()))?;
     with_hint(remove_host(&mut registry, &origin, UnixTime::now()))?;
     if detached.is_ok() {
-        // Devices that subscribed concurrently may have attached the carry space under another key too.
+        // If two devices subscribed concurrently, the carry space may also be attached to a second
+        // subscription.
         drop(registry);
         close_unused_carry_spaces(folder, SyncTimeouts::new(CLOSE_TIMEOUT), out).await?;
     }

@@ -36,7 +36,7 @@ use crate::replica::Replica;
 /// Maximum printed length of each field of a host's description.
 const MAX_FIELD_CHARS: usize = 200;
 
-/// Closed carry spaces skipped in one run.
+/// Maximum number of closed carry spaces that one run skips before it fails.
 const MAX_CLOSED_GENERATIONS: u64 = 8;
 
 pub(super) async fn use_host(
@@ -72,7 +72,8 @@ pub(super) async fn use_host(
             host.generation < last_generation,
             "the host accepted the carry space but does not carry it: contact its operator"
         );
-        // Another device closed this generation, and this one has not seen its registry.
+        // Another device closed this generation, but its registry update has not reached this
+        // device.
         let closed = account_spaces::carry_space(folder.account(), &host.host, host.generation)?;
         with_hint(remove_carrier(&mut registry, &closed.id(), UnixTime::now()))?;
         host.generation += 1;

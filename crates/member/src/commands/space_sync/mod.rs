@@ -24,14 +24,14 @@ use crate::replica::Replica;
 /// First delay while waiting for a host to start hosting a space. It doubles after each attempt.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How long a host may take to start hosting a space. Its processes propagate the change within
-/// seconds.
+/// How long a host may take to start hosting a space. A new pass normally reaches all of the host's
+/// processes within seconds.
 const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeouts for syncing a space.
 #[derive(Clone, Copy)]
 pub(super) struct SyncTimeouts {
-    /// How long the space may take to become level.
+    /// How long the sync may take, until the replica is level with the host.
     sync: Duration,
     /// How long to retry while the host denies admission.
     hosting: Duration,
@@ -155,7 +155,8 @@ pub(super) async fn connect(
     Ok(connection)
 }
 
-/// Switches to a new device key if a copy of this device has used the current one.
+/// Switches to a new device key if a copy of this device, such as a restored backup, has signed
+/// with the current key.
 pub(super) fn rotate_key_if_reused(
     folder: &mut MemberFolder,
     replica: &mut Replica,

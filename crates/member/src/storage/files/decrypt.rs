@@ -14,8 +14,8 @@ pub enum OpenError {
     /// A chunk is not stored locally.
     #[error("chunk {0} of the file is missing")]
     Missing(u32),
-    /// A chunk failed to decrypt, because the record has the wrong key or the local copy is
-    /// corrupt.
+    /// A chunk failed to decrypt, because the file key in the version's body is wrong or the local
+    /// copy is corrupt.
     #[error("chunk {0} of the file cannot be decrypted with the record's key")]
     Decrypt(u32),
     /// Reading or writing failed.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The set of chunks in a `.part` file is not recorded. Each chunk is verified against the chunk
-//! list instead, which stays correct after a power failure.
+//! list instead, which also detects chunks torn by a power failure.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};

@@ -35,7 +35,7 @@ pub fn seal_into(
     Ok(SealedFile { reference, key })
 }
 
-/// An iterator over the encrypted records (chunks) of a file.
+/// An iterator over the encrypted chunks of a file. Each chunk is one RFC 8188 record.
 struct SealedRecords<'a> {
     content: &'a mut dyn Read,
     key: FileKey,

@@ -41,8 +41,8 @@ pub enum FileError {
 /// Storage for the files of one space. A file may be incomplete, but each chunk is either complete
 /// or absent.
 pub trait FileStore: Debug + Send {
-    /// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`] bytes
-    /// long.
+    /// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`]
+    /// bytes long.
     ///
     /// # Errors
     /// [`FileError::TooLarge`] or [`FileError::Io`]. The file is not added in either case.

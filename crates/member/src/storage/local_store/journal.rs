@@ -174,8 +174,8 @@ fn recover(path: &Path) -> io::Result<(File, Vec<u8>)> {
         bytes.truncate(complete_len);
         file.set_len(complete_len as u64)?;
     }
-    // The lines just read may exist only in the page cache. Losing them later would make the device
-    // reuse a line position.
+    // The lines just read may exist only in the page cache. If a power failure lost them, the
+    // device would sign a second version at the same `log.n` and fork its line (02 §4.10).
     file.sync_all()?;
     sync_parent_dir(path)?;
     Ok((file, bytes))

@@ -1,5 +1,5 @@
-//! The device's local store for one space. It places versions in their records (05 §10), indexes
-//! them by collection for sync, and tracks which peers acknowledged them.
+//! The device's local store for one space. It tracks each record's current version (05 §10),
+//! indexes versions by collection for sync, and tracks which peers acknowledged them.
 
 mod journal;
 
@@ -185,8 +185,8 @@ impl LocalStore {
     }
 
     /// Returns whether the store has a version signed by `author` that this device did not write.
-    /// For the device's own key, that means a copy of the device exists and the ends of its lines
-    /// are unknown.
+    /// For the device's own key, that means a copy of the device exists and the next free position
+    /// in each line is unknown.
     pub fn has_foreign_version_by(&self, author: &Did) -> bool {
         let author = author.to_string();
         self.versions.values().any(|version| {

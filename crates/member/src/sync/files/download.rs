@@ -32,7 +32,7 @@ pub(in crate::sync) struct Downloads {
 #[derive(Debug)]
 struct Download {
     reference: FileRef,
-    /// `None` until the chunk list arrives, or the only chunk of a single-chunk file.
+    /// `None` until the chunk list arrives. For a single-chunk file, it is computed from the chunk.
     list: Option<ChunkList>,
     /// Chunks still to be requested, unless they are already stored.
     chunks: BTreeSet<u32>,
@@ -67,7 +67,7 @@ impl Downloads {
         }
         let list = match cx.files.chunk_list(&reference.id) {
             Err(error) => return report(reference.id, Err(error.into()), cx),
-            // A file id determines the size, so no peer can have it with a different one.
+            // A file id determines the size, so no peer can serve this file with a different size.
             Ok(Some(list)) if list.size() != reference.size => {
                 return report(reference.id, Err(TransferError::Missing), cx);
             }

@@ -8,18 +8,20 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use minca_sync::message::MAX_IDS;
 
-/// Limit on the versions in one message. A single larger version is sent alone (04 §7.1).
+/// Maximum total size of the versions in one message. A single larger version is sent alone
+/// (04 §7.1).
 pub(in crate::sync) const MAX_BATCH_BYTES: usize = 960 * 1024;
 
-/// Limit on the versions in a response to a `want`. A single larger version is sent alone.
+/// Maximum total size of the versions in a response to a `want`. A single larger version is sent
+/// alone.
 const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The canonical encodings of the versions in one message.
 pub(super) type Batch = Vec<Vec<u8>>;
 
 /// Splits `versions` (given oldest first) into batches of at most `max_bytes`, newest first. A
-/// record's versions stay adjacent, at the position of its newest. A single larger version gets its
-/// own batch.
+/// record's versions stay adjacent, at the position of the record's newest version. A single larger
+/// version gets its own batch.
 pub(super) fn split_newest_first(
     versions: &[Arc<Version>],
     max_bytes: usize,

@@ -27,8 +27,8 @@ use crate::storage::local_store::{JournalError, LocalStore};
 use sessions::{SessionResult, Sessions};
 use wants::{Wanted, Wants};
 
-/// After this long without a `stored`, the peer is assumed to have finished ingesting what it was
-/// sent.
+/// If no `stored` message arrives within this time, the peer is assumed to have finished ingesting
+/// the versions sent to it.
 const ACK_TIMEOUT_MS: u64 = 5_000;
 
 /// The state of record sync with one peer.
@@ -63,8 +63,8 @@ impl RecordSync {
         self.unacknowledged.keys().copied().collect()
     }
 
-    /// Returns whether to push a version to the peer, and if so expects an acknowledgement. Before
-    /// its first hello, the peer is assumed to hold every collection.
+    /// Returns whether to push a version to the peer, and if so records it as unacknowledged.
+    /// Before its first hello, the peer is assumed to hold every collection.
     pub(super) fn track_push(&mut self, version: &Version) -> bool {
         let collection = version.collection();
         let is_held = self
@@ -227,7 +227,8 @@ impl RecordSync {
         self.in_progress.extend(started);
     }
 
-    /// Sends and requests the differences that a session found, newest first, even if it failed.
+    /// Sends the versions that the peer lacks and requests those that this device lacks, newest
+    /// first. The partial results of a failed session are transferred too.
     fn transfer_differences(
         &mut self,
         result: SessionResult,

@@ -61,7 +61,8 @@ async fn use_resumes_after_any_failed_call() {
 
 #[tokio::test]
 async fn use_resumes_after_any_dropped_connection() {
-    // The connections are the registry lookup, the carry space, the registry and the notes.
+    // The command connects four times: to look up the registry, then to sync the carry space, the
+    // registry and the notes space.
     for served in 0..4 {
         let (_temp_dir, folder) = device_with_notes().await;
         let host = SubscriptionHost::start().await;
@@ -107,7 +108,7 @@ async fn use_resumes_after_a_crash_at_any_write() {
     host.inject_fault(Call::Attach, Fault::DropRequest);
     run_err(&folder, &["host", "use", &host.url]).await;
     let (registry, carry) = account_space_ids(&folder);
-    // The writes are the registry, its host record, the carry space, and the invite to it.
+    // The command writes the registry, its host record, the carry space, and the invite to it.
     for cut in 0..5 {
         host.reset();
         let snapshot = temp_dir.path().join(format!("cut-{cut}"));

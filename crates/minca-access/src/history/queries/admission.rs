@@ -54,13 +54,14 @@ impl History {
             max_roles,
         } = self.size();
         let words = (events / 2_048 + 1) * 32;
-        // Its own view: the union of its heads' ancestors, then a merge of every event.
+        // Cost of the event's own view: the union of its heads' ancestors, then a merge of every
+        // event.
         let view = words * (event.seen.len() as u64 + 3) + events * (words + 24);
-        // One account's roles: each latest assignment is checked against the account's removals,
-        // and each role against its definitions' grants.
+        // Cost of looking up one account's roles: each latest assignment is checked against the
+        // account's removals, and each role against its definitions' grants.
         let roles = max_roles + events * (words + 3) + definitions + 1;
         let grant_checks = definitions * 24 + grant_weight * (max_roles + 8);
-        // One permission check, which visits each definition's author once.
+        // Cost of one permission check, which visits each definition's author once.
         let permission_check = (definitions + 1) * (roles + grant_checks + 8);
         let on_key = events * (words + 4);
         let refusal_check = match &event.kind {
@@ -76,8 +77,8 @@ impl History {
             Kind::Succeed { .. } => 2 * permission_check + (events + 1) * roles,
             _ => 2 * permission_check + on_key,
         };
-        // Doubled because its view of the valid events may differ from its own view. The remaining
-        // terms cover strikes in both directions.
+        // Doubled because the event's view of the valid events may differ from its own view. The
+        // remaining terms cover strikes in both directions.
         2 * (view + refusal_check) + 4 * events + view + 16
     }
 

@@ -74,7 +74,8 @@ pub enum Requirement {
 pub struct EventExplanation {
     /// The author's status in the event's own view, which merges its allowed ancestors.
     pub author: MemberStatus,
-    /// The author's status among the valid ancestors, if some allowed ancestor is not valid.
+    /// The author's status when only the valid ancestors are merged. `None` if all allowed
+    /// ancestors are valid.
     pub author_among_valid: Option<MemberStatus>,
     /// The permission required in the event's own view.
     pub requirement: Requirement,

@@ -25,11 +25,11 @@ use crate::history::resolver::work::Work;
 /// The fields of a version that the history needs to judge it.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// The account that the version speaks for.
+    /// The account on whose behalf the version was signed.
     pub root: &'a Did,
     /// The key that signed it.
     pub author: &'a Did,
-    /// The heads that its writer named.
+    /// The history heads in its `seen` member.
     pub seen: &'a [ContentId],
     /// Its collection.
     pub collection: &'a str,

@@ -57,9 +57,9 @@ impl History {
         View::unscoped(arena, ViewMode::Own, &after).is_member(account, work)
     }
 
-    /// Whether a holder of the key is no longer a reader. The holders are the members in the
-    /// key change's own view, and the target of each valid assignment or unassignment that the
-    /// key change had not seen, if that event left it a member.
+    /// Whether a holder of the key is no longer a reader. The holders are the members in the key
+    /// change's own view. The target of a valid assignment or unassignment that the key change had
+    /// not seen is also a holder, provided that it was a member after that event.
     fn has_former_key_holder(&mut self, key_change: Option<EventIndex>) -> bool {
         let (current, work) = self.current_view();
         let arena = current.arena;

@@ -1,4 +1,4 @@
-//! The questions that a [`History`](super::History) answers. Apart from admission, each query first
+//! The query methods of [`History`](super::History). Apart from admission, each query first
 //! completes any pending replay work.
 
 pub(super) mod admission;

@@ -102,8 +102,9 @@ impl History {
         Some(account.is_some_and(|account| view.is_member(account, &mut self.work)))
     }
 
-    /// Whether `account` was once a reader and no longer is (03 §9.2, 04 §6.3). It was a reader if
-    /// the constitution or an applied assignment, unassignment, removal or stepdown names it.
+    /// Whether `account` was once a reader and no longer is (03 §9.2, 04 §6.3). An account counts
+    /// as a past reader if it is named by the constitution or by an applied assignment,
+    /// unassignment, removal or stepdown.
     pub fn is_former_member(&mut self, account: &Did) -> bool {
         self.settle();
         let Some(account) = self.arena.names.get_did(account) else {

@@ -103,8 +103,8 @@ impl Change {
         }
     }
 
-    /// Any member can create any number of these events. They are never heads, and no reduction
-    /// reaches them.
+    /// Revokes and fork proofs are special because any member can create any number of them. They
+    /// are never heads, and no reduction can strike them.
     pub(crate) fn is_revoke_or_fork(&self) -> bool {
         matches!(self, Change::Revoke { .. } | Change::Fork { .. })
     }
@@ -146,7 +146,7 @@ pub(crate) struct Arena {
     pub(crate) by_id: HashMap<ContentId, EventIndex>,
     pub(crate) allowed: BitSet,
 
-    /// At most 16, so that a state can track them in a bitmask.
+    /// There are at most 16 founders, so that a state can track them in a bitmask.
     pub(crate) founders: Vec<Name>,
     pub(crate) founding_roles: NameMap<RoleGrants>,
     /// The founding roles as written, for snapshots.
@@ -159,7 +159,7 @@ pub(crate) struct Arena {
     /// The events on each record key, in placement order.
     pub(crate) events_by_key: Vec<Vec<EventIndex>>,
     pub(crate) role_keys: NameMap<KeyIndex>,
-    /// By account, sorted by the role's name.
+    /// Each account's assignment slots, sorted by role name.
     pub(crate) assignment_slots: NameMap<Vec<AssignmentSlot>>,
     pub(crate) remove_keys: NameMap<KeyIndex>,
     pub(crate) invite_keys: NameMap<KeyIndex>,

@@ -6,6 +6,10 @@
 //! `permission` and `refusal` decide whether a change is allowed in a view. `strikes` and
 //! `validity` decide which allowed events take effect. `seen` caches the views that records are
 //! judged in, and `work` meters the cost of all this.
+//!
+//! Notation from the specification: `V(e)` is the *own view* of event `e`, the merge of its allowed
+//! ancestors. `W(e)` is the merge of its valid ancestors. An event *saw* each of its ancestors. A
+//! *definer* is the author of a role or collection definition.
 
 pub(super) mod arena;
 pub(super) mod permission;

@@ -68,8 +68,8 @@ impl<'a> Invocation<'a> {
     }
 }
 
-/// Limits on the number and total weight of distinct grants. Within them, [`cache_key`] evaluates
-/// every grant.
+/// [`cache_key`] evaluates every grant only if the number and total weight of distinct grants are
+/// within these limits.
 const MAX_SCANNED_GRANTS: usize = 1_024;
 const MAX_SCANNED_WEIGHT: u64 = 8_192;
 
@@ -92,7 +92,8 @@ struct Frame<'a> {
     candidate: Option<Candidate<'a>>,
 }
 
-/// A role that may hold the invocation, provided that its definers could make it themselves.
+/// A role that permits the invocation if the authors of its definitions were permitted to make it
+/// themselves.
 struct Candidate<'a> {
     definitions: Definitions<'a>,
     /// Whether one of its own grants fits. Otherwise its nested roles are tried.
@@ -315,10 +316,11 @@ impl<'a> Search<'a> {
 }
 
 /// The cache key of an invocation. Invocations that fit the same grants have the same result in
-/// every view, so the key is a hash of those grants. If there are too many grants to scan, it is
-/// the invocation itself.
+/// every view, so the key is a hash of those grants. If there are too many grants to scan, the key
+/// is the invocation itself.
 ///
-/// New grants cannot make an entry stale, because one that fits changes the key.
+/// New grants cannot make an entry stale, because a new grant that fits the invocation changes the
+/// key.
 fn cache_key(
     arena: &Arena,
     invocation: Invocation<'_>,

@@ -27,8 +27,9 @@ pub(crate) struct StrikeIndex {
     invite_closings: HashMap<Name, Vec<EventIndex>>,
     /// The events that strike at least one other event.
     pub(crate) strikers: BitSet,
-    /// Stepdowns that a revoke or fork proof reaches past its cutoff. They strike and withdraw
-    /// nothing, even in views that lack the revoke or proof.
+    /// Stepdowns that a revoke or fork proof applies to and that its cutoff does not cover. A
+    /// disarmed stepdown strikes no events and withdraws no records, even in views that lack the
+    /// revoke or proof.
     pub(crate) disarmed: BitSet,
 }
 
@@ -43,8 +44,9 @@ fn covers(arena: &Arena, reduction: &PlacedEvent, event: &PlacedEvent) -> bool {
         )
 }
 
-/// A stepdown is never struck, but strikes on it still count when components are found: a
-/// concurrent reduction of the same account can form a cycle with it, and then both stand.
+/// A stepdown is never struck, but strikes on it still count when strongly connected components are
+/// computed: a concurrent reduction of the same account can form a cycle with it, and then both
+/// stand.
 pub(crate) fn is_step_down(arena: &Arena, index: EventIndex) -> bool {
     matches!(arena.event(index).change, Change::StepDown { .. })
 }
@@ -198,8 +200,8 @@ impl StrikeIndex {
         }
     }
 
-    /// Whether no event outside `scope` strikes into it. If so, validity within `scope` matches the
-    /// whole history's.
+    /// Whether every striker of an event in `scope` is itself in `scope`. If so, validity within
+    /// `scope` matches the whole history's.
     pub(crate) fn is_self_contained(&self, arena: &Arena, scope: &BitSet, spent: &mut u64) -> bool {
         for striker in self.strikers.difference(scope) {
             *spent += scope.words();
@@ -253,8 +255,8 @@ impl StruckSet {
     /// Resolves the strikes within `scope`, which must be closed under ancestors.
     ///
     /// Kosaraju's algorithm yields the strongly connected components in topological order, so each
-    /// comes after those that strike into it. Both passes scan for unvisited nodes a word at a
-    /// time, so the cost does not depend on the number of edges.
+    /// comes after the components that strike its events. Both passes scan for unvisited nodes a
+    /// word at a time, so the cost does not depend on the number of edges.
     pub(crate) fn resolve(
         arena: &Arena,
         strike_index: &StrikeIndex,

@@ -53,7 +53,7 @@ pub(crate) enum DefinitionState {
         event: EventIndex,
         defined_by: Option<Name>,
     },
-    /// Rival definitions that the lowest id cannot decide between.
+    /// Concurrent definitions whose conflict cannot be resolved by picking the lowest id.
     Contested(Vec<EventIndex>),
 }
 
@@ -288,9 +288,12 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether the lowest id decides among several latest changes. It does if they have the same
-    /// root, or if none is a delete and all have the same first definer. If none has a first
-    /// definer, each must also have seen all its first definitions (03 §4.4).
+    /// Whether a conflict between the `latest` changes is resolved by picking the lowest id
+    /// (03 §4.4).
+    ///
+    /// This is the case if they all have the same root. Otherwise, none may be a delete and all
+    /// must have the same first definer. If none has a single first definer, each must have seen
+    /// all of its first definitions.
     fn has_one_winner(&self, latest: &[EventIndex], key: KeyIndex, work: &mut Work) -> bool {
         let root = |index: &EventIndex| self.arena.event(*index).root;
         if latest.iter().all(|index| root(index) == root(&latest[0])) {
@@ -303,7 +306,8 @@ impl<'a> View<'a> {
         let mut firsts = self.first_definitions(latest[0], key, work);
         let definer = self.sole_root(&firsts);
         latest.iter().all(|change| {
-            // First definitions depend only on the deletes a change saw, usually the same ones.
+            // First definitions depend only on the deletes that a change saw. Most changes saw the
+            // same deletes, so the previous result is reused.
             let seen = self.seen_deletes(*change, key, work);
             if seen != deletes {
                 deletes = seen;
@@ -321,8 +325,8 @@ impl<'a> View<'a> {
         deletes
     }
 
-    /// The first definitions: of the definitions that saw every delete the winner saw, those
-    /// that saw none of the others.
+    /// The earliest definitions made after the deletes that `winner` saw. A definition is a
+    /// candidate if it saw all of those deletes, and is returned if it saw no other candidate.
     fn first_definitions(
         &self,
         winner: EventIndex,
@@ -351,8 +355,8 @@ impl<'a> View<'a> {
         roots.all(|other| other == root).then_some(root)
     }
 
-    /// The key changes sorted by id, except that the current one comes last. The current one is the
-    /// latest change with the lowest id.
+    /// The key changes sorted by id, except that the current one comes last. Among the latest
+    /// changes, the one with the lowest id is current.
     pub(crate) fn key_changes(&self, work: &mut Work) -> Vec<EventIndex> {
         let key = self.arena.key_change_key;
         let Some(current) = self.lowest_latest(key) else {
@@ -365,7 +369,7 @@ impl<'a> View<'a> {
         changes
     }
 
-    /// The latest event on a key with the lowest id.
+    /// Among the latest events on a record key, the one with the lowest id.
     pub(crate) fn lowest_latest(&self, key: KeyIndex) -> Option<EventIndex> {
         self.arena.min_by_id(self.latest(key).iter().copied())
     }

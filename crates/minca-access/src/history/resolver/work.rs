@@ -12,11 +12,12 @@ const MAX_DEFINER_RESULTS: usize = 1 << 16;
 /// usually exactly two.
 const MAX_CACHED_DEFINITIONS: usize = 1 << 8;
 
-/// For one invocation, whether each role definition's author could have made it in the definition's
-/// view.
+/// Maps each role definition to whether its author was permitted to make one particular invocation
+/// in the definition's view.
 pub(crate) type DefinerResults = HashMap<EventIndex, bool>;
 
-/// Identifies a validity, so that results cached for another one are discarded.
+/// Identifies one version of the set of valid events, so that results cached for other versions can
+/// be discarded.
 pub(crate) type Generation = u64;
 
 /// The cached results for one invocation.

@@ -2,8 +2,8 @@
 //!
 //! Every run's count and sum stay in memory, so the sum of a range needs the items of at most two
 //! partial runs. A run's items are [requested](ItemRuns::request) on demand, then
-//! [loaded](ItemRuns::load), and later [evicted](ItemRuns::evict). The runs are initialized from
-//! the store's, but then grow and split independently of them.
+//! [loaded](ItemRuns::load), and later [evicted](ItemRuns::evict). The runs start as a copy of the
+//! store's runs, but then grow and split independently.
 
 mod cached_run;
 mod set;
@@ -60,8 +60,8 @@ impl ItemRuns {
         set
     }
 
-    /// Distinguishes this set from earlier ones that it replaces, each with a different `epoch`,
-    /// so that a round begun on one of those does not reuse its indices.
+    /// Derives the initial generation from `epoch`. A set that replaces another must use a
+    /// different `epoch`, so that a round in progress detects that its indices are stale.
     #[must_use]
     pub fn in_epoch(mut self, epoch: u64) -> Self {
         self.generation = epoch << 32;
@@ -119,8 +119,9 @@ impl ItemRuns {
         true
     }
 
-    /// Returns the spans to read from the store in order to load the index `ranges`, excluding
-    /// spans that are loaded or already in flight. Marks all runs in `ranges` as used.
+    /// Starts loading the items at the indices in `ranges`. Returns the spans that the caller must
+    /// read from the store, excluding those that are loaded or already in flight. Marks all runs in
+    /// `ranges` as used.
     pub fn request(&mut self, ranges: &[Range<usize>]) -> Vec<Span> {
         let mut spans = Vec::new();
         for range in ranges {

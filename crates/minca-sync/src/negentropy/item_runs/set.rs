@@ -53,7 +53,7 @@ impl ItemSet for ItemRuns {
         {
             return Ok(self.sums.prefix_sum(&self.runs, next).count() as usize);
         }
-        // The first run may begin before its `first`.
+        // The first run also covers the items that sort before its `first`.
         let run = next.saturating_sub(1);
         let start = self.sums.prefix_sum(&self.runs, run).count() as usize;
         let ends = (

@@ -39,7 +39,8 @@ const QUEUE_CHANGED: &str = "WITH changed AS MATERIALIZED (
     ON CONFLICT (carry_space, key)
     DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version";
 
-/// Queues the changed passes. An access change can validate or invalidate any pass, so it queues all.
+/// Queues the changed passes. An access change can validate or invalidate any pass, so it queues
+/// all.
 pub(super) async fn queue(
     connection: &mut PgConnection,
     shard: Shard,

@@ -1,4 +1,4 @@
-//! Keeps the runs of a collection in step with its items, as part of a commit.
+//! Updates a collection's runs (ranges of consecutive items, with their sums) during a commit.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::sql::param::column;
 pub(super) type CollectionNumber = (i64, i32);
 
 /// Adds items that are not written yet to the runs of their collections. A run that exceeds
-/// [`MAX_RUN_ITEMS`](minca_sync::run::MAX_RUN_ITEMS) is split, which requires reading its stored items.
+/// [`MAX_RUN_ITEMS`](minca_sync::run::MAX_RUN_ITEMS) is split, which requires reading its stored
+/// items.
 pub(super) async fn add(connection: &mut PgConnection, items: Items) -> Result<(), sqlx::Error> {
     let mut touched = touched(connection, &items).await?;
     let mut written: Vec<(CollectionNumber, StoredRun)> = Vec::new();

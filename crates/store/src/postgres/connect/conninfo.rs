@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::postgres::OpenError;
 
-/// The values of a parameter that can be honoured.
+/// Which values of a parameter are supported.
 enum Support {
     Any,
     Only(&'static [&'static str]),
@@ -190,7 +190,7 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
             },
             None => server.split_once(':').unwrap_or((server, "")),
         };
-        // Both usually mean an unencoded `@` or `/` in the password.
+        // Either case usually means an unencoded `@` or `/` in the password.
         if host.contains('@') || !port.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }

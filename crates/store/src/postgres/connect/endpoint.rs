@@ -138,7 +138,8 @@ impl Endpoint {
     }
 }
 
-/// libpq's default is set at build time: distributions use the first, upstream the second.
+/// libpq's default is set at build time: distributions use `/var/run/postgresql`, upstream uses
+/// `/tmp`.
 fn default_socket_directory() -> &'static str {
     let directory = "/var/run/postgresql";
     if Path::new(directory).is_dir() {

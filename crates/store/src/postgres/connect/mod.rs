@@ -188,7 +188,7 @@ impl Plan {
     ) -> Result<C, OpenError> {
         let mut client: C = endpoint.login(address).await?;
         let connection = client.as_connection().await.map_err(connect_failed)?;
-        // First, so that our settings never reach a backend that other clients share.
+        // Check first, so that the session settings never reach a backend that other clients share.
         if self.session.check_pooler {
             let mut other: PgConnection = endpoint.login(address).await?;
             let is_shared = shares_backends(connection, &mut other).await?;

@@ -46,7 +46,8 @@ pub(super) async fn connect<C: Client>(
     }
 }
 
-/// Accepts one connection from this process. Any other could borrow the client certificate.
+/// Accepts one connection from this process. Other processes are rejected, because they could use
+/// the authenticated TLS session.
 async fn accept(listener: UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;

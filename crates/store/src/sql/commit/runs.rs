@@ -34,7 +34,8 @@ pub(crate) struct RunUpdate {
     pub(crate) long: Vec<LongRun>,
 }
 
-/// A run that has exceeded [`MAX_RUN_ITEMS`]. It is replaced by the result of [`split`] for its span.
+/// A run that has exceeded [`MAX_RUN_ITEMS`]. It is replaced by the result of [`split`] for its
+/// span.
 pub(crate) struct LongRun {
     pub(crate) first: Item,
     pub(crate) span: Span,

@@ -66,7 +66,8 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
 /// `needs_restore`, a space that has no row yet is scheduled for restore.
 ///
 /// # Errors
-/// [`StoreError::NotHosted`] if `space` is missing or wrong and the carry space is not attached yet.
+/// [`StoreError::NotHosted`] if `space` is missing or wrong and the carry space is not attached
+/// yet.
 pub(super) async fn attach(
     tx: &mut Transaction<'_>,
     subscription: &Subscription,

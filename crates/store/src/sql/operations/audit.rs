@@ -45,7 +45,7 @@ impl AuditStore for SqlStore {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let params: Params = &[&call.at, &call.call, &call.subject, &call.detail];
             let number = tx.fetch_one(INSERT, params).await?;
-            // After the insert: SQLite would reuse numbers if the table became empty.
+            // Delete after inserting: SQLite would reuse numbers if the table became empty.
             let params: Params = &[&call.at, &AUDIT_RETENTION_SECONDS, &EXPIRED_PER_INSERT];
             let count = tx.execute_and_commit(DELETE_EXPIRED, params).await?;
             if count > 0 {

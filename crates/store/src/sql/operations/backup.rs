@@ -151,7 +151,8 @@ const UPSERT_WRITER: &str =
     ON CONFLICT (space, term) DO UPDATE SET last_counter = w.last_counter
     RETURNING writer, last_counter, announced";
 
-/// An earlier store writer may have uploaded segments without recording them. Compaction finds them.
+/// An earlier store writer may have uploaded segments without recording them. Compaction finds
+/// them.
 const COMPACT_AFTER_TAKEOVER: &str = "UPDATE spaces
     SET needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
     WHERE space = $1 AND EXISTS (SELECT 1 FROM store_writers WHERE space = $1 AND term < $2)";
@@ -181,9 +182,10 @@ const INSERT_SEGMENT: Sql = Sql::PerDatabase {
         VALUES ($1, $2, $3, $4, $5, $6)",
 };
 
-/// Removes versions from the flush queue. A requeued version only loses its flag, and so stays for
-/// one more segment. So does a row that a concurrent commit has locked. In Postgres both writes see
-/// the rows as they were before the statement, so the order does not matter.
+/// Removes versions from the flush queue. A requeued version only has its flag cleared, and stays
+/// queued for one more segment. A row that a concurrent commit has locked also stays queued. In
+/// Postgres both writes see the rows as they were before the statement, so the order does not
+/// matter.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH flushed AS MATERIALIZED (
             SELECT q.space, q.version FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
@@ -357,9 +359,9 @@ impl BackupStore for SqlStore {
             let ids = &segment.versions;
             let flushed: Params = &[&Repeated::new(number, ids), ids];
             if self.backend.has_concurrent_writers() {
-                // Dequeue in a separate transaction, so that commits do not wait for the space's
-                // row meanwhile. A failure at worst flushes some versions twice, or leaves a stale
-                // `unflushed_since`, which `refresh_flush_state` repairs.
+                // Dequeue in a separate transaction, so that commits do not wait for the lock on
+                // the space's row. A failure at worst flushes some versions twice, or leaves a
+                // stale `unflushed_since`, which `refresh_flush_state` repairs.
                 tx.commit().await?;
                 let unlocked = self
                     .begin_fenced(TransactionKind::Plain, lease, &[])

@@ -29,8 +29,8 @@ pub(super) const FROZEN: i16 = 2;
 /// No new files, because every subscription that references the space is at its quota.
 pub(super) const NO_NEW_FILES: i16 = 3;
 
-/// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. As for an
-/// operator's space, the revision starts at the current time.
+/// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. The
+/// revision starts at the current time, as it does when the operator adds a space.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
     postgres: "WITH missing AS MATERIALIZED (
             SELECT requested.id, requested.shard, reference.read_key, reference.constitution

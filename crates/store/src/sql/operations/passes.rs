@@ -68,12 +68,13 @@ pub(crate) const SPACE_BY_KEY: &str =
     WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
     LIMIT 1";
 
-/// The space that a record currently references, or NULL. No row unless the carry space is attached.
+/// The space that a record currently references, or NULL. No row unless the carry space is
+/// attached.
 const CURRENT_TARGET: &str = "SELECT p.space FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
 
-/// Removes a processed change from the queue; a requeued one only loses its flag. Selects false if a
-/// newer version of the record is queued.
+/// Removes a processed change from the queue; a requeued change stays, and its `is_requeued` flag
+/// is cleared. Selects false if a newer version of the record is queued.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH dequeued AS (
             DELETE FROM changed_passes

@@ -52,8 +52,8 @@ const SET_QUOTA_REACHED_AT: &str = "UPDATE carry_spaces
 pub(crate) const PAGE: &str =
     "SELECT carry_space FROM carry_spaces WHERE carry_space > $1 ORDER BY carry_space LIMIT $2";
 
-/// A page of the carry spaces that can be restricted without a default quota: those that have or had
-/// an individual quota, or have too many passes.
+/// A page of the carry spaces that can be restricted without a default quota: those that have or
+/// had an individual quota, or have too many passes.
 const PAGE_WITHOUT_DEFAULT_QUOTA: &str = "SELECT carry_space FROM (
         SELECT DISTINCT carry_space FROM subscriptions
         WHERE carry_space > $1 AND quota IS NOT NULL ORDER BY carry_space LIMIT $2
@@ -70,8 +70,8 @@ const PAGE_WITHOUT_DEFAULT_QUOTA: &str = "SELECT carry_space FROM (
     ) AS at_quota
     ORDER BY carry_space LIMIT $2";
 
-/// Those of the carry spaces `$1` that are at their quota or have waiting or frozen passes. `$2` is
-/// the default quota, and an unlimited quota is never reached.
+/// Selects the carry spaces in `$1` that are at their quota or have waiting or frozen passes. `$2`
+/// is the default quota, and an unlimited quota is never reached.
 pub(crate) const TO_MEASURE: &str = "SELECT c.carry_space
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN carry_spaces c ON c.carry_space = requested.id
     WHERE c.quota_level > 0

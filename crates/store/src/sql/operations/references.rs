@@ -20,7 +20,7 @@ pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, in
     FROM spaces WHERE id = ANY ($1) AND is_hosted";
 
 /// One row about the space itself, whose first column is NULL, and one per subscription that
-/// references it. In those, columns 1 and 2 are `is_carry_space` and `is_waiting`.
+/// references it. In the subscription rows, columns 1 and 2 are `is_carry_space` and `is_waiting`.
 pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
         s.space IS NOT NULL, coalesce(s.is_hosted, false), coalesce(s.by_operator, false),
         EXISTS (SELECT 1 FROM suspensions WHERE space = $1),
@@ -42,7 +42,7 @@ const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
     SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp())
     WHERE space = $1 AND NOT is_hosted AND (delete_at <= $2 OR deleting_since IS NOT NULL)";
 
-// SQLite needs its only shard in the next statements to search the index `spaces_to_restore`.
+// The next statements add `shard = 0` on SQLite, so that it can use the index `spaces_to_restore`.
 
 pub(crate) const IS_RESTORE_COMPLETE: &str = "SELECT NOT EXISTS (
         SELECT 1 FROM spaces WHERE is_hosted AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
@@ -55,8 +55,8 @@ pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
         WHERE s.is_hosted
     )";
 
-/// Selects nothing while any carry space is unprocessed. That of a suspended account is processed
-/// only when the suspension ends, and its spaces must not be deleted in the meantime.
+/// Selects nothing while any carry space is unprocessed. A suspended account's carry space is
+/// processed only when the suspension ends, and its spaces must not be deleted in the meantime.
 pub(crate) const UNCLAIMED: &str = "SELECT id FROM spaces
     WHERE is_unclaimed AND NOT EXISTS (SELECT 1 FROM changed_passes queued) AND NOT EXISTS (
         SELECT 1 FROM spaces

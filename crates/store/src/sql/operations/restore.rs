@@ -16,8 +16,8 @@ use crate::sql::param::{Params, Repeated, column};
 use crate::sql::transaction::Transaction;
 use crate::traits::RestoreStore;
 
-/// Inserts the rows of unknown spaces, and with `$2` also schedules hosted ones. Affects one row per
-/// scheduled space.
+/// Inserts the rows of unknown spaces, and with `$2` also schedules hosted ones. Affects one row
+/// per scheduled space.
 const SCHEDULE: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,

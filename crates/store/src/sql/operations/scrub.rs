@@ -175,7 +175,8 @@ impl ScrubStore for SqlStore {
     }
 }
 
-/// The synthetic id of a quarantined row. It is in the space's shard and is no constitution's hash.
+/// The synthetic id of a quarantined row. It is in the space's shard and is not the hash of any
+/// constitution.
 fn quarantine_id(space: &ContentId, number: i64) -> ContentId {
     let input = [&space.digest()[..], &number.to_be_bytes(), b"quarantine"].concat();
     let mut digest = sha256(&input);

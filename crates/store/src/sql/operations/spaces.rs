@@ -19,7 +19,8 @@ use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 use crate::traits::SpaceStore;
 
-/// Parsed in place of a missing read key, so that `read_policy` takes the same time for every space.
+/// Parsed in place of a missing read key, so that `read_policy` takes the same time for every
+/// space.
 const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
 /// The approximate number of rows that one call of `delete_rows` deletes.
@@ -58,7 +59,8 @@ const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
 ///
 /// An existing constitution is identical, because the id is its hash. The revision starts at the
 /// current time, so that it exceeds that of any backup written from a database that was lost. A
-/// space with versions that subscriptions host takes its read key from its access history.
+/// space that has versions and is hosted only for subscriptions keeps the read key from its access
+/// history.
 const UPSERT: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, read_key, revision)

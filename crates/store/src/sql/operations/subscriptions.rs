@@ -40,7 +40,8 @@ pub(crate) const OVERDUE: &str = "SELECT id, paid_until FROM subscriptions
             OR (coalesce(invoice_at < $2, true) AND (paid_until > 0 OR created_at < $3)))
     ORDER BY paid_until, id LIMIT $6";
 
-/// A recreated subscription continues the revisions of the deleted one, whose backup may still exist.
+/// A recreated subscription continues the revisions of the deleted one, whose backup may still
+/// exist.
 const INSERT: &str = "INSERT INTO subscriptions
         (id, paid_until, created_at, revision, invoice_at, quota, carry_space, details)
     VALUES ($1, $2, $3,

@@ -10,8 +10,8 @@ use crate::sql::commit::batch::HEAD_NOT_STORED;
 /// The text before the `VALUES` of the statement that writes heads.
 pub(in crate::sqlite) const START: &str = "WITH head (space, key, current, first) AS (";
 
-/// The text after them. A head that refers to a missing version is skipped, which shows in the row
-/// count.
+/// The text after the `VALUES`. A head that refers to a missing version is skipped, which shows in
+/// the row count.
 pub(in crate::sqlite) const END: &str = ") INSERT INTO records (space, key, current, first)
     SELECT head.space, head.key, current.no, first.no
     FROM head

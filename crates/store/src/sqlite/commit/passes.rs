@@ -9,8 +9,8 @@ use crate::sql::commit::batch::changes_access;
 use crate::sql::operations::passes::QUEUE_ALL;
 use crate::sqlite::json::{ids_json, texts_json};
 
-/// Queues the current version of each record that got a new head (`?3`) or a body (`?4`), if it is a
-/// pass or was one before.
+/// Queues the current version of each record that got a new head (`?3`) or a body (`?4`), if it is
+/// a pass or was one before.
 pub(in crate::sqlite) const QUEUE_CHANGED: &str =
     "INSERT INTO changed_passes (carry_space, key, version)
     SELECT ?2, r.key, v.id
@@ -27,7 +27,8 @@ pub(in crate::sqlite) const QUEUE_CHANGED: &str =
     ON CONFLICT (carry_space, key)
     DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version";
 
-/// Queues the changed passes. An access change can validate or invalidate any pass, so it queues all.
+/// Queues the changed passes. An access change can validate or invalidate any pass, so it queues
+/// all.
 pub(super) async fn queue(
     connection: &mut SqliteConnection,
     number: i64,

@@ -1,4 +1,4 @@
-//! Keeps the runs of a collection in step with its items, as part of a commit.
+//! Updates a collection's runs (ranges of consecutive items, with their sums) during a commit.
 
 use minca_sync::item::Item;
 use minca_sync::run::Span;
@@ -12,8 +12,8 @@ use crate::sql::commit::runs::{ItemSums, LongRun, RunUpdate, StoredRun, TouchedR
 use crate::sqlite::error::store_error;
 use crate::sqlite::json::blobs_json;
 
-/// A run's `first`, `items`, `sum` and `shallow`, whether it is the first run, and the start of the
-/// next.
+/// A run's `first`, `items`, `sum` and `shallow` columns, whether it is the collection's first run,
+/// and the start of the next run.
 type TouchedColumns = (Vec<u8>, i64, Vec<u8>, Vec<u8>, bool, Option<Vec<u8>>);
 
 /// Adds `items`, which are already written, to the runs of a collection. A run that exceeds

@@ -116,7 +116,8 @@ pub(super) async fn mark_in_bucket(
 /// The text before the `VALUES` of the statement that fills stubs.
 pub(in crate::sqlite) const FILL_START: &str = "WITH filled (space, id, body) AS (";
 
-/// The text after them. A version that is not a stub is skipped, which shows in the row count.
+/// The text after the `VALUES`. A version that is not a stub is skipped, which shows in the row
+/// count.
 pub(in crate::sqlite) const FILL_END: &str = ") UPDATE versions SET body = filled.body FROM filled
     WHERE versions.space = filled.space AND versions.id = filled.id
       AND versions.body IS NULL AND versions.deleted = 0";

@@ -115,7 +115,7 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
     let old = acquire(&*store, 1, &shards).await;
     expire(&*store, 1, &old[..3]).await;
 
-    // Shard 3 has a live owner. The others' froze in a COPY (0) and in a renewal (1).
+    // Shard 3 has a live owner. Shard 0's owner froze in a COPY, and shard 1's in a renewal.
     let mut live = SqlSession::connect(&server).await;
     live.run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 3)")
         .await;

@@ -93,7 +93,7 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcom
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
-        // Partly written or synced, or since compacted by its writer.
+        // The segment is partly written or synced, or its writer has since compacted it.
         Err(BucketError::CorruptSegment | BucketError::NotFound) => {
             return Ok(PullOutcome::Damaged);
         }

@@ -86,7 +86,8 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     let mut segments = Segments::list(feed).await?;
     if unrestored == RestoreScope::Access {
         let Faults { missing, damaged } = segments.read(RestoreScope::Access).await?;
-        // An unreadable segment may remove a member, and may be readable on the next attempt.
+        // An unreadable segment may contain a member's removal, and a later attempt may be able to
+        // read it.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }

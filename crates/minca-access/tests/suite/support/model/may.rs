@@ -89,8 +89,8 @@ fn fits(grant: &ModelGrant, invocation: &Invocation) -> bool {
         BodyMode::Readable => grant.pol.holds(&invocation.arguments),
         BodyMode::Trusted => grant.pol.holds_without_body(&invocation.arguments),
         BodyMode::Missing => statements(grant).iter().all(|statement| {
-            // A statement that is assumed to hold also holds when negated. A statement that really
-            // holds does not.
+            // A statement that is only assumed to hold also holds when negated, which distinguishes
+            // it from one that is really true.
             let holds = |statement: Value| {
                 let policy = Policy::from_json(&Value::Array(vec![statement])).unwrap();
                 policy.holds_without_body(&invocation.arguments)

@@ -9,7 +9,8 @@ use super::{Model, Set, did_text};
 
 impl Model {
     /// Whether an allowed event is a reduction. Allowed events of these kinds always are, except
-    /// for a stepdown that any revoke or fork proof in the history reaches past its cutoff.
+    /// for a stepdown that is disarmed: a revoke or fork proof anywhere in the history applies to
+    /// it, and that event's cutoff does not cover it.
     pub(super) fn is_reduction(&self, event: usize) -> bool {
         match self.kind(event) {
             Kind::Remove { .. }
@@ -65,7 +66,7 @@ impl Model {
         }
     }
 
-    /// Whether `reduction` strikes `event` if it is a reduction.
+    /// Whether `reduction` would strike `event`, without checking that it really is a reduction.
     fn would_strike(&self, reduction: usize, event: usize) -> bool {
         let ignores_ancestry = matches!(
             self.kind(reduction),
