@@ -205,7 +205,7 @@ impl Control {
     async fn set_paused(&self, is_paused: bool) -> Result<(), ControlError> {
         let version = self.store.set_paused(is_paused).await?;
         let check = || async {
-            let behind = self.store.workers_behind(version).await?;
+            let behind = self.store.workers_pending_pause_ack(version).await?;
             let cluster = self.store.cluster_snapshot().await?;
             Ok(behind
                 .iter()

@@ -363,7 +363,7 @@ impl WorkerMetrics {
             }
             // The committer counts every result.
             Metric::CommitFailed => {}
-            Metric::Unplaceable => self.dropped_versions.inc(),
+            Metric::VersionDropped => self.dropped_versions.inc(),
         }
     }
 }

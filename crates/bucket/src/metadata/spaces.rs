@@ -23,7 +23,7 @@ const CHECKSUM_MEMBER: &str = "sum";
 
 /// The JSON member that is set if only subscriptions reference the space. A restore then checks
 /// whether they still do.
-const PASSED_MEMBER: &str = "passed";
+const SUBSCRIPTION_ONLY_FIELD: &str = "passed";
 
 const CONCURRENT_READS: usize = 8;
 
@@ -76,7 +76,7 @@ impl SpaceMetadata {
         }
         document.insert("rev", self.revision);
         if !self.by_operator {
-            document.insert(PASSED_MEMBER, true);
+            document.insert(SUBSCRIPTION_ONLY_FIELD, true);
         }
         document.insert(CHECKSUM_MEMBER, document_checksum(&document));
         Ok(document.canonical())
@@ -119,7 +119,10 @@ impl SpaceMetadata {
             constitution: constitution.canonical(),
             read_key,
             revision: document.get("rev").and_then(Value::as_u64).unwrap_or(0),
-            by_operator: document.get(PASSED_MEMBER).and_then(Value::as_bool) != Some(true),
+            by_operator: document
+                .get(SUBSCRIPTION_ONLY_FIELD)
+                .and_then(Value::as_bool)
+                != Some(true),
         })
     }
 }

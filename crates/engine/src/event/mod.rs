@@ -266,7 +266,7 @@ pub enum Metric {
     /// A commit failed, and its versions are judged again.
     CommitFailed,
     /// An accepted version conflicted with the store repeatedly and was dropped.
-    Unplaceable,
+    VersionDropped,
 }
 
 /// The result of judging a version: one of the four answers of 02 §9.5, or a case that needs none.

@@ -224,7 +224,7 @@ impl Ingest {
         {
             let batch = alone.batch;
             self.pipeline.discard_in_flight();
-            out.record(Metric::Unplaceable);
+            out.record(Metric::VersionDropped);
             self.complete_version(batch, out);
         }
         true

@@ -124,9 +124,9 @@ impl IngestFilter {
     fn is_full(&self) -> bool {
         match self.policy.mode {
             IngestMode::SystemOnly {
-                max_bytes: most_bytes,
+                max_bytes,
                 used_bytes: bytes,
-            } => bytes >= most_bytes,
+            } => bytes >= max_bytes,
             IngestMode::All | IngestMode::NoNewFiles | IngestMode::Frozen => false,
         }
     }

@@ -88,7 +88,7 @@ impl Hellos {
     }
 
     /// Schedules the hello that ends an exchange, for `due` at the latest.
-    pub(super) fn owe_level(&mut self, due: Millis) {
+    pub(super) fn schedule_level_hello(&mut self, due: Millis) {
         self.level_at.get_or_insert(due);
     }
 

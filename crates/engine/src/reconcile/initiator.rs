@@ -204,7 +204,7 @@ impl PeerSync {
         // session, in an endless loop.
         if io.host_initiates() {
             self.hellos
-                .owe_level(io.now() + self.config.level_hello_interval);
+                .schedule_level_hello(io.now() + self.config.level_hello_interval);
         }
     }
 

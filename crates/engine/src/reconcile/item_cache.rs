@@ -113,7 +113,7 @@ impl ItemCache {
         let Some(set) = self.sets.get_mut(key) else {
             return Vec::new();
         };
-        set.runs = Some(ItemRuns::from_runs(runs).in_epoch(self.clock));
+        set.runs = Some(ItemRuns::from_runs(runs).with_epoch(self.clock));
         set.waiting.drain(..).collect()
     }
 

@@ -248,7 +248,7 @@ fn a_long_replay_is_interleaved_with_peer_messages() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = VersionSigner::new(founder, &space);
+    let mut signer = VersionSigner::new(founder, &space);
     let guests: Vec<_> = (0..40).map(|number| key(10 + number).did()).collect();
     let mut versions: Vec<Object> = Vec::new();
     let mut ids: Vec<ContentId> = Vec::new();
@@ -257,12 +257,12 @@ fn a_long_replay_is_interleaved_with_peer_messages() {
         let seen: Vec<ContentId> = ids.iter().rev().take(40).copied().collect();
         for guest in &guests {
             let assigned = round % 2 == 0;
-            let change = pen.assign(guest, "guest", assigned, &seen);
+            let change = signer.assign(guest, "guest", assigned, &seen);
             ids.push(version_id(&change));
             versions.push(change);
         }
     }
-    host.join(1, pen.did);
+    host.join(1, signer.did);
     host.take_sent(1);
     for chunk in versions.chunks(200) {
         host.receive_versions(1, chunk);

@@ -2,7 +2,7 @@
 
 use crate::support;
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use crate::support::responder::{answer, did_after, hello};
 use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage, StoreFailure};
 use minca_record::json::Object;
@@ -18,9 +18,9 @@ fn want(version: &Object) -> Message {
     })
 }
 
-fn records(pen: &mut VersionSigner, count: usize) -> Vec<Object> {
+fn records(signer: &mut VersionSigner, count: usize) -> Vec<Object> {
     (0..count)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect()
 }
 
@@ -34,11 +34,11 @@ fn hellos(messages: &[PeerMessage]) -> Vec<&Hello> {
 
 #[test]
 fn an_ambiguous_commit_is_summed_acknowledged_and_forwarded() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     host.join(2, key(2).did());
     host.take_sent(2);
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     host.receive_versions(1, std::slice::from_ref(&edit));
     host.settle();
     host.failing_commits = 1;
@@ -64,14 +64,14 @@ fn an_ambiguous_commit_is_summed_acknowledged_and_forwarded() {
 
 #[test]
 fn a_conflicting_version_does_not_block_other_versions() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let versions = records(&mut pen, 300);
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let versions = records(&mut signer, 300);
     for conflicting in [0, 150, 299] {
         host.rows = support::rows::Rows::default();
         let space = host.space.clone();
         let config = EngineConfig::default();
         host.engine = host.rows.engine(key(900).did(), &space, config);
-        host.join(1, pen.did);
+        host.join(1, signer.did);
         host.take_sent(1);
         host.conflicting = Some(version_id(&versions[conflicting]));
         host.commits = 0;
@@ -81,7 +81,7 @@ fn a_conflicting_version_does_not_block_other_versions() {
         // The store is available, so no backoff has to elapse.
         while host.step() {}
         assert_eq!(host.rows.versions.len(), 299, "{conflicting}");
-        assert!(host.metrics.contains(&Metric::Unplaceable));
+        assert!(host.metrics.contains(&Metric::VersionDropped));
         assert!(host.commits < 40, "{conflicting}: {} commits", host.commits);
     }
 }
@@ -93,9 +93,9 @@ fn commit_size_is_limited() {
         ..EngineConfig::default()
     };
     for seed in 0..20 {
-        let (mut host, mut pen) = host_and_pen(config.clone());
+        let (mut host, mut signer) = host_and_signer(config.clone());
         host.shuffle(seed);
-        for version in records(&mut pen, 60) {
+        for version in records(&mut signer, 60) {
             host.receive_versions(1, &[version]);
         }
         host.settle();
@@ -110,8 +110,8 @@ fn commit_size_is_limited() {
 
 #[test]
 fn nothing_is_read_for_a_peer_that_left() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let version = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, std::slice::from_ref(&version));
     host.settle();
     host.failing_reads = 1;
@@ -127,8 +127,8 @@ fn nothing_is_read_for_a_peer_that_left() {
 
 #[test]
 fn peer_requests_do_not_bypass_the_read_backoff() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let version = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, std::slice::from_ref(&version));
     host.settle();
     // A freshly opened space has an empty item cache.
@@ -162,9 +162,9 @@ fn peer_requests_do_not_bypass_the_read_backoff() {
 
 #[test]
 fn failed_commits_back_off() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     host.failing_commits = usize::MAX;
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     let end = host.now + 60_000;
     while host.now < end {
         while host.step() {}
@@ -180,10 +180,10 @@ fn a_peer_that_fills_the_ingest_queue_does_not_starve_others() {
         ingest_bytes: 0,
         ..EngineConfig::default()
     };
-    let (mut host, mut pen) = host_and_pen(config);
+    let (mut host, mut signer) = host_and_signer(config);
     host.join(9, key(2).did());
     host.take_sent(9);
-    let versions = records(&mut pen, 30);
+    let versions = records(&mut signer, 30);
     for version in &versions[..20] {
         host.receive_versions(1, std::slice::from_ref(version));
     }
@@ -203,13 +203,13 @@ fn a_peer_that_fills_the_ingest_queue_does_not_starve_others() {
 
 #[test]
 fn hellos_are_capped_and_rotate_through_all_collections() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let names: Vec<String> = (0..1_100).map(|n| format!("app.c{n}")).collect();
     for chunk in names.chunks(200) {
         let versions: Vec<Object> = chunk
             .iter()
             .map(|collection| {
-                pen.write(&Draft {
+                signer.write(&Draft {
                     collection,
                     ..Draft::first(collection, "x")
                 })
@@ -254,7 +254,7 @@ fn ids_a_peer_claims_to_have_use_bounded_memory() {
         ids_per_peer: 2_000,
         ..EngineConfig::default()
     };
-    let (mut host, _) = host_and_pen(config);
+    let (mut host, _) = host_and_signer(config);
     host.join(2, did_after(key(900).did(), true));
     host.take_sent(2);
     for round in 0..20u64 {
@@ -282,8 +282,8 @@ fn ids_a_peer_claims_to_lack_are_tracked_once() {
         ids_per_peer: 500,
         ..EngineConfig::default()
     };
-    let (mut host, mut pen) = host_and_pen(config);
-    host.receive_versions(1, &records(&mut pen, 150));
+    let (mut host, mut signer) = host_and_signer(config);
+    host.receive_versions(1, &records(&mut signer, 150));
     host.settle();
     host.join(2, did_after(key(900).did(), true));
     host.take_sent(2);
@@ -320,7 +320,7 @@ fn junk_messages_are_not_queued_under_backpressure() {
 
 #[test]
 fn a_hello_is_sent_100_ms_after_a_commit_and_every_five_minutes() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     host.join(2, key(2).did());
     host.take_sent(2);
     let start = host.now;
@@ -336,11 +336,11 @@ fn a_hello_is_sent_100_ms_after_a_commit_and_every_five_minutes() {
         }
     };
     assert_eq!(hello_after(&mut host), 300_000);
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     while host.step() {}
     host.take_sent(2);
     host.now += 60;
-    host.receive_versions(1, &[pen.write(&Draft::first("b", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("b", "one"))]);
     while host.step() {}
     host.take_sent(2);
     assert_eq!(hello_after(&mut host), 40, "counted from the first");
@@ -350,10 +350,10 @@ fn a_hello_is_sent_100_ms_after_a_commit_and_every_five_minutes() {
 
 #[test]
 fn a_reply_after_a_session_does_not_cancel_a_scheduled_hello() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     host.join(2, did_after(key(900).did(), true));
     host.take_sent(2);
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     while host.step() {}
     host.take_sent(2);
     host.now += 10_000;
@@ -363,9 +363,9 @@ fn a_reply_after_a_session_does_not_cancel_a_scheduled_hello() {
         let batch = host.take_sent(2);
         for message in &batch {
             if let PeerMessage::Sync(Message::Reconcile(reconcile)) = message {
-                let says = ReconcileReply::NotHeld;
+                let reply = ReconcileReply::NotHeld;
                 let id = reconcile.id;
-                host.receive_sync(2, Message::Reconciled(Reconciled { id, reply: says }));
+                host.receive_sync(2, Message::Reconciled(Reconciled { id, reply }));
             }
         }
         while host.step() {}
@@ -387,7 +387,7 @@ fn a_reply_after_a_session_does_not_cancel_a_scheduled_hello() {
 
 #[test]
 fn no_wake_is_in_the_past_once_a_tick_is_handled() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         max_backlog_bytes: 50,
         ..EngineConfig::default()
     });
@@ -395,7 +395,7 @@ fn no_wake_is_in_the_past_once_a_tick_is_handled() {
     host.failing_reads = 3;
     host.failure = StoreFailure::Unavailable;
     host.failing_commits = 3;
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     host.receive_sync(2, hello(&[("app.note", Some([7; 16]))], false));
     for _ in 0..200 {
         while host.step() {}
@@ -411,8 +411,8 @@ fn wants_over_the_limit_are_answered_late() {
         wants_per_minute: 10,
         ..EngineConfig::default()
     };
-    let (mut host, mut pen) = host_and_pen(config);
-    let version = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer(config);
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, std::slice::from_ref(&version));
     host.settle();
     host.take_sent(1);
@@ -438,9 +438,9 @@ fn wants_over_the_limit_are_answered_late() {
 
 #[test]
 fn a_response_delayed_by_the_host_does_not_time_out() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     host.receive_versions(1, &[edit]);
     while host.step() {}
     let messages = host.take_sent(1);
@@ -450,7 +450,7 @@ fn a_response_delayed_by_the_host_does_not_time_out() {
     });
     // While commits fail, eight messages fill the peer's batch limit, so its response is queued.
     host.failing_commits = usize::MAX;
-    for version in records(&mut pen, 8) {
+    for version in records(&mut signer, 8) {
         host.receive_versions(1, &[version]);
     }
     let answer = minca_sync::message::Versions {

@@ -17,7 +17,7 @@ use testkit::signer::{Draft, VersionSigner, key, private_space, to_stub, version
 struct Scenario {
     space: Constitution,
     /// The founder, three guests, and a stranger who is never assigned a role.
-    pens: Vec<VersionSigner>,
+    signers: Vec<VersionSigner>,
     changes: Vec<ContentId>,
     records: Vec<Object>,
     versions: Vec<Object>,
@@ -31,7 +31,7 @@ impl Scenario {
         let keys: Vec<_> = (1..6).map(key).collect();
         let space = private_space(&[&keys[FOUNDER]], &[&keys[1]], &key(50).did());
         Scenario {
-            pens: keys
+            signers: keys
                 .into_iter()
                 .map(|key| VersionSigner::new(key, &space))
                 .collect(),
@@ -70,14 +70,14 @@ impl Scenario {
     fn next_version(&mut self, rng: &mut StdRng, index: u64) -> Object {
         let seen = self.seen(rng);
         let guest = rng.random_range(GUESTS);
-        let did: Did = self.pens[guest].did;
-        let founder = &mut self.pens[FOUNDER];
+        let did: Did = self.signers[guest].did;
+        let founder = &mut self.signers[FOUNDER];
         let change = match rng.random_range(0..14) {
             0 | 1 => founder.assign(&did, "guest", true, &seen),
             2 => founder.assign(&did, "guest", false, &seen),
             3 => founder.remove(&did, &seen),
-            4 => self.pens[guest].remove(&did, &seen),
-            5 => self.pens[guest].change_key(&key(60 + index).did(), &seen),
+            4 => self.signers[guest].remove(&did, &seen),
+            5 => self.signers[guest].change_key(&key(60 + index).did(), &seen),
             6 => {
                 let rules = match rng.random_range(0..3) {
                     0 => Object::new(),
@@ -99,7 +99,7 @@ impl Scenario {
     }
 
     fn record(&mut self, rng: &mut StdRng, index: u64, seen: &[ContentId]) -> Object {
-        let author = rng.random_range(0..self.pens.len());
+        let author = rng.random_range(0..self.signers.len());
         let prev = self.records.choose(rng).cloned();
         let prev = prev.filter(|_| rng.random_bool(0.6));
         let text = ["one", "two", "three"].choose(rng).copied();
@@ -113,7 +113,7 @@ impl Scenario {
             second: index,
             ..draft
         };
-        let version = self.pens[author].write_with_seen(&draft, seen);
+        let version = self.signers[author].write_with_seen(&draft, seen);
         self.records.push(version.clone());
         version
     }

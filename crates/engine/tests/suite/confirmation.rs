@@ -8,15 +8,15 @@ use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 
 use crate::support::client::Client;
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 
 const FULL_CARRY_SPACE: IngestMode = IngestMode::SystemOnly {
     max_bytes: 0,
     used_bytes: 0,
 };
 
-fn record(pen: &mut VersionSigner, collection: &str, name: &str) -> Object {
-    pen.write(&Draft {
+fn record(signer: &mut VersionSigner, collection: &str, name: &str) -> Object {
+    signer.write(&Draft {
         collection,
         ..Draft::first(name, "one")
     })
@@ -24,8 +24,8 @@ fn record(pen: &mut VersionSigner, collection: &str, name: &str) -> Object {
 
 /// A host that stored two records before its ingest was restricted.
 fn restricted_host(mode: IngestMode, collection: &str) -> (Host, VersionSigner, [Object; 2]) {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let stored = ["a", "b"].map(|name| record(&mut pen, collection, name));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let stored = ["a", "b"].map(|name| record(&mut signer, collection, name));
     host.receive_versions(1, &stored);
     host.settle();
     let is_carry_space = mode != IngestMode::Frozen;
@@ -37,7 +37,7 @@ fn restricted_host(mode: IngestMode, collection: &str) -> (Host, VersionSigner, 
         host.node,
         EngineConfig::default(),
     );
-    (host, pen, stored)
+    (host, signer, stored)
 }
 
 #[test]
@@ -47,13 +47,13 @@ fn a_discarded_write_stays_pending_and_is_not_resent() {
         (FULL_CARRY_SPACE, "sys.pass"),
     ] {
         for initiates in [true, false] {
-            let (mut host, mut pen, stored) = restricted_host(mode, collection);
+            let (mut host, mut signer, stored) = restricted_host(mode, collection);
             let mut client = Client::connect(&mut host, 2, initiates);
-            client.write_offline(&record(&mut pen, collection, "offline"));
+            client.write_offline(&record(&mut signer, collection, "offline"));
             client.run(&mut host, 1_000);
             assert!(stored.iter().all(|version| client.has(version)));
             assert!(!client.is_synced);
-            client.write(&record(&mut pen, collection, "live"));
+            client.write(&record(&mut signer, collection, "live"));
             client.run(&mut host, 120_000);
             assert_eq!((client.pending.len(), client.is_synced), (2, false));
             assert_eq!((client.versions_sent, client.versions_received), (1, 2));
@@ -73,11 +73,11 @@ fn a_carry_space_confirms_only_system_collections() {
             max_bytes: 1 << 20,
             used_bytes: 0,
         };
-        let (mut host, mut pen, _) = restricted_host(mode, "app.note");
+        let (mut host, mut signer, _) = restricted_host(mode, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
-        let note = record(&mut pen, "app.note", "note");
+        let note = record(&mut signer, "app.note", "note");
         client.write(&note);
-        client.write_offline(&record(&mut pen, "sys.pass", "pass"));
+        client.write_offline(&record(&mut signer, "sys.pass", "pass"));
         client.run(&mut host, 120_000);
         assert_eq!(
             (client.pending, client.versions_sent),
@@ -105,11 +105,11 @@ fn a_reader_of_a_frozen_space_becomes_synced() {
 #[test]
 fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
     for initiates in [true, false] {
-        let (mut host, mut pen, stored) = restricted_host(IngestMode::Frozen, "app.note");
+        let (mut host, mut signer, stored) = restricted_host(IngestMode::Frozen, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         client.holds = Holds::Only(["app.note".into()].into());
         client.run(&mut host, 1_000);
-        client.write(&record(&mut pen, "app.note", "live"));
+        client.write(&record(&mut signer, "app.note", "live"));
         client.want("app.note", &[version_id(&stored[0])]);
         client.run(&mut host, 1_000);
         assert_eq!((client.pending.len(), client.versions_received), (1, 3));
@@ -119,13 +119,13 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
 #[test]
 fn a_record_can_be_deleted_after_its_edit_was_discarded() {
     for initiates in [true, false] {
-        let (mut host, mut pen, stored) = restricted_host(IngestMode::Frozen, "app.note");
+        let (mut host, mut signer, stored) = restricted_host(IngestMode::Frozen, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
-        let edit = pen.write(&Draft::after(&stored[0], Some("two")));
+        let edit = signer.write(&Draft::after(&stored[0], Some("two")));
         client.write(&edit);
         client.run(&mut host, 1_000);
         client.store(&to_stub(&edit));
-        client.write_offline(&pen.write(&Draft::after(&edit, None)));
+        client.write_offline(&signer.write(&Draft::after(&edit, None)));
         client.run(&mut host, 60_000);
         assert_eq!(host.rows.versions.len(), 4);
         assert!(client.pending.is_empty() && client.is_synced);

@@ -3,7 +3,7 @@
 
 use crate::support::files::{file_content, run_ready};
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use crate::support::responder::{answer, did_after, hello};
 use engine::{CpuCosts, EngineConfig, Event, Metric, PeerId, PeerMessage};
 use minca_record::json::Object;
@@ -60,7 +60,7 @@ fn is_answered(host: &mut Host, peer: u64) -> bool {
 
 #[test]
 fn only_the_peer_over_its_cpu_budget_is_throttled() {
-    let (mut host, _) = host_and_pen(EngineConfig {
+    let (mut host, _) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 1_000,
         costs: costs(ROUND, 300),
         ..EngineConfig::default()
@@ -91,12 +91,12 @@ fn versions_served_are_charged_by_number_and_by_bytes() {
         ..FREE
     };
     for (costs, max_served) in [(costs(SERVE, 400), 3), (by_bytes, 1), (FREE, usize::MAX)] {
-        let (mut host, mut pen) = host_and_pen(EngineConfig {
+        let (mut host, mut signer) = host_and_signer(EngineConfig {
             cpu_micros_per_minute: 1_000,
             costs,
             ..EngineConfig::default()
         });
-        let version = pen.write(&Draft::first("a", &"x".repeat(1_000)));
+        let version = signer.write(&Draft::first("a", &"x".repeat(1_000)));
         store_and_refill(&mut host, std::slice::from_ref(&version));
         let want = || {
             Message::Want(Want {
@@ -125,12 +125,12 @@ fn versions_served_are_charged_by_number_and_by_bytes() {
 
 #[test]
 fn sockets_of_one_account_or_address_share_a_budget() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 1_000,
         costs: costs(SERVE, 400),
         ..EngineConfig::default()
     });
-    let version = pen.write(&Draft::first("a", "one"));
+    let version = signer.write(&Draft::first("a", "one"));
     store_and_refill(&mut host, std::slice::from_ref(&version));
     let served = |host: &mut Host, peer: u64| {
         let want = || {
@@ -166,7 +166,7 @@ fn sockets_of_one_account_or_address_share_a_budget() {
 
 #[test]
 fn a_bulk_uploader_does_not_starve_other_sockets_of_its_account() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 600_000,
         costs: costs(VALIDATE, 10_000),
         ..EngineConfig::default()
@@ -179,7 +179,7 @@ fn a_bulk_uploader_does_not_starve_other_sockets_of_its_account() {
     // Peers 1, 4 and 5 upload in bulk; peers 2 and 3 send little.
     for (peer, count) in [(1, 100), (5, 100), (2, 10), (3, 10), (4, 100)] {
         for n in 0..count {
-            let version = pen.write(&Draft::first(&format!("p{peer}n{n}"), "one"));
+            let version = signer.write(&Draft::first(&format!("p{peer}n{n}"), "one"));
             host.receive_versions(peer, &[version]);
         }
         while host.step() {}
@@ -199,12 +199,12 @@ fn a_bulk_uploader_does_not_starve_other_sockets_of_its_account() {
 
 #[test]
 fn in_flight_work_is_charged_after_a_disconnect() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 1_000,
         costs: costs(SERVE, 2_000),
         ..EngineConfig::default()
     });
-    let version = pen.write(&Draft::first("a", "one"));
+    let version = signer.write(&Draft::first("a", "one"));
     store_and_refill(&mut host, std::slice::from_ref(&version));
     let want = || {
         Message::Want(Want {
@@ -224,7 +224,7 @@ fn in_flight_work_is_charged_after_a_disconnect() {
 
 #[test]
 fn cpu_usage_is_reported_when_the_last_peer_leaves() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     host.join_from(7, 2, key(2).did());
     assert!(try_reconcile(&mut host, 2));
     host.event(Event::PeerLeft { peer: PeerId(2) });
@@ -238,7 +238,7 @@ fn cpu_usage_is_reported_when_the_last_peer_leaves() {
 
 #[test]
 fn an_address_throttle_from_other_spaces_affects_only_that_address() {
-    let (mut host, _) = host_and_pen(EngineConfig {
+    let (mut host, _) = host_and_signer(EngineConfig {
         costs: costs(ROUND, 6_000),
         ..EngineConfig::default()
     });
@@ -283,7 +283,7 @@ fn drain_offers(host: &mut Host) -> usize {
 #[test]
 fn versions_offered_after_a_session_are_charged_and_throttled() {
     for (micros_per_version, burst) in [(100, 5), (1, 20)] {
-        let (mut host, mut pen) = host_and_pen(EngineConfig {
+        let (mut host, mut signer) = host_and_signer(EngineConfig {
             // In the first case, the session's only round uses 1,600 of this budget.
             cpu_micros_per_minute: 4_000,
             costs: costs(SERVE, micros_per_version),
@@ -291,7 +291,7 @@ fn versions_offered_after_a_session_are_charged_and_throttled() {
             ..EngineConfig::default()
         });
         let versions: Vec<Object> = (0..20)
-            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
         store_and_refill(&mut host, &versions);
         host.join(2, did_after(host.node, true));
@@ -313,14 +313,14 @@ fn versions_offered_after_a_session_are_charged_and_throttled() {
 fn item_reads_for_reconciliation_are_charged() {
     // Without the charge for reading 600 items, the first case would serve 7 rounds.
     for (items_per_micro, max_served) in [(1, 2), (1_000, 10)] {
-        let (mut host, mut pen) = host_and_pen(EngineConfig {
+        let (mut host, mut signer) = host_and_signer(EngineConfig {
             cpu_micros_per_minute: 1_000,
             costs: costs(items_per_micro, 1),
             item_cache_bytes: 0,
             ..EngineConfig::default()
         });
         let versions: Vec<Object> = (0..600)
-            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
         store_and_refill(&mut host, &versions);
         let answered = (0..10).take_while(|_| try_reconcile(&mut host, 1)).count();
@@ -330,7 +330,7 @@ fn item_reads_for_reconciliation_are_charged() {
 
 #[test]
 fn replay_and_judging_are_charged_to_the_sender() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 1,
         costs: CpuCosts {
             step_nanos: 1_000,
@@ -339,13 +339,13 @@ fn replay_and_judging_are_charged_to_the_sender() {
         ..EngineConfig::default()
     });
     host.join(2, key(2).did());
-    let removal = pen.remove(&key(3).did(), &[]);
+    let removal = signer.remove(&key(3).did(), &[]);
     host.push(1, &removal);
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
     let (mine, others) = (
-        pen.write(&Draft::first("a", "one")),
-        pen.write(&Draft::first("b", "one")),
+        signer.write(&Draft::first("a", "one")),
+        signer.write(&Draft::first("b", "one")),
     );
     host.push(1, &mine);
     host.receive_versions(2, &[others]);
@@ -365,7 +365,7 @@ fn replay_and_judging_are_charged_to_the_sender() {
 
 #[test]
 fn access_changes_bypass_the_cpu_limit_at_a_bounded_rate() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         cpu_micros_per_minute: 1,
         costs: CpuCosts {
             step_nanos: 1_000,
@@ -374,7 +374,7 @@ fn access_changes_bypass_the_cpu_limit_at_a_bounded_rate() {
         ..EngineConfig::default()
     });
     for n in 0..70 {
-        host.push(1, &pen.remove(&key(100 + n).did(), &[]));
+        host.push(1, &signer.remove(&key(100 + n).did(), &[]));
         while host.step() {}
     }
     assert_eq!(host.rows.versions.len(), 61, "one a second after 60");
@@ -388,7 +388,7 @@ fn access_changes_bypass_the_cpu_limit_at_a_bounded_rate() {
 
 #[test]
 fn an_access_change_overtakes_rate_limited_requests() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         wants_per_minute: 1,
         ..EngineConfig::default()
     });
@@ -402,12 +402,12 @@ fn an_access_change_overtakes_rate_limited_requests() {
     assert_eq!(host.throttled, []);
     host.receive_sync(1, want());
     assert_eq!(host.throttled, [PeerId(1)]);
-    host.push(1, &pen.remove(&key(3).did(), &[]));
+    host.push(1, &signer.remove(&key(3).did(), &[]));
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
     // A change does not overtake earlier versions, because it may depend on them.
-    host.push(1, &pen.write(&Draft::first("a", "one")));
-    host.push(1, &pen.remove(&key(4).did(), &[]));
+    host.push(1, &signer.write(&Draft::first("a", "one")));
+    host.push(1, &signer.remove(&key(4).did(), &[]));
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
     host.now += 60_000;
@@ -419,7 +419,7 @@ fn an_access_change_overtakes_rate_limited_requests() {
 /// Pushes ten versions and returns how many are stored before the CPU limit applies. Checks that
 /// the rest are stored later.
 fn stored_before_throttling(config: EngineConfig, has_notes: bool) -> usize {
-    let (mut host, mut pen) = host_and_pen(config);
+    let (mut host, mut signer) = host_and_signer(config);
     let account = key(1);
     let owner = derive_owner_part(&account.did().to_string());
     for n in 0..10 {
@@ -431,7 +431,7 @@ fn stored_before_throttling(config: EngineConfig, has_notes: bool) -> usize {
                 version.insert("key", format!("{owner}.{name}"));
                 version.insert("proof", note(&account, &device.did(), "/record"));
             }),
-            false => pen.write(&draft),
+            false => signer.write(&draft),
         };
         host.push(1, &version);
         while host.step() {}
@@ -463,7 +463,7 @@ fn validation_is_charged_to_the_sender() {
 fn files_sent_are_charged_by_their_bytes() {
     // A weight of 7 charges one nanosecond per byte of a file frame.
     for (byte_nanos, max_served) in [(7, 3), (1, 10)] {
-        let (mut host, _) = host_and_pen(EngineConfig {
+        let (mut host, _) = host_and_signer(EngineConfig {
             cpu_micros_per_minute: 1_000,
             costs: CpuCosts { byte_nanos, ..FREE },
             ..EngineConfig::default()

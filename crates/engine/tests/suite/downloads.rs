@@ -16,7 +16,7 @@ const BYTES_PER_MILLI: usize = 375;
 
 struct Simulation {
     host: Host,
-    pen: VersionSigner,
+    signer: VersionSigner,
     client: FileClient,
     /// Messages queued at the front-end, with their lengths.
     queue: VecDeque<(PeerMessage, usize)>,
@@ -31,7 +31,7 @@ impl Simulation {
         host.join(PEER, key(1).did());
         Simulation {
             host,
-            pen: VersionSigner::new(key(1), &space),
+            signer: VersionSigner::new(key(1), &space),
             client: FileClient::default(),
             queue: VecDeque::new(),
             writing: None,
@@ -165,7 +165,7 @@ fn requests_beyond_the_limit_are_refused_at_once_and_succeed_on_retry() {
 #[test]
 fn a_request_does_not_wait_for_the_peers_upload_to_commit() {
     let mut sim = Simulation::new(EngineConfig::default());
-    let version = sim.pen.write(&Draft::first("a", "one"));
+    let version = sim.signer.write(&Draft::first("a", "one"));
     sim.host.receive_versions(PEER, &[version]);
     let file = sim.download(50_000, 0);
     sim.stall(1_000, |effect| matches!(effect, Effect::Commit { .. }));
@@ -177,7 +177,7 @@ fn a_request_survives_a_backlog_of_versions() {
     let mut sim = Simulation::new(EngineConfig::default());
     let text = "x".repeat(100_000);
     let versions: Vec<_> = (0..10)
-        .map(|n| sim.pen.write(&Draft::first(&format!("r{n}"), &text)))
+        .map(|n| sim.signer.write(&Draft::first(&format!("r{n}"), &text)))
         .collect();
     sim.host.receive_versions(PEER, &versions);
     for id in 0..6 {

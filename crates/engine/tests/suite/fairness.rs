@@ -1,18 +1,18 @@
 //! Priorities and fair queueing among the peers of one space.
 
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use engine::{EngineConfig, Event, Lane, PeerId, PeerMessage};
 use minca_record::json::Object;
 use testkit::signer::{Draft, VersionSigner, key, note, space};
 
 #[test]
 fn deletes_and_access_changes_are_validated_in_their_own_lane() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let record = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&record, Some("two")));
-    let delete = pen.write(&Draft::after(&edit, None));
-    let removal = pen.remove(&key(2).did(), &[]);
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let record = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&record, Some("two")));
+    let delete = signer.write(&Draft::after(&edit, None));
+    let removal = signer.remove(&key(2).did(), &[]);
     host.push(1, &record);
     host.receive_versions(1, std::slice::from_ref(&edit));
     host.push(1, &delete);
@@ -24,14 +24,14 @@ fn deletes_and_access_changes_are_validated_in_their_own_lane() {
 
 #[test]
 fn a_single_version_does_not_wait_for_another_peers_backlog() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         versions_per_commit: 10,
         ..EngineConfig::default()
     });
     host.join(2, key(2).did());
     host.take_sent(2);
     let versions: Vec<Object> = (0..81)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
     let (one, many) = versions.split_last().expect("not empty");
     for message in many.chunks(10) {
@@ -53,12 +53,12 @@ fn a_single_version_does_not_wait_for_another_peers_backlog() {
 fn commits_are_smaller_during_live_pushes() {
     for is_live in [true, false] {
         let max = 50;
-        let (mut host, mut pen) = host_and_pen(EngineConfig {
+        let (mut host, mut signer) = host_and_signer(EngineConfig {
             versions_per_live_commit: max,
             ..EngineConfig::default()
         });
         let versions: Vec<Object> = (0..151)
-            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
         let (one, many) = versions.split_last().expect("not empty");
         if is_live {
@@ -75,14 +75,14 @@ fn commits_are_smaller_during_live_pushes() {
 /// when `version` is acknowledged.
 fn stored_until_ack(
     host: &mut Host,
-    pen: &mut VersionSigner,
+    signer: &mut VersionSigner,
     version: Object,
     address: impl Fn(u64) -> u64,
 ) -> usize {
     for peer in 10..60 {
         host.join_from(address(peer), peer, key(peer).did());
         let versions: Vec<Object> = (0..8)
-            .map(|n| pen.write(&Draft::first(&format!("r{peer}n{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{peer}n{n}"), "one")))
             .collect();
         host.receive_versions(peer, &versions);
     }
@@ -101,12 +101,12 @@ fn an_access_change_bypasses_the_fair_queue() {
         versions_per_commit: 10,
         ..EngineConfig::default()
     };
-    let (mut host, mut pen) = host_and_pen(config());
-    let record = pen.write(&Draft::first("a", "one"));
-    let before_record = stored_until_ack(&mut host, &mut pen, record, |peer| peer);
-    let (mut host, mut pen) = host_and_pen(config());
-    let removal = pen.remove(&key(2).did(), &[]);
-    let before_change = stored_until_ack(&mut host, &mut pen, removal, |peer| peer);
+    let (mut host, mut signer) = host_and_signer(config());
+    let record = signer.write(&Draft::first("a", "one"));
+    let before_record = stored_until_ack(&mut host, &mut signer, record, |peer| peer);
+    let (mut host, mut signer) = host_and_signer(config());
+    let removal = signer.remove(&key(2).did(), &[]);
+    let before_change = stored_until_ack(&mut host, &mut signer, removal, |peer| peer);
     assert!(
         before_record > 50,
         "a record was stored after {before_record}"
@@ -118,12 +118,12 @@ fn an_access_change_bypasses_the_fair_queue() {
 
 #[test]
 fn sockets_of_one_address_have_one_fair_share() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         versions_per_commit: 10,
         ..EngineConfig::default()
     });
-    let record = pen.write(&Draft::first("a", "one"));
-    let stored = stored_until_ack(&mut host, &mut pen, record, |_| 7);
+    let record = signer.write(&Draft::first("a", "one"));
+    let stored = stored_until_ack(&mut host, &mut signer, record, |_| 7);
     assert!(stored <= 30, "stored after {stored}");
     host.settle();
     assert_eq!(
@@ -158,16 +158,16 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
         while host.step() {}
         assert!(host.engine.is_named(PeerId(peer)), "identified by its note");
     }
-    let mut pen = VersionSigner::new(founder, &space);
+    let mut signer = VersionSigner::new(founder, &space);
     for peer in 10..60 {
         let versions: Vec<Object> = (0..8)
-            .map(|n| pen.write(&Draft::first(&format!("r{peer}n{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{peer}n{n}"), "one")))
             .collect();
         host.receive_versions(peer, &versions);
     }
     host.join(2, key(2).did());
     host.take_sent(2);
-    host.receive_versions(2, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(2, &[signer.write(&Draft::first("a", "one"))]);
     while host.acknowledged(2).is_empty() {
         assert!(host.step(), "never acknowledged");
     }
@@ -177,14 +177,14 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
 
 #[test]
 fn an_access_change_is_admitted_when_the_ingest_budget_is_full() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         ingest_bytes: 0,
         change_reserve_bytes: 10,
         ..EngineConfig::default()
     });
-    let record = pen.write(&Draft::first("a", "one"));
+    let record = signer.write(&Draft::first("a", "one"));
     let others: Vec<Object> = (0..3)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
     for (peer, version) in (10..).zip(&others) {
         host.join(peer, key(peer).did());
@@ -193,7 +193,7 @@ fn an_access_change_is_admitted_when_the_ingest_budget_is_full() {
     host.push(1, &record);
     assert_eq!(host.lanes, [Lane::Bulk], "the others wait");
     host.join(2, key(2).did());
-    host.receive_versions(2, &[pen.remove(&key(2).did(), &[])]);
+    host.receive_versions(2, &[signer.remove(&key(2).did(), &[])]);
     assert_eq!(host.lanes, [Lane::Bulk, Lane::Change]);
     host.settle();
     assert_eq!(host.rows.versions.len(), 5);

@@ -21,7 +21,7 @@ use testkit::signer::{Draft, VersionSigner, key, space};
 /// A host with a writer connected as peer 7.
 struct Fixture {
     host: Host,
-    pen: VersionSigner,
+    signer: VersionSigner,
 }
 
 impl Fixture {
@@ -32,7 +32,7 @@ impl Fixture {
         host.join(7, founder.did());
         Fixture {
             host,
-            pen: VersionSigner::new(founder, &space),
+            signer: VersionSigner::new(founder, &space),
         }
     }
 
@@ -41,7 +41,7 @@ impl Fixture {
     }
 
     fn push(&mut self, name: &str, files: &[FileRef]) -> Object {
-        let version = write_with_files(&mut self.pen, &Draft::first(name, "one"), files);
+        let version = write_with_files(&mut self.signer, &Draft::first(name, "one"), files);
         self.host
             .receive_versions(7, std::slice::from_ref(&version));
         self.run();
@@ -532,7 +532,7 @@ fn a_fetch_is_dropped_when_no_version_names_the_file() {
     let file = file_content(11 << 20, 10);
     let mut fixture = Fixture::new(EngineConfig::default());
     let first = fixture.push("a", &[named_file(&file)]);
-    let edit = fixture.pen.write(&Draft::after(&first, Some("two")));
+    let edit = fixture.signer.write(&Draft::after(&first, Some("two")));
     fixture.host.receive_versions(7, &[edit]);
     fixture.run();
     fixture.serve(7, &[&file], intact);

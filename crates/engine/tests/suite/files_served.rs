@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use testkit::signer::{Draft, VersionSigner, key, space};
 
 /// A host with a writer connected as peer 7.
-fn host_and_pen() -> (Host, VersionSigner) {
+fn host_and_signer() -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(901).did(), &space);
@@ -47,7 +47,7 @@ fn drain_file_messages(host: &mut Host, peer: u64) -> Vec<Message> {
 #[test]
 fn a_response_contains_stored_parts_and_lists_missing_ones() {
     let file = file_content(600_000, 14);
-    let (mut host, _) = host_and_pen();
+    let (mut host, _) = host_and_signer();
     let held = host.files.insert(&file);
     host.receive_sync(7, want(1, held.id, PartSelection::Chunks(1..=4)));
     host.receive_sync(7, want(2, held.id, PartSelection::List));
@@ -77,7 +77,7 @@ fn a_response_contains_stored_parts_and_lists_missing_ones() {
 #[test]
 fn a_download_does_not_block_other_messages() {
     let file = file_content(16 << 20, 15);
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     let held = host.files.insert(&file);
     host.take_sent(7);
     host.receive_sync(7, want(1, held.id, PartSelection::Chunks(0..=63)));
@@ -91,7 +91,7 @@ fn a_download_does_not_block_other_messages() {
     };
     assert!((1..max).contains(&backlog(&host)));
     // The peer is not reading: file reads stop, but its messages are still handled.
-    let version = pen.write(&Draft::first("a", "one"));
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(7, &[version]);
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
@@ -118,7 +118,7 @@ fn fire_imminent_timers(hosts: &mut [Host]) -> bool {
 fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
     let dids: Vec<Did> = (0..host_count as u64)
         .map(|at| key(900 + at).did())
         .collect();
@@ -130,7 +130,7 @@ fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
     hosts[0].join(99, founder.did());
     for (at, file) in files.iter().enumerate() {
         let version = write_with_files(
-            &mut pen,
+            &mut signer,
             &Draft::first(&format!("r{at}"), "one"),
             &[named_file(file)],
         );

@@ -7,7 +7,7 @@ use testkit::signer::{Draft, version_id};
 
 use crate::support::client::Client;
 use crate::support::host::{Host, parse_message};
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use crate::support::responder::{did_after, hello};
 
 /// The `reply` flag of each hello sent to peer 2 since the last call.
@@ -35,7 +35,7 @@ fn advance(host: &mut Host, duration: Millis) {
 #[test]
 fn every_hello_except_a_reply_is_answered() {
     for host_initiates in [true, false] {
-        let (mut host, _) = host_and_pen(EngineConfig::default());
+        let (mut host, _) = host_and_signer(EngineConfig::default());
         host.join(2, did_after(host.node, host_initiates));
         assert_eq!(hellos(&mut host), [false]);
         // Ten a second for three minutes.
@@ -53,10 +53,10 @@ fn every_hello_except_a_reply_is_answered() {
 #[test]
 fn a_writer_counts_as_synced_soon_after_a_live_write() {
     for initiates in [true, false] {
-        let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+        let (mut host, mut signer) = host_and_signer(EngineConfig::default());
         let mut client = Client::connect(&mut host, 2, initiates);
         client.run(&mut host, 1_000);
-        client.write(&pen.write(&Draft::first("a", "one")));
+        client.write(&signer.write(&Draft::first("a", "one")));
         client.run(&mut host, 150);
         assert!(client.is_synced);
     }
@@ -64,7 +64,7 @@ fn a_writer_counts_as_synced_soon_after_a_live_write() {
 
 #[test]
 fn throttled_hellos_get_one_late_answer_and_block_nothing() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         hellos_per_minute: 30,
         ..EngineConfig::default()
     });
@@ -79,7 +79,7 @@ fn throttled_hellos_get_one_late_answer_and_block_nothing() {
     );
     // A reply does not cancel the pending answer.
     host.receive_sync(2, hello(&[], true));
-    let version = pen.write(&Draft::first("a", "one"));
+    let version = signer.write(&Draft::first("a", "one"));
     host.push(2, &version);
     while host.step() {}
     assert_eq!(host.acknowledged(2), [version_id(&version)]);
@@ -89,7 +89,7 @@ fn throttled_hellos_get_one_late_answer_and_block_nothing() {
 
 #[test]
 fn differing_hellos_during_a_download_share_an_answer() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     host.join(2, did_after(host.node, false));
     host.take_sent(2);
     for id in (0..70).map(RequestId::from) {
@@ -104,11 +104,11 @@ fn differing_hellos_during_a_download_share_an_answer() {
 
 #[test]
 fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let names = (0..3_000).map(|n| format!("app.c{n}"));
     let versions: Vec<Object> = names
         .map(|name| {
-            pen.write(&Draft {
+            signer.write(&Draft {
                 collection: &name,
                 ..Draft::first(&name, "x")
             })
@@ -130,11 +130,11 @@ fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
 
 #[test]
 fn long_collection_names_lower_the_hello_rate() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let collection = &"a".repeat(200_000);
     host.push(
         1,
-        &pen.write(&Draft {
+        &signer.write(&Draft {
             collection,
             ..Draft::first("a", "x")
         }),
@@ -150,7 +150,7 @@ fn long_collection_names_lower_the_hello_rate() {
 
 #[test]
 fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     host.join(2, did_after(host.node, false));
     host.receive_sync(2, hello(&[("app.note", None)], false));
     assert_eq!(hellos(&mut host), [false]);

@@ -9,7 +9,7 @@ use minca_record::json::{Object, Value};
 use minca_sync::message::Message;
 use testkit::signer::{Draft, VersionSigner, key, space, to_stub, version_id};
 
-fn host_and_pen() -> (Host, VersionSigner) {
+fn host_and_signer() -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
@@ -30,8 +30,8 @@ fn wants(messages: &[PeerMessage]) -> Vec<minca_record::content_id::ContentId> {
 
 #[test]
 fn a_version_is_acknowledged_once_it_is_committed() {
-    let (mut host, mut pen) = host_and_pen();
-    let version = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, std::slice::from_ref(&version));
     host.settle();
     assert_eq!(host.acknowledged(1), [version_id(&version)]);
@@ -40,10 +40,10 @@ fn a_version_is_acknowledged_once_it_is_committed() {
 
 #[test]
 fn a_version_is_forwarded_to_all_peers_except_its_sender() {
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     host.join(2, key(2).did());
     host.take_sent(2);
-    let version = pen.write(&Draft::first("a", "one"));
+    let version = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, std::slice::from_ref(&version));
     host.settle();
     let pushed = |messages: Vec<PeerMessage>| {
@@ -58,9 +58,9 @@ fn a_version_is_forwarded_to_all_peers_except_its_sender() {
 
 #[test]
 fn an_edit_drops_the_superseded_body_in_the_same_commit() {
-    let (mut host, mut pen) = host_and_pen();
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let (mut host, mut signer) = host_and_signer();
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     host.receive_versions(1, std::slice::from_ref(&first));
     host.settle();
     host.receive_versions(1, std::slice::from_ref(&edit));
@@ -71,9 +71,9 @@ fn an_edit_drops_the_superseded_body_in_the_same_commit() {
 
 #[test]
 fn a_missing_predecessor_is_requested_while_the_version_waits() {
-    let (mut host, mut pen) = host_and_pen();
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let (mut host, mut signer) = host_and_signer();
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     host.receive_versions(1, std::slice::from_ref(&edit));
     host.settle();
     let sent = host.take_sent(1);
@@ -94,8 +94,8 @@ fn a_missing_predecessor_is_requested_while_the_version_waits() {
 
 #[test]
 fn an_invalid_copy_does_not_block_a_later_valid_one() {
-    let (mut host, mut pen) = host_and_pen();
-    let good = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let good = signer.write(&Draft::first("a", "one"));
     let mut bad = good.clone();
     bad.insert("signature", "A".repeat(86));
     host.receive_versions(1, &[bad]);
@@ -109,8 +109,8 @@ fn an_invalid_copy_does_not_block_a_later_valid_one() {
 
 #[test]
 fn a_duplicate_is_acknowledged_and_stored_once() {
-    let (mut host, mut pen) = host_and_pen();
-    let version = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let version = signer.write(&Draft::first("a", "one"));
     for _ in 0..2 {
         host.receive_versions(1, &[version.clone(), version.clone()]);
         host.settle();
@@ -124,8 +124,8 @@ fn a_duplicate_is_acknowledged_and_stored_once() {
 
 #[test]
 fn a_stub_is_completed_by_its_whole_version_while_it_is_current() {
-    let (mut host, mut pen) = host_and_pen();
-    let first = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let first = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, &[to_stub(&first)]);
     host.settle();
     assert_eq!(host.rows.versions[&version_id(&first)].body, None);
@@ -133,7 +133,7 @@ fn a_stub_is_completed_by_its_whole_version_while_it_is_current() {
     host.settle();
     assert!(host.rows.versions[&version_id(&first)].body.is_some());
 
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     host.receive_versions(1, &[edit, first.clone()]);
     host.settle();
     assert_eq!(
@@ -181,9 +181,9 @@ fn a_stranger_is_refused_and_a_guest_may_change_only_its_own_records() {
 
 #[test]
 fn a_version_that_saw_an_access_change_waits() {
-    let (mut host, mut pen) = host_and_pen();
-    let other = version_id(&pen.write(&Draft::first("x", "x")));
-    let version = pen.write_with(&Draft::first("a", "one"), |version| {
+    let (mut host, mut signer) = host_and_signer();
+    let other = version_id(&signer.write(&Draft::first("x", "x")));
+    let version = signer.write_with(&Draft::first("a", "one"), |version| {
         version.insert("seen", vec![Value::from(other.to_string())]);
     });
     host.receive_versions(1, &[version]);
@@ -194,11 +194,11 @@ fn a_version_that_saw_an_access_change_waits() {
 #[test]
 fn a_failed_commit_is_retried_before_anything_is_acknowledged() {
     for failure in [StoreFailure::Unavailable, StoreFailure::Conflict] {
-        let (mut host, mut pen) = host_and_pen();
+        let (mut host, mut signer) = host_and_signer();
         host.failing_commits = 3;
         host.failure = failure;
         let versions: Vec<Object> = (0..40)
-            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
         host.receive_versions(1, &versions);
         host.settle();
@@ -209,10 +209,10 @@ fn a_failed_commit_is_retried_before_anything_is_acknowledged() {
 
 #[test]
 fn a_lost_lease_abandons_the_space() {
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     host.failing_commits = 1;
     host.failure = StoreFailure::NotOwner;
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     while host.step() {}
     assert!(host.abandoned);
     assert!(host.acknowledged(1).is_empty());
@@ -220,11 +220,11 @@ fn a_lost_lease_abandons_the_space() {
 
 #[test]
 fn credit_is_returned_for_every_message() {
-    let (mut host, mut pen) = host_and_pen();
-    let good = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let good = signer.write(&Draft::first("a", "one"));
     let orphan = {
-        let lost = pen.write(&Draft::first("b", "one"));
-        pen.write(&Draft::after(&lost, None))
+        let lost = signer.write(&Draft::first("b", "one"));
+        signer.write(&Draft::after(&lost, None))
     };
     let mut bad = good.clone();
     bad.insert("space", "nowhere");
@@ -240,8 +240,8 @@ fn credit_is_returned_for_every_message() {
 
 #[test]
 fn verdicts_are_counted() {
-    let (mut host, mut pen) = host_and_pen();
-    let first = pen.write(&Draft::first("a", "one"));
+    let (mut host, mut signer) = host_and_signer();
+    let first = signer.write(&Draft::first("a", "one"));
     host.receive_versions(1, &[first.clone(), first]);
     host.settle();
     let count = |verdict| {
@@ -254,13 +254,13 @@ fn verdicts_are_counted() {
 }
 
 /// An access change by the signer's account, with an arbitrary key and body.
-fn access_change(pen: &mut VersionSigner, collection: &str, key: &str, body: &Value) -> Object {
+fn access_change(signer: &mut VersionSigner, collection: &str, key: &str, body: &Value) -> Object {
     let draft = Draft {
         collection,
         retain: true,
         ..Draft::first("a", "replaced below")
     };
-    let mut version = pen.write_with(&draft, |version| {
+    let mut version = signer.write_with(&draft, |version| {
         version.insert("key", key);
         version.insert("bodyHash", ContentId::of(&body.canonical()).to_string());
     });
@@ -270,12 +270,12 @@ fn access_change(pen: &mut VersionSigner, collection: &str, key: &str, body: &Va
 
 #[test]
 fn an_access_change_is_refused_unless_it_yields_an_event() {
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     let account = key(2).did().to_string();
     let removal = Value::from(Object::from([("did", &*account)]));
     let record_key = format!("remove:{}", hex40(&account));
-    let good = access_change(&mut pen, "sys.remove", &record_key, &removal);
-    let elsewhere = access_change(&mut pen, "sys.remove", "remove:elsewhere", &removal);
+    let good = access_change(&mut signer, "sys.remove", &record_key, &removal);
+    let elsewhere = access_change(&mut signer, "sys.remove", "remove:elsewhere", &removal);
     host.receive_versions(1, &[good.clone(), elsewhere]);
     host.settle();
     assert_eq!(host.acknowledged(1), [version_id(&good)]);
@@ -285,10 +285,10 @@ fn an_access_change_is_refused_unless_it_yields_an_event() {
 
 #[test]
 fn a_definitions_body_may_be_anything_at_a_definitions_key() {
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     let any = Value::from(vec![Value::from(1u32)]);
-    let good = access_change(&mut pen, "sys.collection", "collection:app.note", &any);
-    let elsewhere = access_change(&mut pen, "sys.collection", "role:editor", &any);
+    let good = access_change(&mut signer, "sys.collection", "collection:app.note", &any);
+    let elsewhere = access_change(&mut signer, "sys.collection", "role:editor", &any);
     host.receive_versions(1, &[good.clone(), elsewhere]);
     host.settle();
     assert_eq!(host.acknowledged(1), [version_id(&good)]);
@@ -299,11 +299,11 @@ fn a_definitions_body_may_be_anything_at_a_definitions_key() {
 /// wait.
 #[test]
 fn a_long_chain_sent_newest_first_needs_few_commits() {
-    let (mut host, mut pen) = host_and_pen();
+    let (mut host, mut signer) = host_and_signer();
     let mut changes: Vec<Object> = Vec::new();
     for number in 0..100 {
         let seen: Vec<ContentId> = changes.last().map(version_id).into_iter().collect();
-        changes.push(pen.assign(&key(1_000 + number).did(), "guest", true, &seen));
+        changes.push(signer.assign(&key(1_000 + number).did(), "guest", true, &seen));
     }
     changes.reverse();
     for message in changes.chunks(20) {

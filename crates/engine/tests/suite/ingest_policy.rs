@@ -72,8 +72,11 @@ fn preloaded_host(node: Did, founder: &SigningKey, versions: &[Object]) -> Host 
 
 #[test]
 fn a_carry_space_holds_and_advertises_only_system_collections() {
-    let (mut host, mut pen) = host_with_policy(system_only(1 << 20, 0));
-    let (pass_version, note) = (pen.write(&pass("a")), pen.write(&Draft::first("b", "one")));
+    let (mut host, mut signer) = host_with_policy(system_only(1 << 20, 0));
+    let (pass_version, note) = (
+        signer.write(&pass("a")),
+        signer.write(&Draft::first("b", "one")),
+    );
     host.receive_versions(1, &[note, pass_version.clone()]);
     host.settle();
     assert_eq!(host.acknowledged(1), [version_id(&pass_version)]);
@@ -121,10 +124,10 @@ fn a_carry_space_holds_and_advertises_only_system_collections() {
 #[test]
 fn repeatedly_offering_excluded_versions_causes_no_backpressure() {
     for policy in [system_only(1 << 20, 0), FROZEN] {
-        let (mut host, mut pen) = host_with_policy(policy);
+        let (mut host, mut signer) = host_with_policy(policy);
         host.take_sent(1);
         let notes: Vec<Object> = (0..100)
-            .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
             .collect();
         // The first delivery caches their ids.
         host.receive_versions(1, &notes);
@@ -144,10 +147,10 @@ fn repeatedly_offering_excluded_versions_causes_no_backpressure() {
 
 #[test]
 fn a_full_carry_space_accepts_only_access_changes_and_deletes() {
-    let (mut host, mut pen) = host_with_policy(system_only(5_000, 0));
+    let (mut host, mut signer) = host_with_policy(system_only(5_000, 0));
     let mut stored_versions = Vec::new();
     while host.rows.bytes() < 5_000 {
-        let version = pen.write(&pass(&format!("r{}", stored_versions.len())));
+        let version = signer.write(&pass(&format!("r{}", stored_versions.len())));
         host.receive_versions(1, std::slice::from_ref(&version));
         host.settle();
         assert_eq!(
@@ -157,14 +160,14 @@ fn a_full_carry_space_accepts_only_access_changes_and_deletes() {
         );
         stored_versions.push(version);
     }
-    let over = pen.write(&pass("over"));
+    let over = signer.write(&pass("over"));
     host.receive_versions(1, std::slice::from_ref(&over));
     host.settle();
     assert_eq!(host.acknowledged(1), []);
     assert_eq!(host.limit_hits("carry_space_bytes"), 1);
 
-    let delete = pen.write(&Draft::after(&stored_versions[0], None));
-    let assign = pen.assign(&key(2).did(), "guest", true, &[]);
+    let delete = signer.write(&Draft::after(&stored_versions[0], None));
+    let assign = signer.assign(&key(2).did(), "guest", true, &[]);
     host.receive_versions(1, &[over.clone(), delete, assign]);
     host.settle();
     assert_eq!(host.acknowledged(1).len(), 2);
@@ -174,13 +177,13 @@ fn a_full_carry_space_accepts_only_access_changes_and_deletes() {
 #[test]
 fn dropped_bodies_free_quota_in_a_carry_space() {
     let large = "x".repeat(4_000);
-    let (mut host, mut pen) = host_with_policy(system_only(6_000, 0));
-    let first = pen.write(&Draft {
+    let (mut host, mut signer) = host_with_policy(system_only(6_000, 0));
+    let first = signer.write(&Draft {
         collection: "sys.pass",
         ..Draft::first("a", &large)
     });
-    let edit = pen.write(&Draft::after(&first, Some(&large)));
-    let other = pen.write(&pass("b"));
+    let edit = signer.write(&Draft::after(&first, Some(&large)));
+    let other = signer.write(&pass("b"));
     for version in [&first, &edit] {
         host.receive_versions(1, std::slice::from_ref(version));
         host.settle();
@@ -253,17 +256,17 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
 #[test]
 fn a_frozen_space_is_served_and_accepts_only_system_collections_and_deletes() {
     let founder = key(1);
-    let mut pen = VersionSigner::new(founder.clone(), &space(&[&founder], &[]));
+    let mut signer = VersionSigner::new(founder.clone(), &space(&[&founder], &[]));
     let common: Vec<Object> = (0..20)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
-    let lost = pen.write(&Draft::first("lost", "one"));
+    let lost = signer.write(&Draft::first("lost", "one"));
     let (later, access) = (
-        pen.write(&Draft::first("later", "one")),
-        pen.write(&pass("a")),
+        signer.write(&Draft::first("later", "one")),
+        signer.write(&pass("a")),
     );
-    let edited = pen.write(&Draft::after(&common[0], Some("two")));
-    let deleted = pen.write(&Draft::after(&edited, None));
+    let edited = signer.write(&Draft::after(&common[0], Some("two")));
+    let deleted = signer.write(&Draft::after(&edited, None));
     for is_initiator in [true, false] {
         let (lower, higher) = nodes();
         let (node, other) = if is_initiator {
@@ -318,10 +321,10 @@ fn a_frozen_space_fetches_no_files() {
         (FROZEN, "quota_frozen"),
         (system_only(1 << 20, 0), "not_hosted"),
     ] {
-        let (mut host, mut pen) = host_with_policy(policy);
+        let (mut host, mut signer) = host_with_policy(policy);
         host.take_sent(1);
         host.engine.fetch_pending_files();
-        let version = write_with_files(&mut pen, &pass("a"), &[named_file(&file)]);
+        let version = write_with_files(&mut signer, &pass("a"), &[named_file(&file)]);
         host.receive_versions(1, &[version]);
         run_ready(&mut host);
         assert_eq!(host.acknowledged(1).len(), 1);
@@ -337,8 +340,11 @@ fn a_frozen_space_fetches_no_files() {
 #[test]
 fn a_restore_ignores_the_ingest_policy() {
     for policy in [system_only(0, 0), FROZEN] {
-        let (mut host, mut pen) = host_with_policy(policy);
-        let versions = [pen.write(&Draft::first("a", "one")), pen.write(&pass("b"))];
+        let (mut host, mut signer) = host_with_policy(policy);
+        let versions = [
+            signer.write(&Draft::first("a", "one")),
+            signer.write(&pass("b")),
+        ];
         let versions = versions.into_iter().map(Value::Object).collect();
         host.event(Event::Restore { versions, bytes: 0 });
         host.settle();

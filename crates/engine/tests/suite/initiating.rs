@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::host::{Host, parse_message};
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use crate::support::responder::{answer, did_after, hello};
 use engine::{EngineConfig, Event, PeerMessage};
 use minca_record::content_id::ContentId;
@@ -72,19 +72,19 @@ impl SlowPeer {
     }
 }
 
-fn records(pen: &mut VersionSigner, name: &str, count: usize) -> Vec<Object> {
+fn records(signer: &mut VersionSigner, name: &str, count: usize) -> Vec<Object> {
     (0..count)
-        .map(|n| pen.write(&Draft::first(&format!("{name}{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("{name}{n}"), "one")))
         .collect()
 }
 
 #[test]
 fn a_slow_peer_is_sent_each_version_once_despite_repeated_hellos() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         offer_bytes: 10,
         ..EngineConfig::default()
     });
-    host.receive_versions(1, &records(&mut pen, "r", 30));
+    host.receive_versions(1, &records(&mut signer, "r", 30));
     host.settle();
     let mut peer = SlowPeer::join(&mut host);
     for _ in 0..50 {
@@ -97,12 +97,12 @@ fn a_slow_peer_is_sent_each_version_once_despite_repeated_hellos() {
 
 #[test]
 fn live_pushes_do_not_starve_a_slow_peers_missing_versions() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         offer_bytes: 10,
         max_backlog_bytes: 3_000,
         ..EngineConfig::default()
     });
-    let lacking = records(&mut pen, "r", 5);
+    let lacking = records(&mut signer, "r", 5);
     host.receive_versions(1, &lacking);
     host.settle();
     host.take_sent(1);
@@ -116,7 +116,7 @@ fn live_pushes_do_not_starve_a_slow_peers_missing_versions() {
     while !is_served(&peer) {
         rounds += 1;
         assert!(rounds < 200, "{} were sent", peer.sent.len());
-        for version in records(&mut pen, &format!("live{rounds}n"), 2) {
+        for version in records(&mut signer, &format!("live{rounds}n"), 2) {
             host.receive_versions(1, &[version]);
             while host.step() {}
             host.take_sent(1);
@@ -137,12 +137,12 @@ fn pending_reconciles(host: &Host) -> Vec<Box<str>> {
 
 #[test]
 fn unsent_access_changes_do_not_block_other_collections() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         offer_bytes: 10,
         ids_per_request: 1,
         ..EngineConfig::default()
     });
-    let changes = [20, 21, 22].map(|n| pen.assign(&key(n).did(), "guest", true, &[]));
+    let changes = [20, 21, 22].map(|n| signer.assign(&key(n).did(), "guest", true, &[]));
     host.receive_versions(1, &changes);
     host.settle();
     let mut peer = SlowPeer::join(&mut host);
@@ -168,7 +168,7 @@ fn unsent_access_changes_do_not_block_other_collections() {
 
 #[test]
 fn system_collections_are_reconciled_first() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     host.join(2, did_after(host.node, true));
     host.take_sent(2);
     let differing = [("app.note", DIFFERS), ("sys.role", DIFFERS)];
@@ -198,8 +198,8 @@ fn system_collections_are_reconciled_first() {
 
 #[test]
 fn a_malformed_answer_ends_the_session_and_is_counted() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    host.receive_versions(1, &records(&mut pen, "r", 1));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    host.receive_versions(1, &records(&mut signer, "r", 1));
     host.settle();
     host.join(2, did_after(host.node, true));
     for round in 1..3 {
@@ -223,8 +223,8 @@ fn a_malformed_answer_ends_the_session_and_is_counted() {
 
 #[test]
 fn level_collections_are_reported_while_others_still_sync() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    host.receive_versions(1, &records(&mut pen, "r", 1));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    host.receive_versions(1, &records(&mut signer, "r", 1));
     host.settle();
     host.join(2, did_after(host.node, true));
     let differing = [("app.note", DIFFERS), ("app.film", DIFFERS)];
@@ -274,7 +274,7 @@ fn level_collections_are_reported_while_others_still_sync() {
 
 #[test]
 fn wants_fill_the_in_flight_limit_without_exceeding_it() {
-    let (mut host, _) = host_and_pen(EngineConfig {
+    let (mut host, _) = host_and_signer(EngineConfig {
         ids_in_flight: 600,
         ..EngineConfig::default()
     });

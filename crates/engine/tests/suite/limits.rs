@@ -1,7 +1,7 @@
 //! Boundary tests for the limits that the engine enforces (04 §7, 08 §17.2).
 
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{Message, Reconcile, RequestId};
@@ -20,7 +20,7 @@ fn send_who(host: &mut Host, payload: Object) {
 
 #[test]
 fn four_notes_a_minute_are_checked_and_a_fifth_is_dropped() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     for _ in 0..4 {
         send_who(&mut host, Object::new());
     }
@@ -80,7 +80,7 @@ fn is_answered_late(host: &mut Host) -> bool {
 
 #[test]
 fn sessions_over_the_rate_are_answered_late() {
-    let (mut host, _) = host_and_pen(EngineConfig {
+    let (mut host, _) = host_and_signer(EngineConfig {
         sessions_per_minute: 5,
         ..EngineConfig::default()
     });
@@ -92,7 +92,7 @@ fn sessions_over_the_rate_are_answered_late() {
 
 #[test]
 fn rounds_over_the_session_limit_count_as_new_sessions() {
-    let (mut host, _) = host_and_pen(EngineConfig {
+    let (mut host, _) = host_and_signer(EngineConfig {
         sessions_per_minute: 1,
         rounds_per_session: 10,
         ..EngineConfig::default()
@@ -104,13 +104,13 @@ fn rounds_over_the_session_limit_count_as_new_sessions() {
 
 #[test]
 fn the_refusal_cache_is_bounded() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
         refusal_cache_size: 2,
         ..EngineConfig::default()
     });
     let before = host.engine.memory().bytes;
     let mut refuse = |host: &mut Host, name: &str| {
-        let mut version = pen.write(&Draft::first(name, "one"));
+        let mut version = signer.write(&Draft::first(name, "one"));
         version.insert("sig", Value::from("none"));
         host.receive_versions(1, &[version]);
         host.settle();
@@ -125,7 +125,7 @@ fn the_refusal_cache_is_bounded() {
 
 #[test]
 fn live_messages_are_dropped_and_the_socket_stays() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     for _ in 0..200 {
         host.event(Event::Message {
             peer: PeerId(1),
@@ -135,7 +135,7 @@ fn live_messages_are_dropped_and_the_socket_stays() {
     }
     assert_eq!((host.limit_hits("live"), host.handled_bytes), (200, 2_000));
     assert!(host.closed.is_empty() && host.take_sent(1).is_empty());
-    host.receive_versions(1, &[pen.write(&Draft::first("a", "one"))]);
+    host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     host.settle();
     assert_eq!(host.acknowledged(1).len(), 1);
 }

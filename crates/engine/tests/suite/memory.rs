@@ -89,7 +89,7 @@ fn the_memory_estimate_is_close_to_actual_usage() {
     let constitution = space(&[&founder], &[]);
     let node = key(900).did();
     let dids: Vec<Did> = (0..300).map(|n| key(1_000 + n).did()).collect();
-    let mut pen = VersionSigner::new(founder.clone(), &constitution);
+    let mut signer = VersionSigner::new(founder.clone(), &constitution);
     let open = || {
         let mut host = Host::new(node, &constitution);
         host.join(1, founder.did());
@@ -113,7 +113,7 @@ fn the_memory_estimate_is_close_to_actual_usage() {
         let mut changes: Vec<Object> = Vec::new();
         for did in &dids[..count] {
             let seen: Vec<_> = changes.last().map(version_id).into_iter().collect();
-            changes.push(pen.assign(did, "editor", true, &seen));
+            changes.push(signer.assign(did, "editor", true, &seen));
         }
         let mut source = open();
         source.receive_versions(1, &changes);
@@ -132,8 +132,8 @@ fn the_memory_estimate_is_close_to_actual_usage() {
         let count = 3_000;
         let waiting: Vec<Object> = (0..count)
             .map(|n| {
-                let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-                pen.write(&Draft::after(&first, Some("two")))
+                let first = signer.write(&Draft::first(&format!("r{n}"), "one"));
+                signer.write(&Draft::after(&first, Some("two")))
             })
             .collect();
         let mut stored = open();
@@ -152,7 +152,7 @@ fn the_memory_estimate_is_close_to_actual_usage() {
     }
 
     let mut broken: Vec<Object> = (0..3_000)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
     for version in &mut broken {
         version.insert("sig", "none");
@@ -205,13 +205,13 @@ fn reclaimable_memory_is_released_without_data_loss() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
     let node = key(900).did();
-    let mut pen = VersionSigner::new(founder.clone(), &constitution);
+    let mut signer = VersionSigner::new(founder.clone(), &constitution);
     let mut host = Host::new(node, &constitution);
     host.join(1, did_after(node, true));
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
     let others: Vec<Object> = (0..100)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect();
     host.receive_versions(1, &others);
     host.receive_versions(1, std::slice::from_ref(&edit));
@@ -245,7 +245,7 @@ fn reclaimable_memory_is_released_without_data_loss() {
 fn memory_pressure_serializes_ingest_without_starving_peers() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);
-    let mut pen = VersionSigner::new(founder, &constitution);
+    let mut signer = VersionSigner::new(founder, &constitution);
     for is_under_pressure in [false, true] {
         let mut host = Host::new(key(900).did(), &constitution);
         host.event(Event::MemoryPressure(is_under_pressure));
@@ -253,7 +253,7 @@ fn memory_pressure_serializes_ingest_without_starving_peers() {
         for peer in 1..=5 {
             host.join(peer, key(peer).did());
             for n in 0..4 {
-                let version = pen.write(&Draft::first(&format!("r{peer}n{n}"), "one"));
+                let version = signer.write(&Draft::first(&format!("r{peer}n{n}"), "one"));
                 host.receive_versions(peer, &[version]);
                 sent += 1;
             }

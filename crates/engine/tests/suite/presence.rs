@@ -62,11 +62,11 @@ impl Fixture {
     }
 
     fn remove_carol(&mut self) -> Object {
-        self.change(|pen, seen| pen.remove(&key(CAROL).did(), seen))
+        self.change(|signer, seen| signer.remove(&key(CAROL).did(), seen))
     }
 
     fn change_key(&mut self) -> Object {
-        self.change(|pen, seen| pen.change_key(&key(51).did(), seen))
+        self.change(|signer, seen| signer.change_key(&key(51).did(), seen))
     }
 
     /// Sends a record by the founder, which the host pushes to peers with read access.
@@ -250,7 +250,8 @@ fn a_readmitted_member_gets_a_new_hello() {
     let mut fixture = Fixture::new();
     fixture.remove_carol();
     assert!(fixture.host.take_sent(CAROL).is_empty());
-    let assignment = fixture.change(|pen, seen| pen.assign(&key(CAROL).did(), "guest", true, seen));
+    let assignment =
+        fixture.change(|signer, seen| signer.assign(&key(CAROL).did(), "guest", true, seen));
     let sent = fixture.host.take_sent(CAROL);
     assert!(matches!(sent[0], PeerMessage::Sync(Message::Hello(_))));
     assert_eq!(pushed(&sent), [version_id(&assignment)]);

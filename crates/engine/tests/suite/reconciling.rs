@@ -27,9 +27,9 @@ fn small_cache_config() -> EngineConfig {
     }
 }
 
-fn records(pen: &mut VersionSigner, count: usize) -> Vec<Object> {
+fn records(signer: &mut VersionSigner, count: usize) -> Vec<Object> {
     (0..count)
-        .map(|n| pen.write(&Draft::first(&format!("r{n}"), "one")))
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
         .collect()
 }
 
@@ -85,8 +85,8 @@ proptest! {
             config.item_cache_ttl = 1_000_000_000;
         }
         let mut host = Host::with_config(key(900).did(), &space, config);
-        let mut pen = VersionSigner::new(founder.clone(), &space);
-        let versions = records(&mut pen, count);
+        let mut signer = VersionSigner::new(founder.clone(), &space);
+        let versions = records(&mut signer, count);
         let mut rng = StdRng::seed_from_u64(seed);
         host.join(1, founder.did());
         host.join(2, key(2).did());
@@ -150,9 +150,9 @@ fn peers_missing_the_same_items_share_store_reads() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
-    host.receive_versions(1, &records(&mut pen, 200));
+    host.receive_versions(1, &records(&mut signer, 200));
     host.settle();
     host.restart(key(900).did(), EngineConfig::default());
     let before = host.reads;
@@ -177,8 +177,8 @@ fn runs_are_read_between_two_commits() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
-    let mut pen = VersionSigner::new(founder.clone(), &space);
-    let versions = records(&mut pen, 30);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
+    let versions = records(&mut signer, 30);
     host.join(1, founder.did());
     host.join(2, key(2).did());
     host.receive_versions(1, &versions[..10]);
@@ -213,10 +213,10 @@ fn the_item_cache_stays_within_its_budget_and_expires_when_idle() {
         ..EngineConfig::default()
     };
     let mut host = Host::with_config(key(900).did(), &space, config);
-    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
     host.join(2, key(2).did());
-    host.receive_versions(1, &records(&mut pen, 400));
+    host.receive_versions(1, &records(&mut signer, 400));
     host.settle();
     assert_eq!(host.engine.item_cache_bytes(), 0);
 

@@ -16,16 +16,16 @@ use rand::{RngExt, SeedableRng};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 /// Version chains of varying length, some ending in a delete, in write order.
-fn history(pen: &mut VersionSigner, records: u64, prefix: &str) -> Vec<Object> {
+fn history(signer: &mut VersionSigner, records: u64, prefix: &str) -> Vec<Object> {
     let mut versions = Vec::new();
     for n in 0..records {
-        let mut last = pen.write(&Draft {
+        let mut last = signer.write(&Draft {
             second: n,
             retain: n % 3 == 0,
             ..Draft::first(&format!("{prefix}{n}"), "one")
         });
         for edit in 0..n % 4 {
-            let next = pen.write(&Draft {
+            let next = signer.write(&Draft {
                 second: n + edit,
                 ..Draft::after(&last, (edit < 2).then_some("next"))
             });
@@ -42,11 +42,11 @@ fn three_hosts_in_a_ring_reach_the_same_rows() {
     let space = space(&[&founder], &[]);
     let nodes: Vec<Did> = (0..3).map(|n| key(900 + n).did()).collect();
     let mut hosts: Vec<Host> = nodes.iter().map(|node| Host::new(*node, &space)).collect();
-    let mut pen = VersionSigner::new(founder, &space);
+    let mut signer = VersionSigner::new(founder, &space);
     let mut total = 0;
     for (n, host) in hosts.iter_mut().enumerate() {
         host.join(70, key(1).did());
-        for chunk in history(&mut pen, 60, &format!("h{n}-")).chunks(50) {
+        for chunk in history(&mut signer, 60, &format!("h{n}-")).chunks(50) {
             total += chunk.len();
             host.receive_versions(70, chunk);
             host.settle();
@@ -96,10 +96,10 @@ fn unrequested_versions_in_a_response_are_ignored() {
     let mut host = Host::new(lower, &space);
     host.join(1, higher);
     host.take_sent(1);
-    let mut pen = VersionSigner::new(founder, &space);
-    let first = pen.write(&Draft::first("a", "one"));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
-    let other = pen.write(&Draft::first("b", "one"));
+    let mut signer = VersionSigner::new(founder, &space);
+    let first = signer.write(&Draft::first("a", "one"));
+    let edit = signer.write(&Draft::after(&first, Some("two")));
+    let other = signer.write(&Draft::first("b", "one"));
     let answer = |id, versions: &[&Object]| {
         let versions = versions.iter().map(|it| Value::Object((*it).clone()));
         Message::Versions(Versions {
@@ -134,11 +134,11 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
     host.take_sent(1);
-    let mut pen = VersionSigner::new(founder, &space);
+    let mut signer = VersionSigner::new(founder, &space);
     let chains: Vec<(Object, Object)> = (0..5)
         .map(|n| {
-            let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-            let edit = pen.write(&Draft::after(&first, Some("two")));
+            let first = signer.write(&Draft::first(&format!("r{n}"), "one"));
+            let edit = signer.write(&Draft::after(&first, Some("two")));
             (first, edit)
         })
         .collect();
@@ -199,12 +199,12 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
         ..EngineConfig::default()
     };
     let mut a = Host::with_config(lower, &space, config);
-    let mut pen = VersionSigner::new(founder, &space);
+    let mut signer = VersionSigner::new(founder, &space);
     a.join(7, key(1).did());
     let mut last = BTreeMap::new();
     let mut firsts = Vec::new();
     for n in 0..30u64 {
-        let first = pen.write(&Draft {
+        let first = signer.write(&Draft {
             second: n,
             ..Draft::first(&format!("r{n:02}"), "one")
         });
@@ -212,7 +212,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
         firsts.push(first);
     }
     for n in [3usize, 17, 25] {
-        let edit = pen.write(&Draft {
+        let edit = signer.write(&Draft {
             second: 100 + n as u64,
             ..Draft::after(&firsts[n], Some("two"))
         });
@@ -290,8 +290,8 @@ proptest! {
     ) {
         let founder = key(1);
         let space = space(&[&founder], &[]);
-        let mut pen = VersionSigner::new(founder.clone(), &space);
-        let versions = history(&mut pen, records, "r");
+        let mut signer = VersionSigner::new(founder.clone(), &space);
+        let versions = history(&mut signer, records, "r");
         let mut reference = Host::new(key(900).did(), &space);
         reference.join(1, founder.did());
         for version in &versions {
@@ -417,8 +417,8 @@ proptest! {
             .iter()
             .map(|node| Host::with_config(*node, &space, config.clone()))
             .collect();
-        let mut pen = VersionSigner::new(founder.clone(), &space);
-        let versions = history(&mut pen, records, "r");
+        let mut signer = VersionSigner::new(founder.clone(), &space);
+        let versions = history(&mut signer, records, "r");
         for (n, host) in hosts.iter_mut().enumerate() {
             host.join(1_000, founder.did());
             for version in &versions {

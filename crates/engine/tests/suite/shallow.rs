@@ -8,24 +8,24 @@ use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 
 use crate::support::client::Client;
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 
 /// A host whose records have four versions each. Also returns the current versions.
 fn edited_records(count: usize) -> (Host, VersionSigner, Vec<Object>) {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let first = |n| pen.write(&Draft::first(&format!("r{n}"), "one"));
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let first = |n| signer.write(&Draft::first(&format!("r{n}"), "one"));
     let mut current: Vec<Object> = (0..count).map(first).collect();
     host.receive_versions(1, &current);
     for _ in 0..3 {
-        edit(&mut host, &mut pen, &mut current);
+        edit(&mut host, &mut signer, &mut current);
         host.settle();
     }
-    (host, pen, current)
+    (host, signer, current)
 }
 
-fn edit(host: &mut Host, pen: &mut VersionSigner, records: &mut [Object]) {
+fn edit(host: &mut Host, signer: &mut VersionSigner, records: &mut [Object]) {
     for record in &mut *records {
-        *record = pen.write(&Draft::after(record, Some("edited")));
+        *record = signer.write(&Draft::after(record, Some("edited")));
     }
     host.receive_versions(1, records);
 }
@@ -60,11 +60,11 @@ fn a_shallow_client_gets_first_and_current_versions_until_it_asks_for_all() {
 #[test]
 fn offline_edits_of_a_shallow_client_are_stored_with_their_stubs() {
     for initiates in [true, false] {
-        let (mut host, mut pen, current) = edited_records(3);
+        let (mut host, mut signer, current) = edited_records(3);
         let mut client = agent(&mut host, 2, initiates);
-        let edit = pen.write(&Draft::after(&current[0], Some("two")));
+        let edit = signer.write(&Draft::after(&current[0], Some("two")));
         client.write_offline(&to_stub(&edit));
-        client.write_offline(&pen.write(&Draft::after(&edit, None)));
+        client.write_offline(&signer.write(&Draft::after(&edit, None)));
         client.run(&mut host, 2_000);
         assert_eq!((host.rows.versions.len(), client.is_synced), (14, true));
     }
@@ -73,8 +73,8 @@ fn offline_edits_of_a_shallow_client_are_stored_with_their_stubs() {
 #[test]
 fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
     for (initiates, failing_commits) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
-        let (mut host, mut pen, current) = edited_records(3);
-        let edit = pen.write(&Draft::after(&current[0], Some("two")));
+        let (mut host, mut signer, current) = edited_records(3);
+        let edit = signer.write(&Draft::after(&current[0], Some("two")));
         host.receive_versions(1, &[to_stub(&edit)]);
         let mut client = agent(&mut host, 2, initiates);
         client.run(&mut host, 2_000);
@@ -91,7 +91,7 @@ fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
 #[test]
 fn shallow_clients_converge_while_bodies_are_dropped() {
     for seed in 0..8 {
-        let (mut host, mut pen, mut current) = edited_records(60);
+        let (mut host, mut signer, mut current) = edited_records(60);
         let mut clients = [agent(&mut host, 2, true), agent(&mut host, 3, false)];
         for client in &mut clients {
             current[..40]
@@ -101,7 +101,7 @@ fn shallow_clients_converge_while_bodies_are_dropped() {
         host.shuffle(seed);
         (host.fail_one_in, host.persist_on_failure) = ((seed % 2 == 1).then_some(10), true);
         for records in current.chunks_mut(3) {
-            edit(&mut host, &mut pen, records);
+            edit(&mut host, &mut signer, records);
             for _ in 0..5 {
                 clients.iter_mut().for_each(|client| client.step(&mut host));
                 host.step();

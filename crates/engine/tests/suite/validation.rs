@@ -77,10 +77,10 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
         ("exp", u32::MAX.into()),
     ]);
     let note = sign_note(payload, &account);
-    let write_with_note = |pen: &mut VersionSigner, note: &Value| -> Value {
+    let write_with_note = |signer: &mut VersionSigner, note: &Value| -> Value {
         let owner = minca_record::record_key::derive_owner_part(&account.did().to_string());
         let draft = Draft::first("a", "words");
-        let version = pen.write_with(&draft, |version| {
+        let version = signer.write_with(&draft, |version| {
             version.insert("key", format!("{owner}.a"));
             version.insert("proof", note.clone());
         });

@@ -7,7 +7,7 @@ use testkit::shapes::Shape;
 use testkit::signer::{Draft, VersionSigner, key, private_space, space, to_stub, version_id};
 
 use crate::support::host::Host;
-use crate::support::host_and_pen;
+use crate::support::host_and_signer;
 
 fn limited_to(waiting_bytes: usize) -> EngineConfig {
     EngineConfig {
@@ -17,11 +17,11 @@ fn limited_to(waiting_bytes: usize) -> EngineConfig {
 }
 
 /// The first versions of `count` records, and an edit of each.
-fn edited(pen: &mut VersionSigner, count: usize) -> (Vec<Object>, Vec<Object>) {
+fn edited(signer: &mut VersionSigner, count: usize) -> (Vec<Object>, Vec<Object>) {
     (0..count)
         .map(|n| {
-            let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-            let edit = pen.write(&Draft::after(&first, Some("two")));
+            let first = signer.write(&Draft::first(&format!("r{n}"), "one"));
+            let edit = signer.write(&Draft::after(&first, Some("two")));
             (first, edit)
         })
         .unzip()
@@ -45,7 +45,7 @@ fn a_history_sent_newest_first_is_kept_after_its_sender_disconnects() {
         ..Shape::default()
     }
     .generate();
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     for message in versions.rchunks(200) {
         host.receive_versions(1, message);
     }
@@ -66,7 +66,7 @@ fn waiting_versions_survive_a_crash_at_any_step() {
     .generate();
     let first = [versions.remove(0)];
     for steps in 0.. {
-        let (mut host, _) = host_and_pen(EngineConfig {
+        let (mut host, _) = host_and_signer(EngineConfig {
             versions_per_commit: 4,
             ..EngineConfig::default()
         });
@@ -88,8 +88,8 @@ fn waiting_versions_survive_a_crash_at_any_step() {
 
 #[test]
 fn a_stub_never_displaces_a_waiting_body() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    let (firsts, edits) = edited(&mut pen, 1);
+    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+    let (firsts, edits) = edited(&mut signer, 1);
     let stub = to_stub(&edits[0]);
     for copy in [&stub, &edits[0], &stub] {
         send(&mut host, std::slice::from_ref(copy));
@@ -147,11 +147,11 @@ fn memory_pressure_spares_a_new_member_of_a_private_space() {
 
 #[test]
 fn records_are_evicted_before_access_changes() {
-    let (mut host, mut pen) = host_and_pen(limited_to(10_000));
-    let first = pen.assign(&key(20).did(), "guest", true, &[]);
-    let second = pen.assign(&key(21).did(), "guest", true, &[version_id(&first)]);
+    let (mut host, mut signer) = host_and_signer(limited_to(10_000));
+    let first = signer.assign(&key(20).did(), "guest", true, &[]);
+    let second = signer.assign(&key(21).did(), "guest", true, &[version_id(&first)]);
     send(&mut host, std::slice::from_ref(&second));
-    send(&mut host, &edited(&mut pen, 10).1);
+    send(&mut host, &edited(&mut signer, 10).1);
     send(&mut host, &[first]);
     assert!(host.limit_hits("waiting") > 0);
     assert!(host.rows.versions.contains_key(&version_id(&second)));
@@ -160,9 +160,9 @@ fn records_are_evicted_before_access_changes() {
 #[test]
 fn a_stall_is_reported_with_its_cause_until_the_dependency_is_stored() {
     for is_refused_first in [true, false] {
-        let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-        let change = pen.assign(&key(20).did(), "guest", true, &[]);
-        let record = pen.write_with_seen(&Draft::first("a", "one"), &[version_id(&change)]);
+        let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+        let change = signer.assign(&key(20).did(), "guest", true, &[]);
+        let record = signer.write_with_seen(&Draft::first("a", "one"), &[version_id(&change)]);
         let mut damaged = change.clone();
         damaged.insert("body", "other");
         if is_refused_first {
@@ -190,7 +190,7 @@ fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
         ..Shape::default()
     }
     .generate();
-    let (mut host, _) = host_and_pen(EngineConfig::default());
+    let (mut host, _) = host_and_signer(EngineConfig::default());
     send(&mut host, &versions);
     host.take_sent(1);
     let ids: Vec<_> = versions.iter().map(version_id).collect();

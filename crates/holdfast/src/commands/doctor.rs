@@ -17,7 +17,7 @@ use crate::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
 use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
 use crate::storage::bucket::CommandBucket;
 use crate::storage::database::Database;
-use crate::storage::ownership::{Ownership, Purpose};
+use crate::storage::ownership::{OpenMode, Ownership};
 use crate::storage::{StorageError, data_folder, host_key};
 
 /// Longest time that one check may take.
@@ -296,7 +296,7 @@ impl Storage {
     async fn consistency(self: Arc<Self>) -> Result<Finding> {
         self.ownership()
             .await?
-            .check(&self.config, Purpose::Serve)?;
+            .check(&self.config, OpenMode::Serve)?;
         if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
             let status = opened
                 .bucket

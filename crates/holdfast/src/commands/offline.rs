@@ -9,7 +9,7 @@ use store::{Control, ControlError, Scope};
 use crate::config::Config;
 use crate::storage::bucket::open_bucket;
 use crate::storage::database::Database;
-use crate::storage::ownership::{self, Purpose};
+use crate::storage::ownership::{self, OpenMode};
 
 async fn open_database(config: &Config) -> Result<Database> {
     let opened = Database::open(config).await;
@@ -31,7 +31,7 @@ pub(super) async fn open_existing_database(config: &Config) -> Result<Database> 
 pub(super) async fn open_for_change(config: &Config) -> Result<Database> {
     let database = open_database(config).await?;
     let bucket = open_bucket(config).await?;
-    ownership::claim(config, &database, &bucket, Purpose::Serve).await?;
+    ownership::claim(config, &database, &bucket, OpenMode::Serve).await?;
     Ok(database)
 }
 

@@ -12,7 +12,7 @@ use super::transport::LinkKind;
 use crate::config::Config;
 use crate::random::random;
 use crate::storage::database::Database;
-use crate::storage::ownership::Purpose;
+use crate::storage::ownership::OpenMode;
 use crate::storage::{StorageError, recovery};
 
 #[derive(Clone)]
@@ -61,10 +61,10 @@ impl ProcessState {
 
     /// Selects the ownership checks. A restart accepts an empty database, because a rollback may
     /// have gone back to before its first use.
-    pub(super) fn purpose(&self) -> Purpose {
+    pub(super) fn purpose(&self) -> OpenMode {
         match self.start {
-            Start::First => Purpose::Serve,
-            Start::AfterRollback { .. } => Purpose::Restart,
+            Start::First => OpenMode::Serve,
+            Start::AfterRollback { .. } => OpenMode::Restart,
         }
     }
 

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason for opening the database and the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum OpenMode {
     Serve,
     /// Accepts an empty database.
     Restore,
@@ -96,7 +96,7 @@ impl Ownership {
     }
 
     /// Checks that the database and the bucket may be used together for `purpose`.
-    pub(crate) fn check(&self, config: &Config, purpose: Purpose) -> Result<(), OwnershipError> {
+    pub(crate) fn check(&self, config: &Config, purpose: OpenMode) -> Result<(), OwnershipError> {
         let configured = config.store_kind();
         let mut needs_restore = self.lists_unknown_space;
         if let Some(record) = self.record.as_ref().filter(|_| !self.is_claimed()) {
@@ -106,7 +106,7 @@ impl Ownership {
             }
             needs_restore |= self.bucket_has_data;
         }
-        if needs_restore && purpose == Purpose::Serve {
+        if needs_restore && purpose == OpenMode::Serve {
             return Err(OwnershipError::EmptyDatabase);
         }
         // Even without spaces, another process may be serving a shared database.
@@ -115,7 +115,7 @@ impl Ownership {
         if had_bucket
             && self.record.is_none()
             && !self.bucket_has_data
-            && purpose != Purpose::Verify
+            && purpose != OpenMode::Verify
         {
             return Err(OwnershipError::EmptyBucket);
         }
@@ -148,7 +148,7 @@ pub(crate) async fn claim(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
-    purpose: Purpose,
+    purpose: OpenMode,
 ) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let (store, holder) = (database.store(), Holder(random()?));
     let ttl = config.lease_ttl;
@@ -168,7 +168,7 @@ async fn check_and_record(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
-    purpose: Purpose,
+    purpose: OpenMode,
 ) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, purpose)?;
@@ -184,7 +184,7 @@ async fn check_and_record(
     let (store, did) = (database.store(), key.did().to_string());
     if !found.is_claimed() {
         let id = match &found.record {
-            Some(record) if purpose == Purpose::Restart => record.database.clone(),
+            Some(record) if purpose == OpenMode::Restart => record.database.clone(),
             _ => hex::encode(&random::<16>()?),
         };
         let id = store.init_host_property(DATABASE_ID_PROPERTY, &id).await?;

@@ -17,7 +17,7 @@ use super::bucket::open_bucket;
 use super::database::Database;
 use super::host_key::read_bucket_secret;
 use super::leases::{acquire_lease, ensure_no_workers};
-use super::ownership::{self, Purpose};
+use super::ownership::{self, OpenMode};
 use crate::config::Config;
 use crate::random::random;
 
@@ -67,7 +67,7 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
     if bucket.is_empty().await? {
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
-    ownership::claim(config, database, &bucket, Purpose::Restore).await?;
+    ownership::claim(config, database, &bucket, OpenMode::Restore).await?;
     match recover(config, database, &bucket).await? {
         Some(restored) => Ok(restored),
         None => merge(config, database, &bucket, all).await,

@@ -94,12 +94,12 @@ pub struct SpaceKey {
 impl State {
     pub(super) fn from_view(view: View<'_>, work: &mut Work) -> State {
         let arena = view.arena;
-        let keepers_event = view.lowest_latest(arena.keepers_key);
+        let keepers_event = view.latest_with_lowest_id(arena.keepers_key);
         let (keepers, copies) = match keepers_event.map(|index| &arena.event(index).event.kind) {
             Some(Kind::Keepers { keepers, copies }) => (keepers.clone(), *copies),
             _ => (Vec::new(), None),
         };
-        let relays_event = view.lowest_latest(arena.relays_key);
+        let relays_event = view.latest_with_lowest_id(arena.relays_key);
         let relays = match relays_event.map(|index| &arena.event(index).event.kind) {
             Some(Kind::Relays { relays }) => relays.clone(),
             _ => Vec::new(),

@@ -19,9 +19,9 @@ fn removal_strikes_a_concurrent_ban_by_the_removed_account() {
     let outcome = scenario.replay();
     assert_eq!(outcome.status(removal), "applied");
     assert_eq!(outcome.status(ban), "struck");
-    assert_eq!(outcome.roles_of(BOB), "{}");
+    assert_eq!(outcome.assigned_roles(BOB), "{}");
     assert_eq!(
-        outcome.roles_of(CAROL),
+        outcome.assigned_roles(CAROL),
         format!("{{\"member\":\"{carol}\"}}")
     );
 }
@@ -39,7 +39,7 @@ fn event_that_depends_on_a_struck_definition_is_struck() {
     assert_eq!(outcome.status(demotion), "applied");
     assert_eq!(outcome.status(definition), "struck");
     assert_eq!(outcome.status(removal), "struck");
-    assert_ne!(outcome.roles_of(CAROL), "{}");
+    assert_ne!(outcome.assigned_roles(CAROL), "{}");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn concurrent_stepdown_and_self_removal_both_stand() {
         let both = kinds.map(|kind| scenario.add(ALICE, &[role], kind));
         let outcome = scenario.replay();
         assert_eq!(both.map(|id| outcome.status(id)), ["applied"; 2]);
-        assert_eq!(outcome.roles_of(ALICE), "{}");
+        assert_eq!(outcome.assigned_roles(ALICE), "{}");
         assert_eq!(scenario.history().strike_cycles(), [both]);
     }
 }
@@ -333,7 +333,7 @@ fn assignment_unseen_by_the_key_change_makes_a_key_holder() {
     let second = scenario.add(ANN, &[dan], assign(DAN, "mod"));
     let outcome = scenario.replay();
     assert_eq!(outcome.status(second), "applied");
-    assert_eq!(outcome.roles_of(DAN), "{}");
+    assert_eq!(outcome.assigned_roles(DAN), "{}");
     assert!(outcome.key_due());
 }
 
@@ -387,7 +387,7 @@ fn assignments_with_colliding_record_keys_stay_distinct() {
     let outcome = scenario.replay();
     assert_eq!(outcome.status(colliding), "applied");
     assert_eq!(outcome.status(refused), "refused");
-    assert_eq!(outcome.roles_of(BOB), "{}");
+    assert_eq!(outcome.assigned_roles(BOB), "{}");
     assert_eq!(outcome.verdict(record), "refused at 3");
 }
 

@@ -135,7 +135,7 @@ pub trait ControlStore: Send + Sync {
     async fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreResult<()>;
 
     /// The registered workers, live or not, that have yet to acknowledge `version`.
-    async fn workers_behind(&self, version: i64) -> StoreResult<Vec<Holder>>;
+    async fn workers_pending_pause_ack(&self, version: i64) -> StoreResult<Vec<Holder>>;
 
     /// The lock that this process's maintenance steps hold for reading.
     fn maintenance_lock(&self) -> &RwLock<()>;

@@ -159,10 +159,10 @@ impl Proxy {
     }
 
     /// Delays each round trip by `delay`.
-    pub fn set_delay(&self, set_delay: Duration) {
+    pub fn set_delay(&self, delay: Duration) {
         self.shared
             .control
-            .send_modify(|control| control.delay = set_delay);
+            .send_modify(|control| control.delay = delay);
     }
 }
 

@@ -184,7 +184,7 @@ impl MaintenanceRequests {
     async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let state = self.pause.reload().await?;
-        let unacknowledged = store.workers_behind(state.version).await?;
+        let unacknowledged = store.workers_pending_pause_ack(state.version).await?;
         if !unacknowledged.contains(&self.worker) {
             return Ok(Next::Done);
         }

@@ -4,7 +4,8 @@
 //! keyed by space, so a slow or failing space occupies one slot of one job and nothing else.
 //!
 //! Each job is a struct of the handles it uses. To add one that runs per space, implement
-//! `scan::SpaceJob`, add its queue to [`Queues`], and start it in [`Jobs::start`].
+//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in
+//! [`Jobs::start`].
 
 mod breaker;
 mod compact;

@@ -118,6 +118,8 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
+    use store::ControlStore;
+
     use super::*;
 
     #[tokio::test]

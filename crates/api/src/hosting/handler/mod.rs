@@ -201,13 +201,13 @@ impl Handler {
         // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
         // closes its carry space permanently (06 §4). Such a status must first be confirmed against
         // the backup.
-        let is_dropped = !policy.is_free
+        let reports_no_service = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);
         let revision = found.map(|subscription| subscription.revision);
         match id {
             SubscriptionId::Account(_)
-                if is_dropped && !service.is_current(&id, revision).await? =>
+                if reports_no_service && !service.is_current(&id, revision).await? =>
             {
                 let message =
                     "the host cannot confirm this subscription against its backup: try again later";

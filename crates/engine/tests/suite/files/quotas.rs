@@ -25,7 +25,7 @@ fn a_space_over_its_file_quota_stores_versions_but_fetches_no_files() {
     assert_eq!(fixture.host.files.stored.len(), 1);
     assert_eq!(fixture.metric_count("over_quota"), 1);
     // Dropping one file frees quota for the other.
-    let edit = fixture.pen.write(&Draft::after(&first, Some("two")));
+    let edit = fixture.signer.write(&Draft::after(&first, Some("two")));
     fixture.host.receive_versions(7, &[edit]);
     fixture.run();
     fixture.advance(10_000);
@@ -173,7 +173,7 @@ fn a_space_stays_within_its_share_of_the_memory_budget() {
         let draft = Draft::first("a", "one");
         let name = format!("r{peer}");
         let version = write_with_files(
-            &mut fixture.pen,
+            &mut fixture.signer,
             &Draft {
                 name: &name,
                 ..draft

@@ -11,7 +11,7 @@ use testkit::signer::{Draft, key};
 impl Fixture {
     /// Pushes a version that names `files` from the given peer.
     fn push_from(&mut self, peer: u64, name: &str, files: &[FileRef]) {
-        let version = write_with_files(&mut self.pen, &Draft::first(name, "one"), files);
+        let version = write_with_files(&mut self.signer, &Draft::first(name, "one"), files);
         self.host.receive_versions(peer, &[version]);
         self.run();
     }

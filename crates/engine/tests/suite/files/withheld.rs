@@ -28,12 +28,12 @@ impl Scenario {
         let space = space(&[&one, &founder], &[&guest, &other]);
         let mut host = Host::new(key(901).did(), &space);
         host.join(7, guest.did());
-        let mut pen = VersionSigner::new(guest.clone(), &space);
-        let written = write_with_files(&mut pen, &Draft::first("a", "one"), files);
+        let mut signer = VersionSigner::new(guest.clone(), &space);
+        let written = write_with_files(&mut signer, &Draft::first("a", "one"), files);
         let mut one = VersionSigner::new(one, &space);
         let (removal, stepdown) = (one.remove(&guest.did(), &[]), one.step_down(&[]));
         Scenario {
-            fixture: Fixture { host, pen },
+            fixture: Fixture { host, signer },
             written,
             removal,
             stepdown,
@@ -100,7 +100,7 @@ fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
     );
     let edit = scenario
         .fixture
-        .pen
+        .signer
         .write(&Draft::after(&written, Some("two")));
     scenario.receive(&[&removal, &written]);
     scenario.receive(&[&edit]);

@@ -191,9 +191,9 @@ impl Client {
         }
     }
 
-    fn receive_round(&mut self, Reconciled { id, reply: says }: Reconciled) {
+    fn receive_round(&mut self, Reconciled { id, reply }: Reconciled) {
         let (ReconcileReply::Message(message), Some(name)) =
-            (says, self.requests.get(&id).cloned())
+            (reply, self.requests.get(&id).cloned())
         else {
             return self.end_request(id, false);
         };

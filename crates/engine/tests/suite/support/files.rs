@@ -315,8 +315,12 @@ pub fn named_file(content: &[u8]) -> FileRef {
 }
 
 /// A version that names files.
-pub fn write_with_files(pen: &mut VersionSigner, draft: &Draft<'_>, files: &[FileRef]) -> Object {
-    pen.write_with(draft, |version| {
+pub fn write_with_files(
+    signer: &mut VersionSigner,
+    draft: &Draft<'_>,
+    files: &[FileRef],
+) -> Object {
+    signer.write_with(draft, |version| {
         let entry = |file: &FileRef| {
             Value::from(Object::from([
                 ("hash", Value::from(file.id.to_string())),

@@ -11,7 +11,7 @@ use host::Host;
 use testkit::signer::{VersionSigner, key, space};
 
 /// Returns a host with its space's founder connected as peer 1, and the founder's signer.
-pub fn host_and_pen(config: EngineConfig) -> (Host, VersionSigner) {
+pub fn host_and_signer(config: EngineConfig) -> (Host, VersionSigner) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut host = Host::with_config(key(900).did(), &space, config);

@@ -24,7 +24,7 @@ use crate::random::random;
 use crate::storage::bucket::CommandBucket;
 use crate::storage::database::{Database, DatabaseError};
 use crate::storage::leases::{acquire_lease, ensure_no_workers};
-use crate::storage::ownership::{self, Ownership, Purpose};
+use crate::storage::ownership::{self, OpenMode, Ownership};
 use crate::storage::recovery;
 
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
@@ -124,7 +124,7 @@ struct Verifier<'a> {
 impl Verifier<'_> {
     async fn run(mut self, requested: Vec<ContentId>) -> Result<Report> {
         let ownership = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
-        ownership.check(self.config, Purpose::Verify)?;
+        ownership.check(self.config, OpenMode::Verify)?;
         let recovery = self.database.recovery();
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
@@ -132,7 +132,8 @@ impl Verifier<'_> {
             ensure_no_workers(self.database).await?;
             self.report.recovered = status.needs_recovery();
             if self.report.recovered || ownership.lacks_record() {
-                ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
+                ownership::claim(self.config, self.database, &self.bucket, OpenMode::Verify)
+                    .await?;
             }
             // Recover first, because repairs based on stale rows would damage the bucket.
             recovery::recover(self.config, self.database, &self.bucket).await?;

@@ -9,7 +9,7 @@ use super::carry::{
     carry_entry, close_unused_carry_spaces, registry_entry, remove_nodes_from_spaces,
 };
 use super::status::format_date;
-use super::{LeaveArgs, parse_origin, with_advice};
+use super::{LeaveArgs, parse_origin, with_host_hint};
 use crate::commands::output::{Output, escape_control, with_hint};
 use crate::commands::space_sync::{SyncTimeouts, open_for_writing};
 use crate::folder::MemberFolder;
@@ -49,7 +49,7 @@ pub(super) async fn leave(
         );
     }
     let detached = subscription.detach().await;
-    let detached = detached.map_err(|error| with_advice(error, folder, Some(&host)));
+    let detached = detached.map_err(|error| with_host_hint(error, folder, Some(&host)));
     match &detached {
         Ok(_) => writeln!(
             out,

@@ -105,7 +105,7 @@ async fn describe(
     folder: &MemberFolder,
 ) -> Result<(ParsedDescription, NodeUrl)> {
     let description = client.describe().await;
-    let description = description.map_err(|error| with_advice(error, folder, None))?;
+    let description = description.map_err(|error| with_host_hint(error, folder, None))?;
     let peer = description.peer.as_deref();
     let peer = peer.and_then(|peer| peer_address(origin, peer));
     let peer = peer.context(carry::NO_SYNC_ENDPOINT)?;
@@ -113,7 +113,7 @@ async fn describe(
 }
 
 /// Adds a hint to a host API error. `host` is the registry entry, if one exists yet.
-fn with_advice(
+fn with_host_hint(
     error: CallError,
     folder: &MemberFolder,
     host: Option<&RegisteredHost>,

@@ -8,7 +8,7 @@ use indicatif::HumanBytes;
 use minca_record::json::{Object, Value};
 
 use super::carry::registry_entry;
-use super::{StatusArgs, parse_origin, with_advice};
+use super::{StatusArgs, parse_origin, with_host_hint};
 use crate::commands::output::{Output, escape_control, print_json, with_hint};
 use crate::commands::space_sync::open_for_writing;
 use crate::folder::MemberFolder;
@@ -54,7 +54,10 @@ pub(super) async fn status(
             }
             Err(error) => {
                 failed += 1;
-                StatusOutcome::Stale(host.last_status(), with_advice(error, folder, Some(&host)))
+                StatusOutcome::Stale(
+                    host.last_status(),
+                    with_host_hint(error, folder, Some(&host)),
+                )
             }
         };
         print_outcome(&host, &outcome, args.json, out)?;

@@ -18,7 +18,7 @@ use super::carry::{
     sync_endpoint, update_host,
 };
 use super::status::{StatusOutcome, print_outcome, print_status};
-use super::{UseArgs, describe, parse_origin, with_advice};
+use super::{UseArgs, describe, parse_origin, with_host_hint};
 use crate::commands::output::{Output, display_error, display_name, escape_control, with_hint};
 use crate::commands::space_sync::{
     SyncTimeouts, is_admission_denied, open_for_writing, run_maintenance, sync_space,
@@ -64,7 +64,7 @@ pub(super) async fn use_host(
     let attached = loop {
         let invite = create_carry_invite(folder, &mut registry, &host, out)?;
         let attached = subscription.attach(&folder.account().did(), &invite).await;
-        let attached = attached.map_err(|error| with_advice(error, folder, Some(&host)))?;
+        let attached = attached.map_err(|error| with_host_hint(error, folder, Some(&host)))?;
         if attached.status.is_carrying {
             break attached;
         }
@@ -88,7 +88,7 @@ pub(super) async fn use_host(
     let summary = sync_all_spaces(folder, &host, timeouts, args.json, out).await?;
     // Fetch the status again, since the passes have changed the host's counts.
     let response = subscription.status().await;
-    let response = response.map_err(|error| with_advice(error, folder, Some(&host)))?;
+    let response = response.map_err(|error| with_host_hint(error, folder, Some(&host)))?;
     match args.json {
         true => print_outcome(&host, &StatusOutcome::Fresh(response.status), true, out)?,
         false => print_status(&host, &response.status, UnixTime::now().seconds(), out)?,

@@ -225,7 +225,7 @@ fn requirement(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Requirem
             assigned,
             via_invite,
         } => {
-            let roles = view.roles_of(*did, work);
+            let roles = view.assigned_roles(*did, work);
             let arguments = |by: Name| target_arguments(view, Some(*role), by == *did, &roles);
             match via_invite {
                 Some(invite) => Requirement::OpenerCommand {
@@ -239,7 +239,7 @@ fn requirement(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Requirem
         }
         Change::Remove { did } if *did == event.root => Requirement::SelfAction,
         Change::Remove { did } => {
-            let roles = view.roles_of(*did, work);
+            let roles = view.assigned_roles(*did, work);
             requires(MEMBER_REMOVE, target_arguments(view, None, false, &roles))
         }
         Change::StepDown { .. } => Requirement::SelfAction,

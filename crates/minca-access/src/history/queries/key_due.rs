@@ -25,7 +25,7 @@ impl History {
 
     fn compute_key_due(&mut self) -> bool {
         let (current, _) = self.current_view();
-        let key_change = current.lowest_latest(current.arena.key_change_key);
+        let key_change = current.latest_with_lowest_id(current.arena.key_change_key);
         self.has_unseen_reader_removal(key_change) || self.has_former_key_holder(key_change)
     }
 

@@ -109,7 +109,7 @@ impl View<'_> {
         if self.is_founder(account) {
             return true;
         }
-        let roles = self.roles_of(account, work);
+        let roles = self.assigned_roles(account, work);
         self.any_role_holds(roles, invocation, work)
     }
 
@@ -285,7 +285,7 @@ impl<'a> Search<'a> {
         if let Some(cached) = self.definer_results(mode, work).get(&definition) {
             return Some(*cached);
         }
-        let pending_roles = view.roles_of(author, work);
+        let pending_roles = view.assigned_roles(author, work);
         self.stack.push(Frame {
             definition: Some(definition),
             mode,

@@ -263,13 +263,15 @@ impl Assignment {
         if !view.role_exists(self.role) {
             return Err(Refusal::RoleUnknown);
         }
-        let roles = view.roles_of(self.target, work);
+        let roles = view.assigned_roles(self.target, work);
         // The arguments differ only in `self`, so openers with the same `self` and roles need only
         // one check.
         let mut checked = HashSet::new();
         for opener in invite.openers(view.arena) {
             let is_self = opener == self.target;
-            if !view.is_founder(opener) && !checked.insert((is_self, view.roles_of(opener, work))) {
+            if !view.is_founder(opener)
+                && !checked.insert((is_self, view.assigned_roles(opener, work)))
+            {
                 continue;
             }
             let arguments = target_arguments(view, Some(self.role), is_self, &roles);
@@ -310,7 +312,7 @@ impl Assignment {
         if view.is_founder(self.author) {
             return Ok(());
         }
-        let roles = view.roles_of(self.target, work);
+        let roles = view.assigned_roles(self.target, work);
         let arguments = target_arguments(view, Some(self.role), self.author == self.target, &roles);
         check_command(view, self.author, cmd, &arguments, work)
     }
@@ -326,7 +328,7 @@ fn check_remove(view: View<'_>, account: Name, did: Name, work: &mut Work) -> Re
     if view.is_founder(did) {
         return Err(Refusal::TargetIsFounder);
     }
-    let roles = view.roles_of(did, work);
+    let roles = view.assigned_roles(did, work);
     let arguments = target_arguments(view, None, false, &roles);
     check_command(view, account, MEMBER_REMOVE, &arguments, work)
 }
@@ -344,7 +346,9 @@ fn check_succeed(view: View<'_>, account: Name, work: &mut Work) -> Result<(), R
     }
     // A member holds the command exactly if one of its roles does, so check each role once.
     let members = view.members(work);
-    let roles = members.iter().map(|member| view.roles_of(*member, work));
+    let roles = members
+        .iter()
+        .map(|member| view.assigned_roles(*member, work));
     let mut roles: Vec<Name> = roles.collect::<Vec<_>>().concat();
     roles.sort_unstable();
     roles.dedup();

@@ -116,7 +116,7 @@ impl<'a> View<'a> {
     }
 
     /// The roles assigned to an account, sorted by name.
-    pub(crate) fn roles_of(&self, account: Name, work: &mut Work) -> Vec<Name> {
+    pub(crate) fn assigned_roles(&self, account: Name, work: &mut Work) -> Vec<Name> {
         let assignments = self.assignments(account, work);
         assignments.map(|(slot, _)| slot.role).collect()
     }
@@ -359,7 +359,7 @@ impl<'a> View<'a> {
     /// changes, the one with the lowest id is current.
     pub(crate) fn key_changes(&self, work: &mut Work) -> Vec<EventIndex> {
         let key = self.arena.key_change_key;
-        let Some(current) = self.lowest_latest(key) else {
+        let Some(current) = self.latest_with_lowest_id(key) else {
             return Vec::new();
         };
         let mut changes = self.events_on(key, work);
@@ -370,7 +370,7 @@ impl<'a> View<'a> {
     }
 
     /// Among the latest events on a record key, the one with the lowest id.
-    pub(crate) fn lowest_latest(&self, key: KeyIndex) -> Option<EventIndex> {
+    pub(crate) fn latest_with_lowest_id(&self, key: KeyIndex) -> Option<EventIndex> {
         self.arena.min_by_id(self.latest(key).iter().copied())
     }
 

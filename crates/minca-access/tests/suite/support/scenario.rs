@@ -371,7 +371,7 @@ impl Outcome {
     }
 
     /// A person's roles and the events that assign them, as JSON.
-    pub fn roles_of(&self, person: Person) -> String {
+    pub fn assigned_roles(&self, person: Person) -> String {
         let did = did(person, 0).to_string();
         let roles = self.lookup(&["current", "assigned", &did]);
         roles.map_or("{}".into(), |roles| {

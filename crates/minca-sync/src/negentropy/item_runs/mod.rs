@@ -63,7 +63,7 @@ impl ItemRuns {
     /// Derives the initial generation from `epoch`. A set that replaces another must use a
     /// different `epoch`, so that a round in progress detects that its indices are stale.
     #[must_use]
-    pub fn in_epoch(mut self, epoch: u64) -> Self {
+    pub fn with_epoch(mut self, epoch: u64) -> Self {
         self.generation = epoch << 32;
         self
     }

@@ -208,8 +208,8 @@ impl ControlStore for SqlStore {
         Ok(())
     }
 
-    async fn workers_behind(&self, version: i64) -> StoreResult<Vec<Holder>> {
-        let op = Operation::new("workers_behind", "control");
+    async fn workers_pending_pause_ack(&self, version: i64) -> StoreResult<Vec<Holder>> {
+        let op = Operation::new("workers_pending_pause_ack", "control");
         let sql = "SELECT id FROM workers WHERE pause_version < $1";
         self.run(op, self.read_all(sql, &[&version])).await
     }

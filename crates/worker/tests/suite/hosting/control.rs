@@ -208,7 +208,10 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     eventually!(first.worker.is_paused() && second.worker.is_paused());
     assert!(control.delete(deleted.id()).await.unwrap());
     assert_eq!(second.front.next_code(1).await, 4003);
-    eventually_eq!(store.workers_behind(1).await.unwrap(), [Holder([2; 16])]);
+    eventually_eq!(
+        store.workers_pending_pause_ack(1).await.unwrap(),
+        [Holder([2; 16])]
+    );
     assert!(!pause.is_finished() && !flush.is_finished());
     drop(step);
     pause.await.unwrap().unwrap();

@@ -39,7 +39,7 @@ impl Generator {
         match name {
             "unassign" => {
                 let did = if rng.chance(12) { own } else { member(rng) };
-                let assigned_roles = view.roles_of(&did);
+                let assigned_roles = view.assigned_roles(&did);
                 Kind::Assign {
                     role: rng
                         .pick(&assigned_roles)

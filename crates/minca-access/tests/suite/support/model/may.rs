@@ -39,7 +39,7 @@ impl State {
     pub fn may(&self, account: &Text, invocation: &Invocation) -> bool {
         self.founders.contains(account)
             || self
-                .roles_of(account)
+                .assigned_roles(account)
                 .iter()
                 .any(|role| self.holds(role, invocation, &[]))
     }

@@ -26,7 +26,7 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
         Kind::Remove { did } => {
             let arguments = Object::from([
                 ("self", Value::from(false)),
-                ("roles", texts(state.roles_of(did))),
+                ("roles", texts(state.assigned_roles(did))),
             ]);
             state.is_member(did)
                 && (root == did
@@ -93,7 +93,7 @@ fn may_join(state: &State, did: &Text, role: &Text, invite: Did) -> bool {
         return false;
     };
     let opener_may_assign = |opener: &Text| {
-        let arguments = arguments(role, opener == did, state.roles_of(did));
+        let arguments = arguments(role, opener == did, state.assigned_roles(did));
         state.may(opener, &Invocation::new("/role/assign", arguments))
     };
     invite.open
@@ -111,7 +111,7 @@ fn may_assign(state: &State, root: &Text, did: &Text, role: &Text, assigned: boo
     if state.founders.contains(did) && root != did || !state.role_exists(role) {
         return false;
     }
-    let arguments = arguments(role, root == did, state.roles_of(did));
+    let arguments = arguments(role, root == did, state.assigned_roles(did));
     if assigned {
         state.may(root, &Invocation::new("/role/assign", arguments))
     } else {

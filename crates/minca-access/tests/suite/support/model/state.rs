@@ -104,7 +104,7 @@ impl State {
         }
     }
 
-    pub fn roles_of(&self, account: &Text) -> Vec<Text> {
+    pub fn assigned_roles(&self, account: &Text) -> Vec<Text> {
         let roles = self.assigned.get(account);
         roles
             .into_iter()
@@ -113,7 +113,7 @@ impl State {
     }
 
     pub fn holds_role(&self, account: &Text, role: &Text) -> bool {
-        self.roles_of(account).contains(role)
+        self.assigned_roles(account).contains(role)
     }
 
     pub fn role_exists(&self, role: &Text) -> bool {
@@ -121,7 +121,7 @@ impl State {
     }
 
     pub fn is_member(&self, account: &Text) -> bool {
-        self.founders.contains(account) || !self.roles_of(account).is_empty()
+        self.founders.contains(account) || !self.assigned_roles(account).is_empty()
     }
 
     /// All members, which are also the readers.

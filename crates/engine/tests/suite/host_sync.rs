@@ -20,23 +20,23 @@ fn nodes() -> (Did, Did) {
 }
 
 /// Records with edits and deletes among them, oldest first.
-fn history(pen: &mut VersionSigner, records: u64) -> Vec<Object> {
+fn history(signer: &mut VersionSigner, records: u64) -> Vec<Object> {
     let mut versions = Vec::new();
     for n in 0..records {
         let name = format!("r{n}");
-        let first = pen.write(&Draft {
+        let first = signer.write(&Draft {
             second: n,
             ..Draft::first(&name, "one")
         });
         versions.push(first.clone());
         if n % 5 == 0 {
-            let edit = pen.write(&Draft {
+            let edit = signer.write(&Draft {
                 second: n + 7,
                 ..Draft::after(&first, Some("two"))
             });
             versions.push(edit.clone());
             if n % 10 == 0 {
-                versions.push(pen.write(&Draft {
+                versions.push(signer.write(&Draft {
                     second: n + 9,
                     ..Draft::after(&edit, None)
                 }));
@@ -51,10 +51,10 @@ fn sync_late_joiner(lower_has_history: bool) {
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
     let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
-    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
     let holder = if lower_has_history { &mut a } else { &mut b };
     holder.join(7, founder.did());
-    for chunk in history(&mut pen, 500).chunks(200) {
+    for chunk in history(&mut signer, 500).chunks(200) {
         holder.receive_versions(7, chunk);
         holder.settle();
     }
@@ -87,14 +87,14 @@ fn missing_versions_sync_in_both_directions() {
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
     let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
-    let mut pen = VersionSigner::new(founder.clone(), &space);
-    let common = history(&mut pen, 60);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
+    let common = history(&mut signer, 60);
     for (host, extra) in [(&mut a, 40), (&mut b, 30)] {
         host.join(7, founder.did());
         host.receive_versions(7, &common);
         let own: Vec<Object> = (0..extra)
             .map(|n| {
-                pen.write(&Draft {
+                signer.write(&Draft {
                     collection: "app.other",
                     ..Draft::first(&format!("{extra}-{n}"), "x")
                 })
@@ -150,9 +150,9 @@ fn a_want_is_always_answered_within_the_size_limit() {
         ..EngineConfig::default()
     };
     let mut host = Host::with_config(key(900).did(), &space, config);
-    let mut pen = VersionSigner::new(founder.clone(), &space);
+    let mut signer = VersionSigner::new(founder.clone(), &space);
     host.join(1, founder.did());
-    let versions = history(&mut pen, 20);
+    let versions = history(&mut signer, 20);
     host.receive_versions(1, &versions);
     host.settle();
     host.take_sent(1);
@@ -176,7 +176,7 @@ fn a_want_is_always_answered_within_the_size_limit() {
     let returned = request(&mut host, ids.clone());
     assert!(returned >= 1 && returned < ids.len());
     assert_eq!(request(&mut host, vec![]), 0);
-    let unknown = version_id(&pen.write(&Draft::first("nowhere", "x")));
+    let unknown = version_id(&signer.write(&Draft::first("nowhere", "x")));
     assert_eq!(request(&mut host, vec![unknown]), 0);
 }
 
@@ -226,14 +226,14 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         peers.retain(|peer| host.take_sent(*peer).iter().any(is_push));
         peers
     };
-    let mut pen = VersionSigner::new(founder, &space);
-    let record = pen.write(&Draft::first("a", "one"));
+    let mut signer = VersionSigner::new(founder, &space);
+    let record = signer.write(&Draft::first("a", "one"));
     assert_eq!(
         reached(record),
         [2, 3, 4],
         "including the peer that sent no hello"
     );
-    let change = pen.assign(&key(20).did(), "guest", true, &[]);
+    let change = signer.assign(&key(20).did(), "guest", true, &[]);
     assert_eq!(reached(change), [2, 3, 4, 5, 6]);
 }
 
@@ -248,9 +248,9 @@ fn a_stalled_peer_has_a_bounded_backlog_and_gets_a_hello_later() {
     let mut host = Host::with_config(key(900).did(), &space, config);
     host.join(1, writer.did());
     host.join(2, reader.did());
-    let mut pen = VersionSigner::new(writer, &space);
+    let mut signer = VersionSigner::new(writer, &space);
     for n in 0..100 {
-        host.receive_versions(1, &[pen.write(&Draft::first(&format!("r{n}"), "one"))]);
+        host.receive_versions(1, &[signer.write(&Draft::first(&format!("r{n}"), "one"))]);
         host.settle();
         host.take_sent(1);
     }
@@ -381,21 +381,21 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
 }
 
 /// A random history in write order, with forks, retained versions and deletes.
-fn random_history(pen: &mut VersionSigner, choices: &[(u8, u8)]) -> Vec<Object> {
+fn random_history(signer: &mut VersionSigner, choices: &[(u8, u8)]) -> Vec<Object> {
     let mut versions: Vec<Object> = Vec::new();
     for (index, (kind, target)) in choices.iter().enumerate() {
         let second = u64::from(*target);
         let retain = kind % 7 == 0;
         let name = format!("r{}", target % 5);
         let version = match (kind % 4, versions.is_empty()) {
-            (0, _) | (_, true) => pen.write(&Draft {
+            (0, _) | (_, true) => signer.write(&Draft {
                 retain,
                 second,
                 ..Draft::first(&name, &format!("{index}"))
             }),
             (1, _) => {
                 let prev = versions[usize::from(*target) % versions.len()].clone();
-                pen.write(&Draft {
+                signer.write(&Draft {
                     retain,
                     second,
                     ..Draft::after(&prev, None)
@@ -403,7 +403,7 @@ fn random_history(pen: &mut VersionSigner, choices: &[(u8, u8)]) -> Vec<Object> 
             }
             _ => {
                 let prev = versions[usize::from(*target) % versions.len()].clone();
-                pen.write(&Draft {
+                signer.write(&Draft {
                     retain,
                     second,
                     ..Draft::after(&prev, Some(&format!("{index}")))
@@ -431,8 +431,8 @@ proptest! {
         use rand::{RngExt, SeedableRng};
         let founder = key(1);
         let space = space(&[&founder], &[]);
-        let mut pen = VersionSigner::new(founder.clone(), &space);
-        let versions = random_history(&mut pen, &choices);
+        let mut signer = VersionSigner::new(founder.clone(), &space);
+        let versions = random_history(&mut signer, &choices);
 
         let mut reference = Host::new(key(900).did(), &space);
         reference.join(1, founder.did());
