@@ -78,12 +78,13 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     let (account, space) = new_account_with_space(Visibility::Private);
     let row = space_file::parse(&space.constitution_json().canonical(), None).unwrap();
     kit.host().control().host_space(&row).await.unwrap_err();
-    // The worker sees one brief failure, and from then on only its own probe writes.
+    // The worker's monitor sees one brief failure, and from then on only its own probe writes. Wait
+    // for the monitor's log line: the outbox job may log the same cause, but triggers no probe.
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
     let (url, mut device) = (kit.url(), kit.device(&account, &space, Initiator::Device));
     tokio::select! {
         _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
-        () = async { eventually!(captured_logs().contains("does not match a statement")) } => {}
+        () = async { eventually!(captured_logs().contains("a database operation failed")) } => {}
     }
     server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");
     eventually!(responds_with(metrics, "/ready", 503, "disk is full; free space").await);
