@@ -20,8 +20,8 @@ const DELETE_BATCH_SIZE: usize = 1_000;
 /// Bounds the list-and-delete loops, because a stale listing keeps returning deleted objects.
 const MAX_LISTINGS: usize = 3;
 
-/// Deletes all data of a space for which [`store::SpaceStore::begin_deleting`] was called. Safe to retry after
-/// an interruption at any point. `now` is in Unix seconds.
+/// Deletes all data of a space for which [`store::SpaceStore::begin_deleting`] was called. Safe to
+/// retry after an interruption at any point. `now` is in Unix seconds.
 ///
 /// Returns false if the space was already deleted or is hosted again.
 pub async fn delete_space(

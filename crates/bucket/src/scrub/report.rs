@@ -19,8 +19,8 @@ pub struct ScrubReport {
     /// Total size of those files.
     pub file_bytes: u64,
     /// Complete files that the host wrote but no version references, for example because the
-    /// version was deleted just before the database was lost. [`crate::repair_files`] queues them for
-    /// deletion.
+    /// version was deleted just before the database was lost. [`crate::repair_files`] queues them
+    /// for deletion.
     pub orphaned_files: Vec<StoredFile>,
     /// The problems found.
     pub inconsistencies: Vec<Inconsistency>,
