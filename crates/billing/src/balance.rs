@@ -4,9 +4,11 @@
 //! all dates follow in closed form, so the passage of time needs no write, and `paidUntil` does not
 //! drift between requests. Clients would answer each new value with a write of their own.
 
+use serde::{Deserialize, Serialize};
+
 use crate::Money;
 
-const DAY_SECONDS: u64 = 86_400;
+pub(crate) const DAY_SECONDS: u64 = 86_400;
 
 /// The billing month: 30 days.
 pub const MONTH_SECONDS: u64 = 30 * DAY_SECONDS;
@@ -34,10 +36,14 @@ pub enum Change {
     Reversal(Money),
     /// A new monthly rate, after a change in size or price.
     Rate(Money),
+    /// A new grace period, in seconds.
+    GracePeriod(u64),
+    /// Nothing is charged, and no grace is used, until this time.
+    PauseUntil(u64),
 }
 
 /// The state at the last change, with the date that later states depend on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
     Active,
     Grace { depleted_at: u64 },
@@ -46,7 +52,7 @@ enum Phase {
 
 /// A subscription's prepaid balance. Times before the last change count as the time of that change,
 /// so a clock that steps back neither refunds nor charges anything twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balance {
     changed_at: u64,
     /// The amount at `changed_at`.
@@ -88,6 +94,8 @@ impl Balance {
             Change::Payment(amount) => self.credit(amount.max(Money::ZERO)),
             Change::Reversal(amount) => self.reverse(amount.max(Money::ZERO)),
             Change::Rate(rate) => self.monthly_rate = rate.max(Money::ZERO),
+            Change::GracePeriod(seconds) => self.grace_seconds = seconds,
+            Change::PauseUntil(end) => self.pause_until(end),
         }
         charge
     }
@@ -151,6 +159,14 @@ impl Balance {
         self.overdraft_limit = self.overdraft_limit.min(self.net_paid.max(Money::ZERO));
     }
 
+    fn pause_until(&mut self, end: u64) {
+        let skipped = end.saturating_sub(self.changed_at);
+        self.changed_at += skipped;
+        if let Phase::Grace { depleted_at } = &mut self.phase {
+            *depleted_at = depleted_at.saturating_add(skipped);
+        }
+    }
+
     fn phase_at(&self, now: u64) -> Phase {
         let now = now.max(self.changed_at);
         let (depleted_at, lapsed_at) = (self.depleted_at(), self.lapses_at());
@@ -163,7 +179,8 @@ impl Balance {
         }
     }
 
-    fn depleted_at(&self) -> u64 {
+    /// When the amount runs out or ran out: 0 before any payment, `u64::MAX` if never.
+    pub fn depleted_at(&self) -> u64 {
         match self.phase {
             Phase::Active => self.time_to_spend(self.amount),
             Phase::Grace { depleted_at } => depleted_at,
@@ -171,7 +188,8 @@ impl Balance {
         }
     }
 
-    fn lapses_at(&self) -> u64 {
+    /// When the grace ends or ended: 0 before any payment, `u64::MAX` if never.
+    pub fn lapses_at(&self) -> u64 {
         if let Phase::Lapsed { lapsed_at } = self.phase {
             return lapsed_at;
         }

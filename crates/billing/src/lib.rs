@@ -1,12 +1,15 @@
 //! Prices and prepaid, metered balances (08 §18), as pure functions over integer micro-dollars.
 //!
 //! A [`Tariff`] turns stored bytes into a monthly rate, and a [`Balance`] is drawn down at that
-//! rate. Times are Unix seconds, supplied by the caller.
+//! rate. A balance is derived from a ledger of [`Entry`] values, which [`LedgerState`] folds. Times
+//! are Unix seconds, supplied by the caller.
 
 mod balance;
+mod ledger;
 mod money;
 mod tariff;
 
 pub use balance::{Balance, Change, MONTH_SECONDS, State};
+pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};
 pub use money::{AmountError, Money};
 pub use tariff::Tariff;

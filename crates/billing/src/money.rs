@@ -3,13 +3,15 @@
 use std::fmt;
 use std::ops::{Add, Sub};
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 const MICROS_PER_DOLLAR: u64 = 1_000_000;
+const MICROS_PER_CENT: i64 = 10_000;
 const MAX_DOLLAR_DIGITS: usize = 5;
 
 /// An amount in millionths of a US dollar. Arithmetic saturates.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Money(i64);
 
 /// The text is not a dollar amount in the protocol's format.
@@ -31,6 +33,16 @@ impl Money {
     /// The amount in millionths of a dollar, as statuses report it.
     pub const fn micros(self) -> i64 {
         self.0
+    }
+
+    /// An amount in cents, as payment providers report it.
+    pub const fn from_cents(cents: i64) -> Money {
+        Money(cents.saturating_mul(MICROS_PER_CENT))
+    }
+
+    /// The amount in whole cents, rounded towards zero.
+    pub const fn cents(self) -> i64 {
+        self.0 / MICROS_PER_CENT
     }
 
     /// Parses a price in a host's description, such as `0.038`.

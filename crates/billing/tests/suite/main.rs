@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 mod balance;
+mod ledger;
 mod model;
 mod prices;
 mod upstream;

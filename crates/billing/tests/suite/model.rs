@@ -53,6 +53,7 @@ impl Model {
                 self.check_lapse();
             }
             Change::Rate(rate) => self.per_second = rate.micros() / MONTH_SECONDS as i64,
+            Change::GracePeriod(_) | Change::PauseUntil(_) => unreachable!("not generated"),
         }
     }
 
@@ -126,7 +127,7 @@ proptest! {
                     }
                 }
                 Change::Reversal(reversal) => total = total - reversal,
-                Change::Rate(_) => {}
+                Change::Rate(_) | Change::GracePeriod(_) | Change::PauseUntil(_) => {}
             }
             prop_assert_eq!(balance.amount(now), total);
             prop_assert_eq!(balance.state(now) == State::Active, total > Money::ZERO);
