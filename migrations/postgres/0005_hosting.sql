@@ -7,6 +7,9 @@
 CREATE TABLE subscriptions (
     paid_until      bigint NOT NULL,
     created_at      bigint NOT NULL,
+    -- When the balance runs out, and when its grace ends. Copied from `balances` for queries.
+    depleted_at     bigint NOT NULL DEFAULT 0,
+    lapses_at       bigint NOT NULL DEFAULT 0,
     -- Incremented by every change.
     revision        bigint NOT NULL CHECK (revision >= 0),
     -- The revision of its backup in the bucket. NULL before the first backup.
@@ -25,7 +28,7 @@ CREATE TABLE subscriptions (
 
 -- Covers the sweep's query.
 CREATE INDEX subscriptions_to_sweep ON subscriptions (paid_until, id)
-    INCLUDE (created_at, invoice_at, carry_space);
+    INCLUDE (created_at, invoice_at, lapses_at, carry_space);
 CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)

@@ -5,6 +5,8 @@ CREATE TABLE subscriptions (
     id              TEXT    NOT NULL PRIMARY KEY,
     paid_until      INTEGER NOT NULL,
     created_at      INTEGER NOT NULL,
+    depleted_at     INTEGER NOT NULL DEFAULT 0,
+    lapses_at       INTEGER NOT NULL DEFAULT 0,
     revision        INTEGER NOT NULL CHECK (revision >= 0),
     backup_revision INTEGER,
     invoice_at      INTEGER,
@@ -15,7 +17,7 @@ CREATE TABLE subscriptions (
 
 -- Covers the sweep's query.
 CREATE INDEX subscriptions_to_sweep
-    ON subscriptions (paid_until, id, created_at, invoice_at, carry_space);
+    ON subscriptions (paid_until, id, created_at, invoice_at, lapses_at, carry_space);
 CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)

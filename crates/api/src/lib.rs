@@ -3,3 +3,4 @@
 pub mod admin;
 pub mod hosting;
 pub mod space_file;
+pub mod web;

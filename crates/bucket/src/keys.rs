@@ -33,6 +33,12 @@ impl FileLocation {
 /// Markers of the host's own store writers, by space.
 pub(crate) const WRITERS: &str = "host/writers";
 
+/// Ledger entries, by subscription.
+pub(crate) const LEDGER: &str = "host/ledger";
+
+/// The last time at which the host was known to be running.
+pub(crate) const HEARTBEAT: &str = "host/heartbeat";
+
 const DOCUMENT_SUFFIX: &str = ".json";
 
 /// The prefix of the host's private objects.

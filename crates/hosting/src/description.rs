@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use crate::constants::HOST_FORMAT;
 use crate::json_writer::ObjectWriter;
+use crate::policy::{FreeTier, Pricing};
 
 /// Maximum length of a host's name, in UTF-16 code units.
 pub const MAX_HOST_NAME_LENGTH: usize = 80;
@@ -25,6 +26,55 @@ pub struct Description {
     pub price: Option<String>,
     /// URL of the terms of service.
     pub terms: Option<String>,
+    /// Whether the host sends reminders by email (08 §20).
+    pub sends_reminders: bool,
+    /// The prices and payment methods, if subscriptions have balances.
+    pub fund: Option<FundOffer>,
+    /// The free tier.
+    pub limits: Option<FreeTier>,
+}
+
+/// The `fund` member of a description (08 §18).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FundOffer {
+    /// The prices.
+    pub pricing: Pricing,
+    /// Whether payments can be made on a provider's checkout page.
+    pub has_checkout: bool,
+    /// Whether a checkout can repeat monthly.
+    pub is_recurring: bool,
+    /// The provider's page for cancelling a monthly payment.
+    pub manage_url: Option<String>,
+}
+
+impl FundOffer {
+    fn to_json(&self) -> String {
+        let mut out = ObjectWriter::new();
+        out.add("perGb", self.pricing.per_gb.to_string());
+        out.add("min", self.pricing.min_payment.to_string());
+        let methods = match self.has_checkout {
+            true => r#"["checkout"]"#,
+            false => "[]",
+        };
+        out.add_raw("methods", methods);
+        out.add("recurring", self.is_recurring);
+        out.add_optional("manage", self.manage_url.as_deref());
+        out.finish()
+    }
+}
+
+fn limits_json(tier: &FreeTier) -> String {
+    let mut space = ObjectWriter::new();
+    space.add("writers", tier.space_writers);
+    space.add("bytes", tier.space_bytes);
+    space.add("windowDays", tier.window_days);
+    let mut out = ObjectWriter::new();
+    out.add("accountBytes", tier.account_bytes);
+    out.add_raw("space", &space.finish());
+    out.add("graceDays", tier.grace_days);
+    out.add("keepDays", tier.keep_days);
+    out.add_optional("idleDays", tier.idle_days);
+    out.finish()
 }
 
 /// A host name is too long. Contains the actual length.
@@ -55,6 +105,13 @@ impl Description {
         out.add_optional("price", self.price.as_deref());
         out.add_optional("terms", self.terms.as_deref());
         out.add("peer", PEER_PATH);
+        out.add_optional("remind", self.sends_reminders.then_some(true));
+        if let Some(fund) = &self.fund {
+            out.add_raw("fund", &fund.to_json());
+        }
+        if let Some(tier) = &self.limits {
+            out.add_raw("limits", &limits_json(tier));
+        }
         out.finish()
     }
 }

@@ -14,10 +14,7 @@
 //! - [`sweep`] expires unpaid subscriptions.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //!
-//! Payments (08 §18 to §20) are not implemented here: only [`Subscription::extend_paid_until`]
-//! extends the paid period, and a self-funded space has no fund.
-//!
-//! [`Subscription::extend_paid_until`]: subscription::Subscription::extend_paid_until
+//! The rules for balances (08 §18) are in the `billing` crate.
 
 mod auth;
 pub mod call;

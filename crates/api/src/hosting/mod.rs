@@ -7,6 +7,7 @@
 mod handler;
 mod jobs;
 mod local_only;
+mod metrics;
 mod response;
 mod service;
 
@@ -26,6 +27,7 @@ use response::{json, with_route};
 
 pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
+pub use metrics::BillingMetrics;
 pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
 
 /// The host's public description and rate limits.
@@ -33,6 +35,8 @@ pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
 pub struct Settings {
     /// The display name.
     pub name: String,
+    /// The host's public origin without a trailing slash, for links; empty if it is not configured.
+    pub url: String,
     /// The advertised price; empty to omit it.
     pub price: String,
     /// The URL of the terms of service; empty to omit it.

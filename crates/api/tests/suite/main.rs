@@ -57,6 +57,7 @@ fn settings() -> Settings {
         bad_signatures_per_minute: 20,
         carry_calls_per_hour: 30,
         new_subscriptions_per_day: 30,
+        url: "https://host.example".into(),
     }
 }
 

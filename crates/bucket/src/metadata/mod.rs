@@ -1,6 +1,7 @@
-//! The host's own documents under `host/` (08 §14): backups of spaces and subscriptions, writer and
-//! purge markers, and the owner record.
+//! The host's own documents under `host/` (08 §14): backups of spaces, subscriptions and ledgers,
+//! writer and purge markers, and the owner record.
 
+mod ledger;
 mod owner;
 mod purge;
 mod spaces;
@@ -15,6 +16,7 @@ use crate::client::{Bucket, MAX_OBJECT_BYTES};
 use crate::error::BucketError;
 use crate::keys;
 
+pub use ledger::LedgerBackup;
 pub use spaces::{SpaceMetadata, back_up_metadata};
 pub use subscriptions::{SubscriptionBackup, back_up_subscription, delete_subscription_backup};
 pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};

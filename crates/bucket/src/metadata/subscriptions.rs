@@ -52,7 +52,15 @@ impl SubscriptionBackup {
         store: &dyn SubscriptionStore,
     ) -> Result<Option<Subscription>, StoreError> {
         Ok(match self {
-            Self::Present(backup) if **backup != *row => {
+            Self::Present(backup) => {
+                // The ledger is backed up separately.
+                let backup = &Subscription {
+                    ledger: row.ledger,
+                    ..(**backup).clone()
+                };
+                if backup == row {
+                    return Ok(None);
+                }
                 let lower = row.revision.min(backup.revision);
                 let is_linear = store.is_subscription_backed_up(&row.id, lower).await?;
                 Some(merge(row, backup, is_linear)).filter(|merged| merged != row)
@@ -212,7 +220,11 @@ impl Bucket {
 }
 
 /// The colon is the only character of an id that keys escape.
-fn parse_id(encoded: &str) -> Option<SubscriptionId> {
+pub(super) fn encode_id(id: &SubscriptionId) -> String {
+    id.to_string().replace(':', "%3A")
+}
+
+pub(super) fn parse_id(encoded: &str) -> Option<SubscriptionId> {
     SubscriptionId::parse(&encoded.replace("%3A", ":")).ok()
 }
 
@@ -248,7 +260,7 @@ struct History<'a> {
 
 impl History<'_> {
     fn folder(&self) -> String {
-        format!("{REVISIONS}/{}", self.id.to_string().replace(':', "%3A"))
+        format!("{REVISIONS}/{}", encode_id(&self.id))
     }
 
     fn key(&self, entry: Entry) -> String {

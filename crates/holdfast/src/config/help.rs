@@ -13,6 +13,8 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Database", &["store."]),
     ("Bucket", &["bucket."]),
     ("Hosting", &["hosting."]),
+    ("Billing", &["billing."]),
+    ("Free tier", &["free-tier."]),
     ("Cluster", &["link.", "lease-ttl"]),
     ("Admin API", &["admin-"]),
     ("Monitoring", &["metrics-listen", "log.", "tracing."]),

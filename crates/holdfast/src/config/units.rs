@@ -43,6 +43,11 @@ pub(super) fn budget() -> impl TypedValueParser<Value = u64> {
     size(MIB..=MAX_SIZE)
 }
 
+/// Parses a size that may be zero.
+pub(super) fn any_size() -> impl TypedValueParser<Value = u64> {
+    size(0..=MAX_SIZE)
+}
+
 /// Parses a whole number in `range`.
 pub(super) fn count(range: RangeInclusive<u32>) -> impl TypedValueParser<Value = u32> {
     move |text: &str| {

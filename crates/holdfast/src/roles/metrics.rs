@@ -1,5 +1,6 @@
 //! Registers all metrics of a role. The test generates `docs/reference/metrics.md` from them.
 
+use api::hosting::BillingMetrics;
 use bucket::BucketMetrics;
 use front::FrontMetrics;
 use instrumentation::Registry;
@@ -16,6 +17,7 @@ pub(super) struct Metrics {
     /// `None` on SQLite.
     pub(super) pool: Option<PoolMetrics>,
     pub(super) bucket: BucketMetrics,
+    pub(super) billing: BillingMetrics,
     pub(super) jobs: JobMetrics,
     pub(super) front: Option<FrontMetrics>,
     pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
@@ -55,6 +57,7 @@ impl Metrics {
             store: StoreMetrics::register(registry)?,
             pool: pool.transpose()?,
             bucket: BucketMetrics::register(registry)?,
+            billing: BillingMetrics::register(registry)?,
             jobs: match &worker {
                 Some((worker, _)) => worker.jobs.clone(),
                 None => JobMetrics::register(registry)?,

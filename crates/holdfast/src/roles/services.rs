@@ -85,14 +85,15 @@ impl Services {
         }
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let subscriptions = policy.clone().map(|policy| {
-            Arc::new(SubscriptionService::new(
+            let service = SubscriptionService::new(
                 Arc::clone(store),
                 Arc::clone(hosting),
                 bucket.clone(),
                 secret,
                 policy,
                 unix_seconds,
-            ))
+            );
+            Arc::new(service.with_metrics(metrics.billing.clone()))
         });
         let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);
         let jobs = Runner::new(metrics.jobs.clone());

@@ -45,7 +45,9 @@ pub struct RestoreSummary {
     pub subscriptions: u64,
     /// Subscriptions that were missing or outdated in the database.
     pub restored_subscriptions: u64,
-    /// Space and subscription documents in the bucket that cannot be read.
+    /// Ledger entries that were missing from the database.
+    pub ledger_entries: u64,
+    /// Space and subscription documents and ledger entries in the bucket that cannot be read.
     pub unreadable: u64,
 }
 
@@ -268,6 +270,7 @@ impl<'a> Merge<'a> {
         };
         restored.subscriptions = merged.listed;
         restored.restored_subscriptions = merged.restored;
+        restored.ledger_entries = merged.ledger_entries;
         restored.unreadable += merged.unreadable;
         Ok(restored)
     }

@@ -53,22 +53,37 @@ impl BucketSecret {
         hkdf(&*self.0, &format!("holdfast/keyed-hash/{name}"))
     }
 
-    fn seal(&self, name: &str, text: &str, nonce: [u8; 12]) -> Result<String, SealError> {
+    /// Encrypts `plaintext` and binds it to the object name `name`. `nonce` must be random and never
+    /// reused.
+    ///
+    /// # Errors
+    /// Returns [`SealError`] only if the plaintext exceeds the AES-GCM size limit.
+    pub fn encrypt(
+        &self,
+        name: &str,
+        plaintext: &[u8],
+        nonce: [u8; 12],
+    ) -> Result<Vec<u8>, SealError> {
         let bound = Object::from([("key", name)]);
-        let sealed = envelope::seal(
-            &self.0,
-            SEALED_SUBSCRIPTION_LABEL,
-            &bound,
+        envelope::seal(&self.0, SEALED_SUBSCRIPTION_LABEL, &bound, plaintext, nonce)
+    }
+
+    /// The inverse of [`Self::encrypt`]. `None` if the data, the name or the host key differs.
+    pub fn decrypt(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        let bound = Object::from([("key", name)]);
+        envelope::open(&self.0, SEALED_SUBSCRIPTION_LABEL, &bound, sealed).ok()
+    }
+
+    fn seal(&self, name: &str, text: &str, nonce: [u8; 12]) -> Result<String, SealError> {
+        Ok(base64url::encode(&self.encrypt(
+            name,
             text.as_bytes(),
             nonce,
-        )?;
-        Ok(base64url::encode(&sealed))
+        )?))
     }
 
     fn open(&self, name: &str, sealed: &str) -> Option<Members> {
-        let bound = Object::from([("key", name)]);
-        let sealed = base64url::decode(sealed).ok()?;
-        let plaintext = envelope::open(&self.0, SEALED_SUBSCRIPTION_LABEL, &bound, &sealed).ok()?;
+        let plaintext = self.decrypt(name, &base64url::decode(sealed).ok()?)?;
         parse_members(&Zeroizing::new(plaintext))
     }
 }

@@ -11,6 +11,7 @@ pub mod sweep;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use billing::LedgerState;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
@@ -45,8 +46,12 @@ pub struct SubscriptionIdError;
 pub struct Subscription {
     /// The subscription id.
     pub id: SubscriptionId,
-    /// End of the paid period, in Unix seconds, or 0 before any payment.
+    /// The date until which the operator has granted service regardless of the balance, in Unix
+    /// seconds, or 0.
     pub paid_until: u64,
+    /// The prepaid balance. The store derives it from the ledger, so it is not part of a revision or
+    /// of the backup document, and writing a subscription ignores it.
+    pub ledger: LedgerState,
     /// Creation time, in Unix seconds.
     pub created_at: u64,
     /// Incremented on every change, so that an older backup never overwrites a newer one.
@@ -109,6 +114,31 @@ pub enum State {
     Lapsed,
 }
 
+/// An account's plan on a host with a free tier (08 §17).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Plan {
+    /// The free quota applies.
+    Free,
+    /// The balance pays for storage beyond the free quota.
+    Paid,
+}
+
+impl Plan {
+    /// The plan's name in a status payload.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Plan::Free => "free",
+            Plan::Paid => "paid",
+        }
+    }
+
+    /// The inverse of [`Plan::as_str`].
+    pub fn parse(name: &str) -> Option<Plan> {
+        let all = [Plan::Free, Plan::Paid];
+        all.into_iter().find(|plan| plan.as_str() == name)
+    }
+}
+
 impl Subscription {
     /// Creates an unpaid subscription at `now`, in Unix seconds.
     ///
@@ -119,6 +149,7 @@ impl Subscription {
         Subscription {
             id,
             paid_until: 0,
+            ledger: LedgerState::default(),
             created_at: now,
             revision: now,
             quota: None,
@@ -130,7 +161,7 @@ impl Subscription {
     }
 
     /// The subscription that a request may add spaces to: `existing` unless it has lapsed, or a new
-    /// one on a free host. Returns `None` if a payment is required first.
+    /// one on a free host or the free tier. Returns `None` if a payment is required first.
     pub(crate) fn paid_or_free(
         id: SubscriptionId,
         existing: Option<&Subscription>,
@@ -140,7 +171,10 @@ impl Subscription {
         match existing {
             Some(existing) if existing.state(policy, now) == State::Lapsed => None,
             Some(existing) => Some(existing.clone()),
-            None => policy.is_free.then(|| Subscription::new(id, now)),
+            None => {
+                let is_free = policy.is_free || policy.free_tier_for(&id).is_some();
+                is_free.then(|| Subscription::new(id, now))
+            }
         }
     }
 
@@ -149,14 +183,28 @@ impl Subscription {
         let was_free = self.created_at < policy.charges_since;
         let free_until = if was_free { policy.charges_since } else { 0 };
         let paid_until = self.paid_until.max(free_until);
-        if policy.is_free || paid_until >= now {
+        let is_free = policy.is_free || policy.free_tier_for(&self.id).is_some();
+        let balance = self.ledger.balance();
+        if is_free || paid_until >= now || balance.depleted_at() > now {
             return State::Active;
         }
         let is_in_grace = paid_until.saturating_add(policy.grace_seconds) >= now;
-        if paid_until > 0 && is_in_grace {
+        if (paid_until > 0 && is_in_grace) || balance.lapses_at() > now {
             return State::Grace;
         }
         State::Lapsed
+    }
+
+    /// A status's `paidUntil`: the later of the operator's date and the balance's estimate.
+    pub fn effective_paid_until(&self, now: u64) -> u64 {
+        self.paid_until.max(self.ledger.balance().paid_until(now))
+    }
+
+    /// The plan at `now`, if the free tier applies. The operator's date counts as payment.
+    pub fn plan(&self, policy: &Policy, now: u64) -> Option<Plan> {
+        let is_paid = self.paid_until >= now || self.ledger.balance().depleted_at() > now;
+        let plan = if is_paid { Plan::Paid } else { Plan::Free };
+        policy.free_tier_for(&self.id).map(|_| plan)
     }
 
     /// The effective quota in bytes. `None` means unlimited.

@@ -1,10 +1,12 @@
-//! The operator's hosting policy: allowlist, charging, grace period and default quota.
+//! The operator's hosting policy: allowlist, prices, free tier, grace period and default quota.
 
 use std::collections::BTreeSet;
 
+use billing::{Money, Tariff, Terms};
 use minca_record::did::Did;
 use thiserror::Error;
 
+use super::SubscriptionId;
 use crate::constants::DAY;
 
 /// Default grace period after the paid period ends.
@@ -28,6 +30,38 @@ pub struct Policy {
     pub quota: Option<u64>,
     /// The only accounts that may use the host. `None` allows all accounts.
     pub allowlist: Option<BTreeSet<Did>>,
+    /// The prices, if subscriptions have prepaid balances. `None` on a free host.
+    pub pricing: Option<Pricing>,
+    /// The free tier. Requires `pricing`.
+    pub free_tier: Option<FreeTier>,
+}
+
+/// The prices of a host with prepaid balances (08 §18).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pricing {
+    /// The price of 10⁹ bytes for 30 days.
+    pub per_gb: Money,
+    /// The smallest payment.
+    pub min_payment: Money,
+}
+
+/// The limits within which every account is hosted without paying (08 §17).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FreeTier {
+    /// The storage quota of an account that does not pay.
+    pub account_bytes: u64,
+    /// A shared space with more writers than this is over the free line.
+    pub space_writers: u64,
+    /// A space with several writers and more bytes than this is over the free line.
+    pub space_bytes: u64,
+    /// The period over which writers are counted, and after which a notice clears. At least 1.
+    pub window_days: u64,
+    /// The time between a notice and its enforcement.
+    pub grace_days: u64,
+    /// How long a space is retained after the quota or the line stopped its hosting.
+    pub keep_days: u64,
+    /// A free subscription is deleted after this long without a signed request. `None` keeps it.
+    pub idle_days: Option<u64>,
 }
 
 /// The policy would offer free hosting to anyone who can reach the host (08 §17.2).
@@ -44,6 +78,8 @@ impl Policy {
             charges_since: 0,
             quota: Some(DEFAULT_QUOTA_BYTES),
             allowlist: None,
+            pricing: None,
+            free_tier: None,
         }
     }
 
@@ -66,6 +102,30 @@ impl Policy {
             return Err(MissingAllowlistError);
         }
         Ok(())
+    }
+
+    /// The free tier, if it applies to this subscription. Self-funded spaces always pay.
+    pub fn free_tier_for(&self, id: &SubscriptionId) -> Option<FreeTier> {
+        self.free_tier
+            .filter(|_| matches!(id, SubscriptionId::Account(_)))
+    }
+
+    /// The terms for a subscription whose spaces total `bytes`. Without prices the rate is zero.
+    pub fn terms(&self, id: &SubscriptionId, bytes: u64) -> Terms {
+        let free_tier = self.free_tier_for(id);
+        let tariff = Tariff {
+            per_gb: self.pricing.map_or(Money::ZERO, |pricing| pricing.per_gb),
+            free_account_bytes: free_tier.map_or(0, |tier| tier.account_bytes),
+        };
+        Terms {
+            bytes,
+            monthly_rate: match id {
+                SubscriptionId::Account(_) => tariff.account_rate(bytes),
+                SubscriptionId::Space(_) => tariff.space_rate(bytes),
+            },
+            // On the free tier, the quota notice takes the place of an overdraft.
+            grace_seconds: free_tier.map_or(self.grace_seconds, |_| 0),
+        }
     }
 
     /// Whether `account` may use the host.

@@ -8,7 +8,7 @@ use minca_record::signing::SigningKey;
 use thiserror::Error;
 
 use super::policy::Policy;
-use super::{State, Subscription, SubscriptionId};
+use super::{Plan, State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
 use crate::quota::{QuotaLevel, QuotaReport};
@@ -43,6 +43,8 @@ pub struct Status {
     pub read_key: Option<Did>,
     /// The balance, if the host accepts payments.
     pub fund: Option<Fund>,
+    /// An account's plan, if the host has a free tier.
+    pub plan: Option<Plan>,
 }
 
 /// The `full` member of a status (08 §17.1). Times are in Unix seconds.
@@ -117,12 +119,19 @@ impl Status {
             full: None,
             read_key: None,
             fund: None,
+            plan: None,
         };
         let Some(subscription) = subscription else {
             return status;
         };
         status.state = subscription.state(policy, now);
-        status.paid_until = subscription.paid_until;
+        status.paid_until = subscription.effective_paid_until(now);
+        status.plan = subscription.plan(policy, now);
+        let balance = subscription.ledger.balance();
+        status.fund = policy.pricing.map(|_| Fund {
+            balance: balance.amount(now).micros(),
+            daily: balance.daily_rate().micros().unsigned_abs(),
+        });
         match id {
             SubscriptionId::Account(_) => {
                 status.is_carrying = subscription.carry.is_some();
@@ -167,6 +176,7 @@ impl Status {
             out.add_raw("balance", &fund.balance.to_string());
             out.add("daily", fund.daily);
         }
+        out.add_optional("plan", self.plan.map(Plan::as_str));
         out.finish()
     }
 
@@ -203,6 +213,7 @@ impl Status {
             full: full("since").zip(full("until")).map(notice),
             read_key: string("readKey").and_then(|key| Did::parse(key).ok()),
             fund: balance.zip(number("daily")).map(fund),
+            plan: string("plan").and_then(Plan::parse),
         })
     }
 }

@@ -74,6 +74,8 @@ pub struct OverdueFilter {
     /// A subscription that was never paid must have been created before this time. A lapsed
     /// subscription with a carry space or pass matches regardless of this and `invoiced_before`.
     pub created_before: u64,
+    /// The balance's grace must have ended by this time.
+    pub lapsed_by: u64,
 }
 
 impl OverdueFilter {
@@ -91,6 +93,7 @@ impl OverdueFilter {
             paid_before: now.saturating_sub(policy.grace_seconds).max(1),
             invoiced_before: now.saturating_sub(INVOICE_TTL_SECONDS),
             created_before: now.saturating_sub(NEVER_PAID_RETENTION_SECONDS),
+            lapsed_by: now,
         })
     }
 }

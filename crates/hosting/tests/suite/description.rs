@@ -13,6 +13,9 @@ fn description() -> Description {
         is_free: false,
         price: Some("$4 a month or $36 a year".into()),
         terms: None,
+        sends_reminders: false,
+        fund: None,
+        limits: None,
     }
 }
 

@@ -339,6 +339,9 @@ fn peer_addresses(cases: &Value, _: &Value) {
             is_free: false,
             price: None,
             terms: None,
+            sends_reminders: false,
+            fund: None,
+            limits: None,
         };
         // This host's description, with the vector's peer address substituted.
         let mut json: Object = parse_object(&description.to_json());

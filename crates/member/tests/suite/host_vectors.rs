@@ -89,6 +89,9 @@ fn description(mut example: Value) {
         is_free: parsed.is_free,
         price: parsed.price,
         terms: parsed.terms,
+        sends_reminders: false,
+        fund: None,
+        limits: None,
     };
     assert_same(&ours.to_json(), example, &["remind", "bots", "fund"]);
 }

@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod files;
 mod host;
+mod ledger;
 mod reader;
 mod references;
 mod spaces;
@@ -23,6 +24,7 @@ pub use backup::{BackupStore, CompactionStore, RestoreStore, ScrubStore};
 pub use cluster::{ClusterStore, ControlStore};
 pub use files::FileStore;
 pub use host::{AuditStore, ClockStore, RateLimitStore, RecoveryStore};
+pub use ledger::LedgerStore;
 pub use reader::SpaceReader;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
 pub use spaces::{SpaceStore, VersionStore};
@@ -66,6 +68,7 @@ pub trait Store:
 /// The part of the store that the hosting API and the subscription jobs use.
 pub trait HostingStore:
     SubscriptionStore
+    + LedgerStore
     + SpaceRefStore
     + PassStore
     + QuotaStore
@@ -81,7 +84,8 @@ pub trait MaintenanceStore: Send + Sync {
     /// A handle on the same connections for the leader's jobs. These writes check the term inside
     /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
     /// over: `write_subscription`, `delete_subscription`, `mark_subscription_backed_up`,
-    /// `mark_subscription_backup_deleted`, `set_quota_state`, `orphan_unclaimed_spaces`,
+    /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
+    /// `set_quota_state`, `orphan_unclaimed_spaces`,
     /// `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 

@@ -12,7 +12,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use front::AddressKey;
 use hosting::call::{Call, RouteError};
-use hosting::description::Description;
+use hosting::description::{Description, FundOffer};
 use hosting::quota::{QuotaLevel, QuotaReport};
 use hosting::request::{self, RequestAuthError};
 use hosting::status::{QuotaNotice, Status};
@@ -56,6 +56,14 @@ impl Handler {
             is_free: service.policy.is_free,
             price: non_empty(&settings.price),
             terms: non_empty(&settings.terms),
+            sends_reminders: false,
+            fund: service.policy.pricing.map(|pricing| FundOffer {
+                pricing,
+                has_checkout: false,
+                is_recurring: false,
+                manage_url: None,
+            }),
+            limits: service.policy.free_tier,
         };
         Handler {
             description: description.to_json(),

@@ -1,4 +1,5 @@
-//! Completes pending subscription backups and deletes those of swept subscriptions (08 §14.2).
+//! Completes pending subscription and ledger backups, and deletes the backups of swept
+//! subscriptions (08 §14.2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,7 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
             .into_iter()
             .map(|subscription| subscription.id)
             .collect();
+        ids.extend(store.ledgers_to_back_up(None, limit).await?);
         let swept = store.subscription_backups_to_delete(limit).await?;
         // Deletions stay pending while the bucket is paused.
         if !swept.is_empty() && control.maintenance_permit().await?.is_some() {
@@ -58,16 +60,15 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
     Ok(context.backups.refill(Duration::MAX, find).await?)
 }
 
-/// Writes the subscription's current revision, or deletes its backup if it was swept.
+/// Writes the subscription's current revision and ledger, and deletes its backup if it was swept.
 async fn back_up(context: Context, id: SubscriptionId) -> Result<Next, Error> {
     let service = &context.service;
     let (store, bucket, secret) = (&*service.store, &service.bucket, &*service.secret);
     // The bucket cannot check the leader's term. A stale leader's write affects only superseded
     // revisions.
     service.cluster.check_leader(&context.lease).await?;
-    if store.subscription(&id).await?.is_some() {
-        service.write_backup(&id).await?;
-    } else {
+    service.write_backup(&id).await?;
+    if store.subscription(&id).await?.is_none() {
         let swept = store
             .subscription_backups_to_delete(context.backups.scan_limit())
             .await?;

@@ -4,6 +4,7 @@
 //! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
 
 mod backup;
+mod outage;
 mod quota;
 mod sweep;
 
@@ -104,6 +105,14 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
             Ok(())
         },
     );
+    if service.policy.pricing.is_some() {
+        runner.spawn_periodic(
+            job("billing_heartbeat"),
+            outage::HEARTBEAT_INTERVAL,
+            Arc::clone(&service),
+            |service| async move { service.heartbeat().await },
+        );
+    }
 
     let mut changes = service.cluster.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);

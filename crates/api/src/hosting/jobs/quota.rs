@@ -44,6 +44,10 @@ impl SubscriptionService {
     /// Freezes or unfreezes the spaces of one carry space according to its usage.
     pub(crate) async fn apply_quota(&self, carry_space: &ContentId) -> Result<(), StoreError> {
         let (_, usage) = quota_usage(&*self.store, &self.policy, carry_space).await?;
+        let now = self.billing_time().await?;
+        for subscription in self.store.subscriptions_for(carry_space).await? {
+            self.meter(&subscription, usage.bytes, now).await?;
+        }
         let waiting: Vec<_> = usage.waiting.iter().map(|(space, _)| *space).collect();
         self.store
             .set_quota_state(carry_space, &waiting, &usage.frozen, usage.quota_level())

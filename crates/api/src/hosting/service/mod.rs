@@ -3,6 +3,7 @@
 //! All state is in the database and the bucket, so every process gives the same answers.
 
 mod backup;
+mod ledger;
 mod restore;
 
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use store::{
     Topic, check_clock,
 };
 use tokio::time::timeout;
+
+use super::BillingMetrics;
 
 pub use restore::{RestoreError, RestoreReport, restore};
 
@@ -45,6 +48,7 @@ pub struct SubscriptionService {
     pub(super) policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) retention: Arc<RetentionClock>,
+    pub(super) metrics: Option<BillingMetrics>,
 }
 
 impl SubscriptionService {
@@ -66,6 +70,16 @@ impl SubscriptionService {
             bucket,
             policy,
             clock,
+            metrics: None,
+        }
+    }
+
+    /// Records payments and mail in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: BillingMetrics) -> SubscriptionService {
+        SubscriptionService {
+            metrics: Some(metrics),
+            ..self
         }
     }
 

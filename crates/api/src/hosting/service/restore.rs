@@ -1,7 +1,8 @@
-//! Merges the bucket's subscriptions into a database that was lost or rolled back (08 §15, step 1).
+//! Merges the bucket's subscriptions and ledgers into a database that was lost or rolled back
+//! (08 §15, step 1).
 
-use bucket::{Bucket, BucketError, SubscriptionBackup};
-use futures::StreamExt;
+use bucket::{Bucket, BucketError, LedgerBackup, SubscriptionBackup};
+use futures::{StreamExt, TryStreamExt, stream};
 use hosting::attach::open_carry;
 use hosting::document::BucketSecret;
 use hosting::pass::pass_key;
@@ -10,6 +11,9 @@ use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::{MAX_ATTEMPTS, PAGE_SIZE};
+
+/// Ledgers that a restore merges concurrently.
+const CONCURRENT_LEDGERS: usize = 4;
 
 /// Why a restore stopped. Running it again is safe.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +33,9 @@ pub struct RestoreReport {
     pub listed: u64,
     /// Subscriptions that were missing or outdated in the database.
     pub restored: u64,
-    /// Backups that are unreadable, or whose carry space or pass is invalid.
+    /// Ledger entries that were missing from the database.
+    pub ledger_entries: u64,
+    /// Backups and ledger entries that are unreadable, or whose carry space or pass is invalid.
     pub unreadable: u64,
 }
 
@@ -67,7 +73,34 @@ pub async fn restore(
         }
     }
     report.restored += merge_page(store, &page, now).await?;
+    let merge = |id: SubscriptionId| async move { merge_ledger(store, bucket, secret, &id).await };
+    let mut ledgers = stream::iter(bucket.ledger_ids().await?)
+        .map(merge)
+        .buffer_unordered(CONCURRENT_LEDGERS);
+    while let Some(merged) = ledgers.try_next().await? {
+        report.ledger_entries += merged.new_entries.len() as u64;
+        report.unreadable += merged.unreadable;
+    }
     Ok(report)
+}
+
+/// Adds the entries that only the bucket has to a subscription's ledger.
+pub(super) async fn merge_ledger(
+    store: &dyn HostingStore,
+    bucket: &Bucket,
+    secret: &BucketSecret,
+    id: &SubscriptionId,
+) -> Result<LedgerBackup, RestoreError> {
+    let known = store.ledger_entries(id).await?;
+    let is_known = !known.is_empty();
+    let backup = bucket.ledger_backup(id, known, secret).await?;
+    // Also without new entries, because a subscription that was just restored lacks its dates.
+    if is_known || !backup.new_entries.is_empty() {
+        store
+            .merge_into_ledger(id, &backup.new_entries, true)
+            .await?;
+    }
+    Ok(backup)
 }
 
 /// Returns how many rows were inserted or changed.

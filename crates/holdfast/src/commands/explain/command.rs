@@ -116,7 +116,7 @@ async fn open_source(args: &ExplainArgs, config: &Config) -> Result<(Source, Opt
         (Some(space), None) => {
             let space = ContentId::parse(space).context("--space")?;
             let host = HostSource::open(config, space).await?;
-            Ok((Source::Host(host), None))
+            Ok((Source::Host(Box::new(host)), None))
         }
         (None, None) => bail!("specify --space ID or --constitution FILE"),
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use axum::http::Uri;
 use hosting::description::{NameTooLongError, check_name};
-use hosting::policy::{MissingAllowlistError, Policy};
+use hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
 use minca_record::did::Did;
 use serde::Serialize;
 
@@ -37,6 +38,16 @@ pub struct HostingConfig {
     )]
     pub name: String,
 
+    /// The host's public address, such as https://host.example. Payment pages and emails link to it
+    /// [default: none]
+    #[arg(
+        id = "hosting.url",
+        long = "hosting-url",
+        value_name = "URL",
+        value_parser = origin
+    )]
+    pub url: Option<String>,
+
     /// The price that apps show before subscribing, such as "$4 a month" [default: none]
     #[arg(
         id = "hosting.price",
@@ -58,7 +69,8 @@ pub struct HostingConfig {
     pub terms: String,
 
     /// Treat every subscription as paid. Requires `hosting.accounts` if other machines can reach
-    /// the host [default: true if `hosting.enabled` is unset and defaults to true]
+    /// the host [default: true if `hosting.enabled` is unset and defaults to true, and no price is
+    /// set]
     #[arg(
         id = "hosting.free",
         long = "hosting-free",
@@ -158,6 +170,7 @@ impl HostingConfig {
     pub fn api(&self) -> api::hosting::Settings {
         api::hosting::Settings {
             name: self.name.clone(),
+            url: self.url.clone().unwrap_or_default(),
             price: self.price.clone(),
             terms: self.terms.clone(),
             requests_per_minute: self.requests_per_minute,
@@ -174,6 +187,20 @@ impl HostingConfig {
     }
 }
 
+/// Parses an origin, and removes a trailing slash.
+fn origin(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.parse::<Uri>().is_ok_and(|uri| {
+        let is_local = matches!(uri.host(), Some("localhost" | "127.0.0.1"));
+        (uri.scheme_str() == Some("https") || (uri.scheme_str() == Some("http") && is_local))
+            && uri.path_and_query().is_none_or(|path| path == "/")
+            && !text.contains(['@', '#'])
+    });
+    is_valid.then(|| text.trim_end_matches('/').to_owned()).ok_or(
+        "expected an https address without a path, such as https://host.example; http is allowed \
+         for localhost and 127.0.0.1",
+    )
+}
+
 /// The hosting settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum HostingConfigError {
@@ -188,17 +215,34 @@ pub enum HostingConfigError {
         "`hosting.free`: {0}. Set `hosting.accounts`, or listen on a loopback address without a proxy"
     )]
     Open(MissingAllowlistError),
+    /// The host is both free and priced.
+    #[error("`billing.price-per-gb` cannot be combined with `hosting.free`: remove one of them")]
+    FreeWithPrice,
+    /// The free tier offers no way to pay for more.
+    #[error("`free-tier.enabled` requires `billing.price-per-gb`, so that users can pay for more")]
+    FreeTierWithoutPrice,
+    /// Prices were set on a host that serves no subscriptions.
+    #[error("`billing.price-per-gb` requires `hosting.enabled`")]
+    PriceWithoutHosting,
 }
 
 impl Config {
     /// The subscription policy; `None` if hosting is disabled.
     ///
     /// # Errors
-    /// The name or an account is invalid, or free hosting would be open to the network.
+    /// The name or an account is invalid, the settings contradict each other, or free hosting
+    /// would be open to the network.
     pub fn hosting(&self) -> Result<Option<Policy>, HostingConfigError> {
         let hosting = &self.hosting;
-        if !hosting.enabled {
-            return Ok(None);
+        let (pricing, free_tier) = (self.billing.pricing(), self.free_tier.limits());
+        match (pricing, free_tier) {
+            (None, Some(_)) => return Err(HostingConfigError::FreeTierWithoutPrice),
+            (Some(_), _) if !hosting.enabled => {
+                return Err(HostingConfigError::PriceWithoutHosting);
+            }
+            (Some(_), _) if hosting.free => return Err(HostingConfigError::FreeWithPrice),
+            _ if !hosting.enabled => return Ok(None),
+            _ => {}
         }
         check_name(&hosting.name)?;
         let accounts = hosting.accounts.iter().enumerate();
@@ -212,6 +256,10 @@ impl Config {
             false => Policy {
                 allowlist,
                 grace_seconds: hosting.grace_period.as_secs(),
+                // Storage that is paid for by size needs no default quota.
+                quota: pricing.is_none().then_some(DEFAULT_QUOTA_BYTES),
+                pricing,
+                free_tier,
                 ..Policy::paid()
             },
         };
@@ -226,7 +274,7 @@ impl Config {
     pub(crate) fn apply_hosting_defaults(&mut self, is_unset: impl Fn(&str) -> bool) {
         if is_unset("hosting.enabled") && !self.is_reachable_remotely() {
             self.hosting.enabled = true;
-            self.hosting.free |= is_unset("hosting.free");
+            self.hosting.free |= is_unset("hosting.free") && is_unset("billing.price-per-gb");
         }
     }
 
@@ -281,6 +329,35 @@ mod tests {
             assert!(error.starts_with("`hosting.free`: "), "{error}");
             let policy = free(listen, proxy, &[ACCOUNT]).unwrap().unwrap();
             assert!(policy.allows_account(&ACCOUNT.parse().unwrap()));
+        }
+    }
+
+    #[test]
+    fn a_price_replaces_the_default_quota_and_is_required_by_the_free_tier() {
+        let priced = |config: &mut Config| config.billing.price_per_gb = Some("0.10".into());
+        let policy = hosting(priced).unwrap().unwrap();
+        assert_eq!(policy.pricing.unwrap().per_gb.micros(), 100_000);
+        assert_eq!((policy.quota, policy.free_tier), (None, None));
+        let error = hosting(|config| config.free_tier.enabled = true).unwrap_err();
+        assert!(error.contains("requires `billing.price-per-gb`"), "{error}");
+        let free_and_priced = hosting(|config| {
+            priced(config);
+            config.hosting.free = true;
+        });
+        assert!(free_and_priced.unwrap_err().contains("cannot be combined"));
+    }
+
+    #[test]
+    fn the_public_address_is_a_secure_origin() {
+        assert_eq!(origin("https://a.example/").unwrap(), "https://a.example");
+        assert!(origin("http://127.0.0.1:4440").is_ok());
+        for invalid in [
+            "a.example",
+            "http://a.example",
+            "https://a/b",
+            "https://u@a",
+        ] {
+            assert!(origin(invalid).is_err(), "{invalid}");
         }
     }
 

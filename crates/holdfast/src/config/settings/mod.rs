@@ -1,5 +1,6 @@
 //! The definitions of all settings. This file has the top-level ones, `[proxy]` and `[log]`.
 
+pub(super) mod billing;
 pub(super) mod bucket;
 pub(super) mod cluster;
 pub(super) mod files;
@@ -19,6 +20,7 @@ use clap::{Args, FromArgMatches};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
+use self::billing::{BillingConfig, FreeTierConfig};
 use self::bucket::BucketConfig;
 use self::cluster::{LinkConfig, Role};
 use self::files::FilesConfig;
@@ -201,6 +203,14 @@ pub struct Config {
     /// The table `[hosting]`.
     #[command(flatten)]
     pub hosting: HostingConfig,
+
+    /// The table `[billing]`.
+    #[command(flatten)]
+    pub billing: BillingConfig,
+
+    /// The table `[free-tier]`.
+    #[command(flatten)]
+    pub free_tier: FreeTierConfig,
 }
 
 /// Trusted reverse proxies.

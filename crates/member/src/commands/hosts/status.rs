@@ -257,6 +257,7 @@ mod tests {
             }),
             read_key: None,
             fund: None,
+            plan: None,
         }
     }
 

@@ -278,6 +278,9 @@ impl State {
             is_free: self.policy.is_free,
             price: Some("5 EUR a month".to_owned()),
             terms: None,
+            sends_reminders: false,
+            fund: None,
+            limits: None,
         };
         // Devices connect on a separate port.
         let peers = format!(r#""ws://{}/peer""#, self.peer_address);

@@ -31,20 +31,25 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 
 /// Scans `spaces` and `subscriptions` once each. The filters mirror `Subscription::state`. `$1` is
 /// when charging began; `$2` and `$3` are the earliest ends of an active subscription and of one in
-/// its grace period.
+/// its grace period. `$4` is the current time, and `$5` is whether accounts have a free tier.
 const TOTALS: &str = "SELECT s.*, u.*
     FROM (
         SELECT count(*) AS spaces, CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
             CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes
         FROM spaces
     ) s, (
-        SELECT count(*) FILTER (WHERE ends >= $2) AS active,
-            count(*) FILTER (WHERE ends < $2 AND ends >= $3) AS grace,
-            count(*) FILTER (WHERE ends < $2 AND ends < $3) AS lapsed
+        SELECT count(*) FILTER (WHERE is_active) AS active,
+            count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
+            count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed
         FROM (
-            SELECT CASE WHEN created_at < $1 AND paid_until < $1 THEN $1 ELSE paid_until END AS ends
-            FROM subscriptions
-        ) terms
+            SELECT ends >= $2 OR depleted_at > $4 OR ($5 AND id LIKE 'did:%') AS is_active,
+                ends >= $3 OR lapses_at > $4 AS is_in_service
+            FROM (
+                SELECT id, depleted_at, lapses_at,
+                    CASE WHEN created_at < $1 AND paid_until < $1 THEN $1 ELSE paid_until END AS ends
+                FROM subscriptions
+            ) terms
+        ) states
     ) u";
 
 #[async_trait]
@@ -112,7 +117,13 @@ impl MaintenanceStore for SqlStore {
         let active_from = if policy.is_free { 0 } else { now };
         // A subscription that was never paid has no grace period.
         let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
-        let params: Params = &[&policy.charges_since, &active_from, &grace_from];
+        let params: Params = &[
+            &policy.charges_since,
+            &active_from,
+            &grace_from,
+            &now,
+            &policy.free_tier.is_some(),
+        ];
         self.run(op, self.read_one(TOTALS, params)).await
     }
 }

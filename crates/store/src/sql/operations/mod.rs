@@ -14,6 +14,7 @@ pub(crate) mod control;
 pub(crate) mod files;
 pub(crate) mod host;
 pub(crate) mod hosting_state;
+pub(crate) mod ledger;
 pub(crate) mod outbox;
 pub(crate) mod passes;
 pub(crate) mod prune;

@@ -3,6 +3,7 @@
 use hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
 use serde::{Deserialize, Serialize};
 
+use super::ledger;
 use crate::codec;
 use crate::error::{StoreResult, corrupt};
 use crate::sql::param::Params;
@@ -13,7 +14,8 @@ use crate::sql::transaction::Transaction;
 macro_rules! select_subscriptions {
     (where $filter:literal) => {
         concat!(
-            "SELECT id, paid_until, created_at, revision, invoice_at, quota, carry_space, details
+            "SELECT id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
+                (SELECT state FROM balances WHERE balances.id = subscriptions.id)
             FROM subscriptions WHERE ",
             $filter
         )
@@ -95,7 +97,9 @@ impl FromRow for Subscription {
             let json = parse_json(&text)?;
             Ok((name, UnknownMember { json, is_sealed }))
         });
+        let ledger: Option<&[u8]> = row.get(8)?;
         Ok(Subscription {
+            ledger: ledger.map(ledger::decode).transpose()?.unwrap_or_default(),
             id: row.get(0)?,
             paid_until: row.get(1)?,
             created_at: row.get(2)?,

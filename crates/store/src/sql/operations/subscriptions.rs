@@ -35,7 +35,7 @@ pub(crate) const TO_BACK_UP: &str = select_subscriptions!(where
 
 /// An index-only scan.
 pub(crate) const OVERDUE: &str = "SELECT id, paid_until FROM subscriptions
-    WHERE (paid_until, id) > ($4, $5) AND paid_until < $1
+    WHERE (paid_until, id) > ($4, $5) AND paid_until < $1 AND lapses_at <= $7
         AND (carry_space IS NOT NULL
             OR (coalesce(invoice_at < $2, true) AND (paid_until > 0 OR created_at < $3)))
     ORDER BY paid_until, id LIMIT $6";
@@ -234,6 +234,7 @@ impl SubscriptionStore for SqlStore {
             &paid_until,
             &id,
             &limit,
+            &overdue.lapsed_by,
         ];
         self.run(op, self.read_all(OVERDUE, params)).await
     }
@@ -366,6 +367,23 @@ async fn write_change(
         detachment.apply(tx, change.delete_at, &locked).await?;
     }
     Ok(WriteOutcome::Written)
+}
+
+/// Raises a subscription's revision, or creates it at `now`.
+pub(super) async fn create_or_revise(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    now: u64,
+) -> StoreResult<()> {
+    let revise = "UPDATE subscriptions SET revision = revision + 1 WHERE id = $1";
+    let new = Subscription::new(*id, now);
+    // Repeats only if another transaction inserts the row between the two statements.
+    while tx.execute(revise, &[id]).await? == 0 {
+        if write_change(tx, &SubscriptionChange::new(&new, None)).await? == WriteOutcome::Written {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Records a request. Returns false if it is a replay.

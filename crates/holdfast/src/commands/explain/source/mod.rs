@@ -17,7 +17,7 @@ use crate::commands::explain::report::files::SpaceFiles;
 /// The place from which a space's versions are read.
 pub(crate) enum Source {
     /// A host's database.
-    Host(HostSource),
+    Host(Box<HostSource>),
     /// A constitution file and segment files.
     Bundle(Box<Bundle>),
 }

@@ -1,0 +1,48 @@
+//! Metrics for money and mail.
+
+use billing::Entry;
+use instrumentation::Registry;
+use prometheus::IntCounterVec;
+
+const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
+
+/// The billing metrics of one process. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct BillingMetrics {
+    entries: IntCounterVec,
+    cents: IntCounterVec,
+}
+
+impl BillingMetrics {
+    /// Creates the metrics in `registry`.
+    ///
+    /// # Errors
+    /// If they are already registered there.
+    pub fn register(registry: &Registry) -> prometheus::Result<BillingMetrics> {
+        Ok(BillingMetrics {
+            entries: registry.counters(
+                "minca_host_ledger_entries_total",
+                "Ledger entries that moved money. A debit is a negative credit by the operator.",
+                &[("kind", MONETARY_KINDS)],
+            )?,
+            cents: registry.counters(
+                "minca_host_ledger_cents_total",
+                "The amounts of those entries, in US cents.",
+                &[("kind", MONETARY_KINDS)],
+            )?,
+        })
+    }
+
+    pub(super) fn record_entry(&self, entry: &Entry) {
+        let cents = entry.event.amount().cents();
+        let kind = match entry.event.kind() {
+            "credit" if cents < 0 => "debit",
+            kind => kind,
+        };
+        if MONETARY_KINDS.contains(&kind) {
+            self.entries.with_label_values(&[kind]).inc();
+            let total = self.cents.with_label_values(&[kind]);
+            total.inc_by(cents.unsigned_abs());
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! [`LedgerStore`]: ledger entries and the balances that are folded from them.
+
+use async_trait::async_trait;
+use billing::{Entry, LedgerState, Posting, Terms};
+use hosting::subscription::SubscriptionId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::subscriptions;
+use crate::error::{StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::sql::SqlStore;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::LedgerStore;
+
+/// The no-op update locks an existing row and makes `RETURNING` yield it.
+const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
+    ON CONFLICT (id) DO UPDATE SET state = balances.state RETURNING state";
+
+const INSERT_ENTRY: &str = "INSERT INTO ledger_entries (id, key, entry, is_backed_up)
+    VALUES ($1, $2, $3, $4) ON CONFLICT (id, key) DO NOTHING";
+
+const HAS_KEY: &str = "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
+
+pub(crate) const ENTRIES: &str = "SELECT entry FROM ledger_entries WHERE id = $1";
+
+pub(crate) const LEDGERS_TO_BACK_UP: &str = "SELECT DISTINCT id
+    FROM ledger_entries /*sqlite INDEXED BY ledger_entries_to_back_up*/
+    WHERE NOT is_backed_up AND id > $1 ORDER BY id LIMIT $2";
+
+pub(crate) const ENTRIES_TO_BACK_UP: &str = "SELECT entry
+    FROM ledger_entries /*sqlite INDEXED BY ledger_entries_to_back_up*/
+    WHERE NOT is_backed_up AND id = $1";
+
+#[async_trait]
+impl LedgerStore for SqlStore {
+    async fn append_to_ledger(
+        &self,
+        id: &SubscriptionId,
+        terms: Terms,
+        postings: &[Posting],
+        now: u64,
+    ) -> StoreResult<Vec<Entry>> {
+        self.run(Operation::new("append_to_ledger", "subscriptions"), async {
+            let mut tx = self.begin_hosting().await?;
+            let mut state = lock_balance(&mut tx, id).await?;
+            let mut new: Vec<Posting> = Vec::new();
+            for posting in postings {
+                let is_stored: bool = tx.fetch_one(HAS_KEY, &[id, &posting.key]).await?;
+                if !is_stored && new.iter().all(|other| other.key != posting.key) {
+                    new.push(posting.clone());
+                }
+            }
+            if !new.is_empty() {
+                subscriptions::create_or_revise(&mut tx, id, now).await?;
+            }
+            let entries = state.append(terms, new, now);
+            insert_entries(&mut tx, id, &entries, false).await?;
+            save_and_commit(tx, id, &state).await?;
+            Ok(entries)
+        })
+        .await
+    }
+
+    async fn merge_into_ledger(
+        &self,
+        id: &SubscriptionId,
+        entries: &[Entry],
+        is_backed_up: bool,
+    ) -> StoreResult<u64> {
+        self.run(
+            Operation::new("merge_into_ledger", "subscriptions"),
+            async {
+                let mut tx = self.begin_hosting().await?;
+                lock_balance(&mut tx, id).await?;
+                let inserted = insert_entries(&mut tx, id, entries, is_backed_up).await?;
+                let state = LedgerState::fold(tx.fetch_all(ENTRIES, &[id]).await?);
+                save_and_commit(tx, id, &state).await?;
+                Ok(inserted)
+            },
+        )
+        .await
+    }
+
+    async fn ledger_entries(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>> {
+        let op = Operation::new("ledger_entries", "subscriptions");
+        self.run(op, self.read_all(ENTRIES, &[id])).await
+    }
+
+    async fn ledgers_to_back_up(
+        &self,
+        after: Option<&SubscriptionId>,
+        limit: usize,
+    ) -> StoreResult<Vec<SubscriptionId>> {
+        let op = Operation::new("ledgers_to_back_up", "subscriptions");
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        self.run(op, self.read_all(LEDGERS_TO_BACK_UP, &[&after, &limit]))
+            .await
+    }
+
+    async fn ledger_entries_to_back_up(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>> {
+        let op = Operation::new("ledger_entries_to_back_up", "subscriptions");
+        self.run(op, self.read_all(ENTRIES_TO_BACK_UP, &[id])).await
+    }
+
+    async fn mark_ledger_entry_backed_up(&self, id: &SubscriptionId, key: &str) -> StoreResult<()> {
+        let op = Operation::new("mark_ledger_entry_backed_up", "subscriptions");
+        let sql = "UPDATE ledger_entries SET is_backed_up = true WHERE id = $1 AND key = $2";
+        self.run(op, self.write(sql, &[id, &key])).await.map(drop)
+    }
+}
+
+async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreResult<LedgerState> {
+    let empty = encode(&LedgerState::default())?;
+    tx.fetch_one(LOCK_BALANCE, &[id, &empty]).await
+}
+
+/// Returns the number of entries that were new.
+async fn insert_entries(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    entries: &[Entry],
+    is_backed_up: bool,
+) -> StoreResult<u64> {
+    let mut inserted = 0;
+    for entry in entries {
+        let params: Params = &[id, &entry.key, &encode(entry)?, &is_backed_up];
+        inserted += tx.execute(INSERT_ENTRY, params).await?;
+    }
+    Ok(inserted)
+}
+
+async fn save_and_commit(
+    mut tx: Transaction<'_>,
+    id: &SubscriptionId,
+    state: &LedgerState,
+) -> StoreResult<()> {
+    let sql = "UPDATE balances SET state = $2 WHERE id = $1";
+    tx.execute(sql, &[id, &encode(state)?]).await?;
+    let balance = state.balance();
+    let sql = "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1";
+    let params: Params = &[id, &balance.depleted_at(), &balance.lapses_at()];
+    tx.execute_and_commit(sql, params).await.map(drop)
+}
+
+fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {
+    serde_json::to_vec(value).map_err(|_| corrupt("a ledger cannot be serialized as JSON"))
+}
+
+pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> StoreResult<T> {
+    serde_json::from_slice(json).map_err(|_| corrupt("a ledger entry or balance is malformed"))
+}
+
+impl FromRow for Entry {
+    fn from_row(row: Row) -> StoreResult<Entry> {
+        decode(row.get(0)?)
+    }
+}
+
+impl FromRow for LedgerState {
+    fn from_row(row: Row) -> StoreResult<LedgerState> {
+        decode(row.get(0)?)
+    }
+}
