@@ -1,6 +1,7 @@
 //! Client-side helpers for parsing a host's description and deriving its addresses (08 §3, §4).
 //! Used by members and by tests.
 
+use billing::Money;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::hex40;
@@ -9,6 +10,8 @@ use minca_record::url::{NodeUrl, UrlError};
 use thiserror::Error;
 
 use crate::constants::HOST_FORMAT;
+use crate::description::FundOffer;
+use crate::policy::{FreeTier, Pricing};
 
 /// A host's description, as parsed by a device.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +28,12 @@ pub struct ParsedDescription {
     pub terms: Option<String>,
     /// The peer endpoint. Resolve it with [`peer_address`].
     pub peer: Option<String>,
+    /// Whether the host sends reminders by email.
+    pub sends_reminders: bool,
+    /// The prices and payment methods. `None` if they are absent or malformed.
+    pub fund: Option<FundOffer>,
+    /// The free tier. `None` if it is absent or malformed.
+    pub limits: Option<FreeTier>,
 }
 
 /// The input is not a valid host description.
@@ -53,8 +62,51 @@ impl ParsedDescription {
             price: string("price").map(str::to_owned),
             terms: string("terms").map(str::to_owned),
             peer: string("peer").map(str::to_owned),
+            sends_reminders: description.get("remind").and_then(Value::as_bool) == Some(true),
+            fund: description.get("fund").and_then(parse_fund),
+            limits: description.get("limits").and_then(parse_limits),
         })
     }
+}
+
+fn parse_fund(fund: &Value) -> Option<FundOffer> {
+    let fund = fund.as_object()?;
+    let string = |name| fund.get(name)?.as_str();
+    let price = |name| Money::parse_price(string(name)?).ok();
+    let methods = fund.get("methods").and_then(Value::as_array);
+    let is_checkout = |method: &Value| method.as_str() == Some("checkout");
+    let manage_url = string("manage").filter(|url| url.starts_with("https://"));
+    Some(FundOffer {
+        pricing: Pricing {
+            per_gb: price("perGb")?,
+            min_payment: price("min")?,
+        },
+        has_checkout: methods.is_some_and(|methods| methods.iter().any(is_checkout)),
+        is_recurring: fund.get("recurring").and_then(Value::as_bool) == Some(true),
+        manage_url: manage_url.map(str::to_owned),
+    })
+}
+
+fn parse_limits(limits: &Value) -> Option<FreeTier> {
+    let number = |object: &Value, name| object.as_object()?.get(name)?.as_u64();
+    let space = limits.as_object()?.get("space")?;
+    Some(FreeTier {
+        account_bytes: number(limits, "accountBytes")?,
+        space_writers: number(space, "writers")?,
+        space_bytes: number(space, "bytes")?,
+        window_days: number(space, "windowDays").filter(|days| *days > 0)?,
+        grace_days: number(limits, "graceDays")?,
+        keep_days: number(limits, "keepDays").unwrap_or(0),
+        idle_days: number(limits, "idleDays"),
+    })
+}
+
+/// The checkout page in the response to a `pay` call (08 §18). `None` unless it is `https://`, or
+/// `http://` on loopback.
+pub fn checkout_url(response: &[u8]) -> Option<String> {
+    let response = json::from_slice(response, MAX_MESSAGE_DEPTH).ok()?;
+    let url = response.as_object()?.get("checkout")?.as_str()?;
+    origin(url).is_ok().then(|| url.to_owned())
 }
 
 /// Normalizes a user-entered host URL to its origin, which is both the base URL for API calls and

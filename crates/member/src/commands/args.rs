@@ -22,6 +22,12 @@ pub(super) struct SpaceSelector {
 }
 
 impl SpaceSelector {
+    pub(super) fn with_prefix(prefix: &str) -> SpaceSelector {
+        SpaceSelector {
+            space: Some(prefix.to_owned()),
+        }
+    }
+
     pub(super) fn find(&self, folder: &MemberFolder) -> Result<SpaceEntry> {
         let mut spaces = folder.spaces()?;
         match &self.space {

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use billing::Money;
 use clock::UnixTime;
 use hosting::constants::{DESCRIPTION_PATH, SPACES_PATH, SUBSCRIPTIONS_PATH};
-use hosting::device::{DescriptionError, ParsedDescription};
+use hosting::device::{DescriptionError, ParsedDescription, checkout_url};
 use hosting::pass::pass_body;
 use hosting::request::Request;
 use hosting::status::{SignedStatus, Status, StatusError};
@@ -60,6 +61,9 @@ pub enum CallError {
     /// The response is not a status signed by the host for this subscription.
     #[error("invalid response from the host: {0}")]
     InvalidStatus(#[from] StatusError),
+    /// The response to a payment request has no checkout page that is safe to open.
+    #[error("the host did not return an https checkout page")]
+    InvalidCheckout,
     /// The host's URL is invalid.
     #[error("invalid host URL")]
     InvalidUrl,
@@ -82,12 +86,14 @@ pub struct HostClient {
     timeout: Duration,
 }
 
-/// A client that signs its requests with one subscription's key.
+/// A client for one subscription.
 #[derive(Debug)]
 pub struct SubscriptionClient<'a> {
     client: &'a HostClient,
     host: Did,
-    key: SigningKey,
+    id: SubscriptionId,
+    /// Signs an account's requests. A space's own subscription has no key.
+    key: Option<SigningKey>,
 }
 
 impl HostClient {
@@ -130,54 +136,19 @@ impl HostClient {
         SubscriptionClient {
             client: self,
             host,
-            key,
+            id: SubscriptionId::Account(key.did()),
+            key: Some(key),
         }
     }
 
-    /// Fetches the status of a space's own subscription. The response must be signed by `host`.
-    ///
-    /// # Errors
-    /// [`CallError`].
-    pub async fn space_status(
-        &self,
-        host: &Did,
-        space: &ContentId,
-    ) -> Result<VerifiedStatus, CallError> {
-        self.call_space("GET", host, space, "", b"").await
-    }
-
-    /// Asks the host to host a space under the space's own subscription. For a private space, `key`
-    /// is the first key or one that the host knows from the access history.
-    ///
-    /// # Errors
-    /// [`CallError`].
-    pub async fn put_pass(
-        &self,
-        host: &Did,
-        space: &Constitution,
-        key: Option<&SpaceKey>,
-    ) -> Result<VerifiedStatus, CallError> {
-        let body = Object::from([("pass", pass_body(space, key))]).canonical();
-        self.call_space("PUT", host, &space.id(), "/pass", &body)
-            .await
-    }
-
-    async fn call_space(
-        &self,
-        method: &str,
-        host: &Did,
-        space: &ContentId,
-        suffix: &str,
-        body: &[u8],
-    ) -> Result<VerifiedStatus, CallError> {
-        let target = format!("{SPACES_PATH}{space}{suffix}");
-        let request = Request {
-            method,
-            target: &target,
-            body,
-        };
-        let response = self.call(&request, None).await?;
-        verify_status(&response, host, &SubscriptionId::Space(*space))
+    /// Returns a client for a space's own subscription. Responses must be signed by `host`.
+    pub fn space_subscription(&self, host: Did, space: ContentId) -> SubscriptionClient<'_> {
+        SubscriptionClient {
+            client: self,
+            host,
+            id: SubscriptionId::Space(space),
+            key: None,
+        }
     }
 
     async fn call(
@@ -242,38 +213,71 @@ impl SubscriptionClient<'_> {
         self.call("DELETE", "/carry", b"").await
     }
 
+    /// Asks the host to host a space under the space's own subscription. For a private space, `key`
+    /// is the first key or one that the host knows from the access history.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn put_pass(
+        &self,
+        space: &Constitution,
+        key: Option<&SpaceKey>,
+    ) -> Result<VerifiedStatus, CallError> {
+        let body = Object::from([("pass", pass_body(space, key))]);
+        self.call("PUT", "/pass", &body.canonical()).await
+    }
+
+    /// Starts a payment, and returns the URL of its checkout page (08 §18).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn pay(&self, amount: Money, is_monthly: bool) -> Result<String, CallError> {
+        let mut body = Object::from([("amount", &*amount.to_string()), ("method", "checkout")]);
+        if is_monthly {
+            body.insert("monthly", true);
+        }
+        let response = self.send("POST", "/pay", &body.canonical()).await?;
+        checkout_url(&response).ok_or(CallError::InvalidCheckout)
+    }
+
+    /// Asks for reminders at an email address, which the host then verifies (08 §20).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn remind(&self, email: &str) -> Result<(), CallError> {
+        let body = Object::from([("email", email)]);
+        self.send("POST", "/remind", &body.canonical())
+            .await
+            .map(drop)
+    }
+
+    /// Sends a request whose response is a status, and verifies that the host signed it.
     async fn call(
         &self,
         method: &str,
         suffix: &str,
         body: &[u8],
     ) -> Result<VerifiedStatus, CallError> {
-        let subscription = self.key.did();
-        let target = format!("{SUBSCRIPTIONS_PATH}{subscription}{suffix}");
+        let response = self.send(method, suffix, body).await?;
+        let receipt = SignedStatus::parse(&response).ok_or(StatusError::Malformed)?;
+        let status = receipt.verify(&self.host, &self.id)?;
+        Ok(VerifiedStatus { receipt, status })
+    }
+
+    async fn send(&self, method: &str, suffix: &str, body: &[u8]) -> Result<Vec<u8>, CallError> {
+        let target = match self.id {
+            SubscriptionId::Account(did) => format!("{SUBSCRIPTIONS_PATH}{did}{suffix}"),
+            SubscriptionId::Space(space) => format!("{SPACES_PATH}{space}{suffix}"),
+        };
         let request = Request {
             method,
             target: &target,
             body,
         };
-        let authorization = request.authorize(&self.key, UnixTime::now().seconds());
-        let response = self.client.call(&request, Some(authorization)).await?;
-        verify_status(
-            &response,
-            &self.host,
-            &SubscriptionId::Account(subscription),
-        )
+        let now = UnixTime::now().seconds();
+        let authorization = self.key.as_ref().map(|key| request.authorize(key, now));
+        self.client.call(&request, authorization).await
     }
-}
-
-/// Parses a status and verifies that `host` signed it for the subscription `id`.
-fn verify_status(
-    body: &[u8],
-    host: &Did,
-    id: &SubscriptionId,
-) -> Result<VerifiedStatus, CallError> {
-    let receipt = SignedStatus::parse(body).ok_or(StatusError::Malformed)?;
-    let status = receipt.verify(host, id)?;
-    Ok(VerifiedStatus { receipt, status })
 }
 
 fn check_response(response: &Response, body: Vec<u8>) -> Result<Vec<u8>, CallError> {

@@ -1,8 +1,8 @@
-//! Upstream's published examples for hosting and account spaces, except payments and the free tier.
+//! Upstream's published examples for hosting and account spaces, as a client reads them.
 
 use hosting::constants::STATUS_LABEL;
 use hosting::description::Description;
-use hosting::device::{ParsedDescription, peer_address};
+use hosting::device::{ParsedDescription, checkout_url, peer_address};
 use hosting::request::{Request, RequestAuthError};
 use hosting::status::SignedStatus;
 use hosting::subscription::SubscriptionId;
@@ -11,7 +11,7 @@ use member::identity::Account;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
 use minca_record::hex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const VECTORS: &str = include_str!("../../../../tests/vectors/upstream/06-08.json");
 
@@ -36,9 +36,18 @@ fn upstream_examples_pass() {
             ("shape", Some("description")) => description(case["value"].clone()),
             ("shape", Some("authorization")) => authorization(text(&case["value"])),
             ("shape", Some("status")) => status(case["value"].clone()),
-            // Payments, and the free tier that depends on them, are not implemented.
-            ("shape", Some("limits"))
-            | ("payAnswer" | "accountPayCall" | "webhook" | "fundKept" | "ledger", _) => {}
+            ("shape", Some("limits")) => limits(case["value"].clone()),
+            ("fundKept", _) => {
+                let kept = reserialize(json!({ "fund": case["fund"] }));
+                assert_eq!(kept["fund"], without_bots(case["expect"].clone()));
+            }
+            // The client asks only for a checkout, so it refuses wallet requests.
+            ("payAnswer", _) => assert_eq!(
+                checkout_url(case["answer"].to_string().as_bytes()).as_deref(),
+                case["expect"]["checkout"].as_str()
+            ),
+            // Covered in the `api` and `billing` crates.
+            ("accountPayCall" | "webhook" | "ledger", _) => {}
             other => panic!("unknown kind of example: {other:?}"),
         }
     }
@@ -80,7 +89,9 @@ fn assert_same(ours: &str, mut example: Value, unimplemented: &[&str]) {
     assert_eq!(serde_json::from_str::<Value>(ours).unwrap(), example);
 }
 
-fn description(mut example: Value) {
+/// Parses a description as a client does, and serializes the result as a host does.
+fn reserialize(mut example: Value) -> Value {
+    example["minca"] = "host/1".into();
     example["did"] = identity_key(&[1; 32]).did().to_string().into();
     let parsed = ParsedDescription::parse(example.to_string().as_bytes()).unwrap();
     let ours = Description {
@@ -89,11 +100,38 @@ fn description(mut example: Value) {
         is_free: parsed.is_free,
         price: parsed.price,
         terms: parsed.terms,
-        sends_reminders: false,
-        fund: None,
-        limits: None,
+        sends_reminders: parsed.sends_reminders,
+        fund: parsed.fund,
+        limits: parsed.limits,
     };
-    assert_same(&ours.to_json(), example, &["remind", "bots", "fund"]);
+    serde_json::from_str(&ours.to_json()).unwrap()
+}
+
+fn without_bots(mut fund: Value) -> Value {
+    if let Some(fund) = fund.as_object_mut() {
+        fund.retain(|name, _| !["botDailyCap", "botTypical", "lines"].contains(&name.as_str()));
+    }
+    fund
+}
+
+fn description(mut example: Value) {
+    let ours = reserialize(example.clone());
+    example["did"] = ours["did"].clone();
+    example["fund"] = without_bots(example["fund"].take());
+    example["fund"]["methods"] = json!(["checkout"]);
+    assert_same(&ours.to_string(), example, &["bots"]);
+}
+
+/// The optional `readers` is left out, because no host may enforce it.
+fn limits(mut example: Value) {
+    let ours = reserialize(json!({ "limits": example }));
+    example["space"].as_object_mut().unwrap().remove("readers");
+    assert_eq!(ours["limits"], example);
+    example["space"]["windowDays"] = 0.into();
+    assert_eq!(
+        reserialize(json!({ "limits": example }))["limits"],
+        Value::Null
+    );
 }
 
 /// The example's signature is not real, so the header must pass every check except that one.
@@ -125,9 +163,5 @@ fn status(mut example: Value) {
     let payload = example.to_string();
     let signature = host.sign(format!("{STATUS_LABEL}\n{payload}").as_bytes());
     let parsed = SignedStatus { payload, signature }.verify(&host.did(), &id);
-    assert_same(
-        &parsed.unwrap().payload(),
-        example,
-        &["plan", "over", "bots"],
-    );
+    assert_same(&parsed.unwrap().payload(), example, &["over", "bots"]);
 }

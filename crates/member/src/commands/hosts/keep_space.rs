@@ -29,17 +29,20 @@ pub(super) async fn keep_space(
         let message = display_error(&error.into());
         match is_unpaid {
             true => {
+                let pay = format!("`holdfast member host pay {origin} <dollars> --space {id}`");
                 let id = SubscriptionId::Space(id);
-                anyhow!("{message}. Pay for the subscription {id} and run this command again")
+                anyhow!(
+                    "{message}. Pay for the subscription {id} with {pay}, and run this command again"
+                )
             }
             false => anyhow!(message),
         }
     };
-    let response = client.space_status(&description.did, &id).await;
+    let subscription = client.space_subscription(description.did, id);
+    let response = subscription.status().await;
     let mut status = response.map_err(explain)?.status;
     if !status.is_carrying {
-        let submitted =
-            client.put_pass(&description.did, space.constitution(), space.current_key());
+        let submitted = subscription.put_pass(space.constitution(), space.current_key());
         status = submitted.await.map_err(explain)?.status;
     }
     if entry.add_node(&pinned_url(&peer, description.did)) {

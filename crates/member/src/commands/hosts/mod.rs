@@ -3,12 +3,14 @@
 mod carry;
 mod keep_space;
 mod leave;
+mod payment;
 mod status;
 mod subscribe;
 
 pub(super) use carry::{update_hosts, uses_hosts};
 
 use anyhow::{Context, Result, anyhow};
+use billing::Money;
 use clap::{Args, Subcommand};
 use hosting::device::{ParsedDescription, origin, peer_address};
 use minca_record::url::NodeUrl;
@@ -32,6 +34,10 @@ pub(super) enum HostCommand {
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
+    /// Add money to a prepaid balance. Prints the checkout page to open.
+    Pay(PayArgs),
+    /// Get an email before a balance runs out.
+    Remind(RemindArgs),
 }
 
 /// `holdfast member host use`
@@ -79,6 +85,38 @@ pub(super) struct KeepSpaceArgs {
     selector: SpaceSelector,
 }
 
+/// The subscription that a payment or a reminder is for.
+#[derive(Clone, Debug, Args)]
+struct SubscriptionArgs {
+    /// The host's URL.
+    url: String,
+    /// Use this space's own subscription instead of the account's: its id, or a unique prefix.
+    #[arg(long)]
+    space: Option<String>,
+}
+
+/// `holdfast member host pay`
+#[derive(Clone, Debug, Args)]
+pub(super) struct PayArgs {
+    #[command(flatten)]
+    subscription: SubscriptionArgs,
+    /// The amount in US dollars, such as 5 or 12.50.
+    #[arg(value_parser = Money::parse_payment)]
+    dollars: Money,
+    /// Pay this amount every month.
+    #[arg(long)]
+    monthly: bool,
+}
+
+/// `holdfast member host remind`
+#[derive(Clone, Debug, Args)]
+pub(super) struct RemindArgs {
+    #[command(flatten)]
+    subscription: SubscriptionArgs,
+    /// The email address.
+    email: String,
+}
+
 pub(super) async fn run(
     folder: &mut MemberFolder,
     command: &HostCommand,
@@ -89,6 +127,8 @@ pub(super) async fn run(
         HostCommand::Status(args) => status::status(folder, args, out).await,
         HostCommand::Leave(args) => leave::leave(folder, args, out).await,
         HostCommand::KeepSpace(args) => keep_space::keep_space(folder, args, out).await,
+        HostCommand::Pay(args) => payment::pay(folder, args, out).await,
+        HostCommand::Remind(args) => payment::remind(folder, args, out).await,
     }
 }
 
@@ -152,7 +192,8 @@ fn advice(
         402 => {
             let subscription = host.map(|host| host.subscription_key().did().to_string());
             format!(
-                "Pay for the subscription {} and run this command again",
+                "Pay for the subscription {} with `holdfast member host pay` or through the host's \
+                 operator, and run this command again",
                 subscription.unwrap_or_default()
             )
         }

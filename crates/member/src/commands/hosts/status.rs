@@ -1,6 +1,7 @@
 //! `holdfast member host status`: prints the status of the account's subscriptions.
 
 use anyhow::{Result, bail, ensure};
+use billing::Money;
 use clock::UnixTime;
 use hosting::status::Status;
 use hosting::subscription::State;
@@ -149,6 +150,16 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         State::Lapsed => "lapsed: unpaid",
     };
     let mut lines = vec![format!("state    {state}")];
+    lines.extend(
+        status
+            .plan
+            .map(|plan| format!("plan     {}", plan.as_str())),
+    );
+    if let Some(fund) = status.fund {
+        let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
+        let daily = Money::from_micros(fund.daily.cast_signed());
+        lines.push(format!("balance  ${balance}, spending ${daily} a day"));
+    }
     if status.paid_until > 0 {
         let renews = if status.renews {
             ", renews automatically"
@@ -170,10 +181,14 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         },
     );
     if let Some(full) = status.full {
-        let since = format_date(full.since);
-        lines.push(format!(
-            "full     since {since}: no new spaces or files are accepted"
-        ));
+        let (since, until) = (format_date(full.since), format_date(full.until));
+        lines.push(match status.plan {
+            Some(_) => format!(
+                "full     since {since}: if usage is over the quota after {until}, the largest \
+                 spaces go offline; pay or remove data"
+            ),
+            None => format!("full     since {since}: no new spaces or files are accepted"),
+        });
     }
     lines.push(format!(
         "updated  {}",
@@ -213,6 +228,16 @@ fn to_json(
         }
     }
     json.insert("full", status.full.is_some());
+    if let Some(plan) = status.plan {
+        json.insert("plan", plan.as_str());
+    }
+    if let Some(fund) = status.fund {
+        json.insert("balance", Money::from_micros(fund.balance).to_string());
+        json.insert(
+            "daily",
+            Money::from_micros(fund.daily.cast_signed()).to_string(),
+        );
+    }
     json.insert("at", status.at);
     json.insert("age", now.saturating_sub(status.at));
     json
@@ -233,8 +258,8 @@ fn format_age(seconds: u64) -> String {
 mod tests {
     use super::*;
     use crate::identity::Account;
-    use hosting::status::QuotaNotice;
-    use hosting::subscription::SubscriptionId;
+    use hosting::status::{Fund, QuotaNotice};
+    use hosting::subscription::{Plan, SubscriptionId};
 
     const NOW: u64 = 1_790_424_000;
 
@@ -272,6 +297,26 @@ mod tests {
             "updated  2 hours ago",
         ];
         assert_eq!(format_status(&status(), NOW), expected);
+    }
+
+    #[test]
+    fn formats_a_balance_and_the_date_of_a_notice() {
+        let metered = Status {
+            plan: Some(Plan::Free),
+            fund: Some(Fund {
+                balance: 4_987_654,
+                daily: 3_333,
+            }),
+            ..status()
+        };
+        let lines = format_status(&metered, NOW);
+        assert_eq!(lines[1], "plan     free");
+        assert_eq!(lines[2], "balance  $4.98, spending $0.003333 a day");
+        assert!(
+            lines[6].contains("after 2026-09-26, the largest"),
+            "{}",
+            lines[6]
+        );
     }
 
     #[test]

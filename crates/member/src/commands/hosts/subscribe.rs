@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clock::UnixTime;
 use hosting::description::MAX_HOST_NAME_LENGTH;
 use hosting::device::ParsedDescription;
+use indicatif::DecimalBytes;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
@@ -112,6 +113,14 @@ fn print_description(origin: &str, description: &ParsedDescription, out: Output<
         None if description.is_free => writeln!(out, "  price    free")?,
         None => {}
     }
+    if let Some(fund) = &description.fund {
+        let free = description
+            .limits
+            .map(|limits| DecimalBytes(limits.account_bytes));
+        let free = free.map(|bytes| format!(", after {bytes} for free"));
+        let (per_gb, free) = (fund.pricing.per_gb, free.unwrap_or_default());
+        writeln!(out, "  rate     ${per_gb} per GB a month{free}")?;
+    }
     if let Some(terms) = &description.terms {
         writeln!(out, "  terms    {}", sanitize(terms))?;
     }
@@ -178,7 +187,7 @@ fn register_host(
 }
 
 /// Checks that the host still has its registered key. A new key means a different host (08 §2.3).
-fn check_host_key(host: &RegisteredHost, description: &ParsedDescription) -> Result<()> {
+pub(super) fn check_host_key(host: &RegisteredHost, description: &ParsedDescription) -> Result<()> {
     let url = &host.url;
     ensure!(
         host.host == description.did,
