@@ -27,7 +27,19 @@ pub enum State {
     Lapsed,
 }
 
-/// An event that changes a balance. Negative amounts count as zero.
+/// A balance as another host left it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Opening {
+    /// The amount; negative for a debt.
+    pub amount: Money,
+    /// The most that may be owed.
+    pub overdraft_limit: Money,
+    /// How long ago the amount ran out. `None` if it has not, or if nothing was ever paid.
+    pub grace_used_seconds: Option<u64>,
+}
+
+/// An event that changes a balance. Negative payments, reversals and rates count as zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A payment or a manual credit.
@@ -40,6 +52,8 @@ pub enum Change {
     GracePeriod(u64),
     /// Nothing is charged, and no grace is used, until this time.
     PauseUntil(u64),
+    /// A balance carried over from another host.
+    Opening(Opening),
 }
 
 /// The state at the last change, with the date that later states depend on.
@@ -96,6 +110,7 @@ impl Balance {
             Change::Rate(rate) => self.monthly_rate = rate.max(Money::ZERO),
             Change::GracePeriod(seconds) => self.grace_seconds = seconds,
             Change::PauseUntil(end) => self.pause_until(end),
+            Change::Opening(opening) => self.open(opening),
         }
         charge
     }
@@ -157,6 +172,19 @@ impl Balance {
         self.amount = self.amount - reversal;
         self.net_paid = self.net_paid - reversal;
         self.overdraft_limit = self.overdraft_limit.min(self.net_paid.max(Money::ZERO));
+    }
+
+    fn open(&mut self, opening: Opening) {
+        self.amount = self.amount + opening.amount;
+        self.overdraft_limit = opening.overdraft_limit.max(Money::ZERO);
+        // The earlier payments are unknown, but totalled at least this much.
+        self.net_paid = self.amount.max(self.overdraft_limit);
+        if self.amount > Money::ZERO {
+            self.phase = Phase::Active;
+        } else if let Some(seconds) = opening.grace_used_seconds {
+            let depleted_at = self.changed_at.saturating_sub(seconds);
+            self.phase = Phase::Grace { depleted_at };
+        }
     }
 
     fn pause_until(&mut self, end: u64) {

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::balance::DAY_SECONDS;
-use crate::{Balance, Change, Money, State};
+use crate::{Balance, Change, Money, Opening, State};
 
 /// A rate that changes by at least one part in this many is recorded at once. Smaller changes are
 /// recorded daily, which bounds the ledger's growth.
@@ -37,6 +37,8 @@ pub enum Event {
     Reversal(Money),
     /// A reversal that was undone: a failed refund, or a dispute that the host won.
     Reinstatement(Money),
+    /// The balance that was imported from the reference host.
+    Opening(Opening),
     /// The terms from now on.
     Usage(Terms),
     /// The host was down from the entry's time, which is not charged.
@@ -100,6 +102,7 @@ impl Event {
             Event::Credit(_) => "credit",
             Event::Reversal(_) => "reversal",
             Event::Reinstatement(_) => "reinstatement",
+            Event::Opening(_) => "opening",
             Event::Usage(_) => "usage",
             Event::Outage { .. } => "outage",
         }
@@ -110,6 +113,7 @@ impl Event {
         match *self {
             Event::Payment(amount) | Event::Credit(amount) | Event::Reinstatement(amount) => amount,
             Event::Reversal(amount) => Money::ZERO - amount,
+            Event::Opening(opening) => opening.amount,
             Event::Usage(_) | Event::Outage { .. } => Money::ZERO,
         }
     }
@@ -205,6 +209,7 @@ impl LedgerState {
                 return charge + self.balance.apply(grace, entry.at);
             }
             Event::Outage { until } => Change::PauseUntil(until),
+            Event::Opening(opening) => Change::Opening(opening),
             _ if amount < Money::ZERO => Change::Reversal(Money::ZERO - amount),
             _ => Change::Payment(amount),
         };

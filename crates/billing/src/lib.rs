@@ -9,7 +9,7 @@ mod ledger;
 mod money;
 mod tariff;
 
-pub use balance::{Balance, Change, MONTH_SECONDS, State};
+pub use balance::{Balance, Change, MONTH_SECONDS, Opening, State};
 pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};
 pub use money::{AmountError, Money};
 pub use tariff::Tariff;

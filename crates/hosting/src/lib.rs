@@ -13,6 +13,7 @@
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`sweep`] expires unpaid subscriptions.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
+//! - [`migration`] converts the reference host's balances.
 //!
 //! The rules for balances (08 §18) are in the `billing` crate.
 
@@ -23,6 +24,7 @@ pub mod constants;
 pub mod description;
 pub mod device;
 mod json_writer;
+pub mod migration;
 pub mod pass;
 pub mod quota;
 pub mod subscription;

@@ -53,7 +53,9 @@ impl Model {
                 self.check_lapse();
             }
             Change::Rate(rate) => self.per_second = rate.micros() / MONTH_SECONDS as i64,
-            Change::GracePeriod(_) | Change::PauseUntil(_) => unreachable!("not generated"),
+            Change::GracePeriod(_) | Change::PauseUntil(_) | Change::Opening(_) => {
+                unreachable!("not generated")
+            }
         }
     }
 
@@ -127,7 +129,7 @@ proptest! {
                     }
                 }
                 Change::Reversal(reversal) => total = total - reversal,
-                Change::Rate(_) | Change::GracePeriod(_) | Change::PauseUntil(_) => {}
+                Change::Rate(_) | Change::GracePeriod(_) | Change::PauseUntil(_) | Change::Opening(_) => {}
             }
             prop_assert_eq!(balance.amount(now), total);
             prop_assert_eq!(balance.state(now) == State::Active, total > Money::ZERO);
