@@ -1,7 +1,7 @@
 //! The ledgers behind prepaid balances.
 
 use async_trait::async_trait;
-use billing::{Entry, Posting, Terms};
+use billing::{Entry, LedgerState, Posting, Terms};
 use hosting::subscription::SubscriptionId;
 
 use crate::error::StoreResult;
@@ -34,6 +34,16 @@ pub trait LedgerStore: Send + Sync {
 
     /// All entries of a ledger, in no order.
     async fn ledger_entries(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>>;
+
+    /// The stored fold of a ledger, which is the default if it has no entries.
+    async fn ledger_state(&self, id: &SubscriptionId) -> StoreResult<LedgerState>;
+
+    /// At most `limit` ledgers after `after`, ordered by id. Includes those of swept subscriptions.
+    async fn ledger_ids(
+        &self,
+        after: Option<&SubscriptionId>,
+        limit: usize,
+    ) -> StoreResult<Vec<SubscriptionId>>;
 
     /// At most `limit` ledgers with entries that are not backed up, after `after`, ordered by id.
     async fn ledgers_to_back_up(

@@ -89,6 +89,24 @@ impl LedgerStore for SqlStore {
         self.run(op, self.read_all(ENTRIES, &[id])).await
     }
 
+    async fn ledger_state(&self, id: &SubscriptionId) -> StoreResult<LedgerState> {
+        let op = Operation::new("ledger_state", "subscriptions");
+        let sql = "SELECT state FROM balances WHERE id = $1";
+        let state = self.run(op, self.read_optional(sql, &[id])).await?;
+        Ok(state.unwrap_or_default())
+    }
+
+    async fn ledger_ids(
+        &self,
+        after: Option<&SubscriptionId>,
+        limit: usize,
+    ) -> StoreResult<Vec<SubscriptionId>> {
+        let op = Operation::new("ledger_ids", "subscriptions");
+        let after = after.map(ToString::to_string).unwrap_or_default();
+        let sql = "SELECT id FROM balances WHERE id > $1 ORDER BY id LIMIT $2";
+        self.run(op, self.read_all(sql, &[&after, &limit])).await
+    }
+
     async fn ledgers_to_back_up(
         &self,
         after: Option<&SubscriptionId>,

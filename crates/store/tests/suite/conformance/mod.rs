@@ -12,6 +12,7 @@ pub(crate) mod files;
 pub(crate) mod files_model;
 pub(crate) mod hosting_helpers;
 pub(crate) mod leases;
+pub(crate) mod ledger_listing;
 pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
@@ -118,6 +119,7 @@ macro_rules! conformance_tests {
             references::the_ingest_policy_follows_the_references,
             references::a_pass_never_changes_the_read_key,
             references::a_space_is_found_by_the_record_key_of_its_pass,
+            ledger_listing::ledgers_without_a_subscription_are_listed_with_their_state,
             prune::unreferenced_collections_are_pruned_after_their_retention,
             prune::pruning_stops_when_the_space_is_referenced_again,
             prune::data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned,

@@ -1,0 +1,31 @@
+//! Listing ledgers and reading their stored state.
+
+use billing::{Entry, Event, LedgerState, Money};
+use hosting::subscription::SubscriptionId;
+use store::HostingStore;
+
+use super::space;
+
+pub(crate) async fn ledgers_without_a_subscription_are_listed_with_their_state(
+    store: &dyn HostingStore,
+) {
+    let mut ids = [1, 2, 3].map(|number| SubscriptionId::Space(space(number)));
+    ids.sort_by_key(ToString::to_string);
+    let entries = vec![Entry {
+        at: 1_790_000_000,
+        sequence: 1,
+        key: "card:1".into(),
+        event: Event::Payment(Money::from_cents(500)),
+    }];
+    for id in &ids {
+        assert_eq!(
+            store.ledger_state(id).await.unwrap(),
+            LedgerState::default()
+        );
+        store.merge_into_ledger(id, &entries, true).await.unwrap();
+    }
+    assert_eq!(store.ledger_ids(None, 2).await.unwrap(), ids[..2]);
+    assert_eq!(store.ledger_ids(Some(&ids[1]), 2).await.unwrap(), ids[2..]);
+    let state = store.ledger_state(&ids[0]).await.unwrap();
+    assert_eq!(state, LedgerState::fold(entries));
+}
