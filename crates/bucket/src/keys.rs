@@ -39,7 +39,16 @@ pub(crate) const LEDGER: &str = "host/ledger";
 /// The last time at which the host was known to be running.
 pub(crate) const HEARTBEAT: &str = "host/heartbeat";
 
-const DOCUMENT_SUFFIX: &str = ".json";
+/// The reference host's balances, by subscription.
+pub(crate) const FUNDS: &str = "host/funds";
+
+/// The payments that the reference host has credited. Each object contains a subscription id.
+pub(crate) const SPENT_PAYMENTS: &str = "host/wallet/spent";
+
+/// Exists while a reference host's bucket is being converted.
+pub(crate) const MIGRATION: &str = "host/migration";
+
+pub(crate) const DOCUMENT_SUFFIX: &str = ".json";
 
 /// The prefix of the host's private objects.
 pub(crate) const HOST: &str = "host";

@@ -12,6 +12,7 @@
 //! - `scrub` compares the store with the bucket ([`scrub_space`]) and repairs both
 //!   ([`repair_space`]).
 //! - `archive` exports spaces ([`ArchiveWriter`]) and imports them ([`ArchiveReader`]).
+//! - `migration` converts a reference host's bucket ([`Migration`]).
 //! - `checks` tests a provider ([`Bucket::probe`], [`Bucket::check`]).
 
 mod archive;
@@ -23,6 +24,7 @@ mod error;
 mod files;
 mod keys;
 mod metadata;
+mod migration;
 mod scrub;
 mod segments;
 
@@ -42,6 +44,7 @@ pub use metadata::{
     LedgerBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata, back_up_subscription,
     delete_subscription_backup, own_writers, store_writer,
 };
+pub use migration::{Migration, MigrationReport, ReferenceBilling};
 pub use scrub::{
     FileFault, Inconsistency, InconsistencyKind, RepairReport, RepairSource, ScrubProgress,
     ScrubReport, ScrubThrottle, SegmentFault, repair_files, repair_space, scrub_files_only,

@@ -164,6 +164,12 @@ impl Bucket {
         Ok(CheckpointStatus { watermark, slots })
     }
 
+    /// Makes the database older than the bucket, so that no host serves before a recovery completes.
+    pub(crate) async fn require_recovery(&self, database: Watermark) -> Result<(), BucketError> {
+        let checkpoint = database.checkpoint + 1;
+        self.write_slot(checkpoint % SLOTS, checkpoint).await
+    }
+
     /// 0 if the slot was never written, `None` if it is unreadable.
     async fn read_slot(&self, slot: u64) -> Result<Option<u64>, BucketError> {
         let key = keys::checkpoint(slot);

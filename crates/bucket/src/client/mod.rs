@@ -225,6 +225,16 @@ impl Bucket {
         parsed.boxed()
     }
 
+    /// Lists the keys of all objects.
+    pub(crate) fn list_keys(&self) -> BoxStream<'_, Result<String, BucketError>> {
+        let keys = self.store.list(Some(&self.prefix)).map_ok(|object| {
+            let parts = object.location.parts().skip(self.prefix.parts_count());
+            Path::from_iter(parts).to_string()
+        });
+        keys.map_err(|error| BucketError::from_request(error, &self.prefix))
+            .boxed()
+    }
+
     pub(crate) fn list(&self, key: &str) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {
         let path = self.path(key);
         let listed = self.store.list(Some(&path));

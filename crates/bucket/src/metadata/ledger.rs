@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use billing::Entry;
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use hosting::document::BucketSecret;
 use hosting::subscription::SubscriptionId;
@@ -54,8 +55,12 @@ impl Bucket {
 
     /// The subscriptions that have a ledger, including swept ones.
     pub async fn ledger_ids(&self) -> Result<BTreeSet<SubscriptionId>, BucketError> {
-        let ids = self.list_parsed(LEDGER, |key, _| parse_id(key.split_once('/')?.0));
-        ids.try_collect().await
+        self.ledger_objects().try_collect().await
+    }
+
+    /// The subscription of every entry.
+    pub(super) fn ledger_objects(&self) -> BoxStream<'static, Result<SubscriptionId, BucketError>> {
+        self.list_parsed(LEDGER, |key, _| parse_id(key.split_once('/')?.0))
     }
 
     /// Compares a ledger's backup with `known`. Only entries that are not in `known` are read.

@@ -10,6 +10,7 @@ mod writers;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
 
 use crate::client::{Bucket, MAX_OBJECT_BYTES};
@@ -18,6 +19,7 @@ use crate::keys;
 
 pub use ledger::LedgerBackup;
 pub use spaces::{SpaceMetadata, back_up_metadata};
+pub(crate) use subscriptions::parse_document_id;
 pub use subscriptions::{SubscriptionBackup, back_up_subscription, delete_subscription_backup};
 pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
 pub use writers::{own_writers, store_writer};
@@ -26,16 +28,33 @@ pub use writers::{own_writers, store_writer};
 const DOCUMENT_FORMAT: u64 = 1;
 
 impl Bucket {
-    /// Whether no host has stored data here. Foreign objects do not count. Segments and files need
-    /// no listing, because a host writes a writer marker first.
+    /// Whether no host has stored data here. Foreign objects and the heartbeat do not count.
+    /// Segments and files need no listing, because a host writes a writer marker first.
     ///
     /// # Errors
     /// The bucket cannot be listed.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
-        Ok(self.hosted_space_ids().try_next().await?.is_none()
-            && self.writer_markers().try_next().await?.is_none()
-            && !self.has_subscriptions().await?
-            && self.pending_purges().await?.is_empty())
+        Ok(!self.has_own_data().await? && !self.has_reference_data().await?)
+    }
+
+    /// Whether there are objects that the reference host never writes.
+    pub(crate) async fn has_own_data(&self) -> Result<bool, BucketError> {
+        Ok(self.hosted_space_ids().try_next().await?.is_some()
+            || self.writer_markers().try_next().await?.is_some()
+            || self.subscription_revisions().try_next().await?.is_some()
+            || self.ledger_objects().try_next().await?.is_some()
+            || !self.pending_purges().await?.is_empty())
+    }
+
+    /// Whether there are subscriptions or funds at the keys that the reference host uses.
+    pub(crate) async fn has_reference_data(&self) -> Result<bool, BucketError> {
+        for folder in [SUBSCRIPTIONS_PREFIX, keys::FUNDS] {
+            let mut ids = self.list_parsed(folder, |name, _| parse_document_id(name));
+            if ids.try_next().await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Saves a copy of an unreadable document that is about to be replaced.

@@ -16,7 +16,7 @@ use store::{StoreError, SubscriptionStore};
 use super::stop_after_fatal_error;
 use crate::client::{Bucket, DeletionKind, ReadOutcome};
 use crate::error::{BackupError, BucketError};
-use crate::keys::REVISIONS;
+use crate::keys::{DOCUMENT_SUFFIX, REVISIONS};
 
 /// Size limit of a subscription document. Larger objects are not read.
 const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
@@ -103,10 +103,7 @@ pub async fn back_up_subscription(
         _ if backup.merge_into(subscription, store).await?.is_some() => return Ok(false),
         _ => {}
     }
-    let document = document::encode(subscription, Some((secret, nonce)));
-    let document = document
-        .map_err(|_| BucketError::InvalidDocument("the subscription is too large to encrypt"))?;
-    history.append(entry, document.into()).await?;
+    bucket.put_subscription(subscription, secret, nonce).await?;
     store.mark_subscription_backed_up(&id, revision).await?;
     Ok(true)
 }
@@ -199,24 +196,55 @@ impl Bucket {
         Ok(latest)
     }
 
-    /// Whether any subscription has been backed up.
-    pub(super) async fn has_subscriptions(&self) -> Result<bool, BucketError> {
-        Ok(self.subscription_objects().try_next().await?.is_some())
-    }
-
     /// Lists all heads (with `None` as their [`Entry`]), followed by all revisions.
     fn subscription_objects(
         &self,
     ) -> BoxStream<'static, Result<(SubscriptionId, Option<Entry>), BucketError>> {
         let heads = self.list_parsed(SUBSCRIPTIONS_PREFIX, |key, _| {
-            Some((parse_id(key.strip_suffix(".json")?)?, None))
+            Some((parse_document_id(key)?, None))
         });
-        let revisions = self.list_parsed(REVISIONS, |key, _| {
-            let (id, name) = key.split_once('/')?;
-            Some((parse_id(id)?, Some(Entry::parse(name)?)))
-        });
+        let revisions = self.subscription_revisions();
+        let revisions = revisions.map_ok(|(id, entry)| (id, Some(entry)));
         heads.chain(revisions).boxed()
     }
+
+    pub(super) fn subscription_revisions(
+        &self,
+    ) -> BoxStream<'static, Result<(SubscriptionId, Entry), BucketError>> {
+        self.list_parsed(REVISIONS, |key, _| {
+            let (id, name) = key.split_once('/')?;
+            Some((parse_id(id)?, Entry::parse(name)?))
+        })
+    }
+
+    /// Writes a revision without comparing it to the latest one. `nonce` must be random and never
+    /// reused.
+    pub(crate) async fn put_subscription(
+        &self,
+        subscription: &Subscription,
+        secret: &BucketSecret,
+        nonce: [u8; 12],
+    ) -> Result<(), BucketError> {
+        let document = document::encode(subscription, Some((secret, nonce)));
+        let document = document.map_err(|_| {
+            BucketError::InvalidDocument("the subscription is too large to encrypt")
+        })?;
+        let history = History {
+            bucket: self,
+            secret,
+            id: subscription.id,
+        };
+        let entry = Entry {
+            revision: subscription.revision,
+            is_tombstone: false,
+        };
+        history.append(entry, document.into()).await
+    }
+}
+
+/// Parses the subscription id from a document's name.
+pub(crate) fn parse_document_id(name: &str) -> Option<SubscriptionId> {
+    parse_id(name.strip_suffix(DOCUMENT_SUFFIX)?)
 }
 
 /// The colon is the only character of an id that keys escape.
@@ -230,7 +258,7 @@ pub(super) fn parse_id(encoded: &str) -> Option<SubscriptionId> {
 
 /// One object of a [`History`]. A tombstone sorts after the revision it deletes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+pub(super) struct Entry {
     revision: u64,
     is_tombstone: bool,
 }

@@ -35,6 +35,8 @@ fn foreign_keys(suffixes: &[&str]) -> Vec<String> {
         "",
         "/host",
         "/host/carried",
+        "/host/funds",
+        "/host/ledger",
         "/host/purge",
         "/host/probe",
         "/host/revisions",

@@ -13,6 +13,7 @@ mod files;
 mod folder_conformance;
 mod folder_safety;
 mod foreign_objects;
+mod migration;
 mod objects;
 mod remote;
 mod requests;
