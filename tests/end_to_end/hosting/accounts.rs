@@ -1,25 +1,22 @@
 //! Hosting an account's spaces with `holdfast member host use`.
 
-use std::path::Path;
-
 use api::hosting::SweepReport;
 use holdfast::admin::client::AdminClient;
 use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
 use hosting::constants::PASSES;
 use hyper::Method;
-use member::client::{Connection, Options};
 use member::folder::MemberFolder;
 use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::passes::close_carry_space;
 use member::hosts::registry::list_hosts;
-use member::replica::Replica;
 use minca_record::json::Object;
 
 use crate::support::{
-    FREE_HOSTING, Kit, WAIT, delete_database, member, now, register_secrets, sweep, try_member,
+    FREE_HOSTING, Kit, delete_database, edit_carry_space, member, now, register_secrets, sweep,
+    try_member,
 };
 
 async fn sync_two_devices(link: LinkKind) {
@@ -164,25 +161,6 @@ async fn leaving_a_host_with_paid_time_left_requires_a_flag() {
     assert!(status.contains("spaces   2"), "{status}");
     member(&device, &["host", "leave", &url, "--give-up-paid-time"]).await;
     kit.finish().await;
-}
-
-/// Changes the device's first carry space and sends the result to the host.
-async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
-    let folder = MemberFolder::open(device).unwrap();
-    let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
-    let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
-    edit(&mut carry);
-    let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
-        .await
-        .unwrap();
-    let is_stored = |replica: &Replica| {
-        replica
-            .store()
-            .unconfirmed(&replica.device().did())
-            .is_empty()
-    };
-    connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
-    connection.close(&mut carry).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

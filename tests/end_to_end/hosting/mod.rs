@@ -4,6 +4,7 @@ mod accounts;
 mod discovery;
 mod expiry;
 mod local;
+mod migration;
 mod quota;
 mod replicas;
 mod space_subscriptions;

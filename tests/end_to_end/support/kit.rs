@@ -88,6 +88,11 @@ impl Kit {
         config_from_flags(&flags)
     }
 
+    /// Replaces the additional flags. A running host is unaffected until it restarts.
+    pub fn set_flags(&mut self, flags: Vec<String>) {
+        self.flags = flags;
+    }
+
     /// The value of a flag that was passed as two arguments.
     pub fn flag(&self, name: &str) -> Option<&str> {
         let index = self.flags.iter().position(|flag| flag == name)?;

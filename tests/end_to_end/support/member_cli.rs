@@ -3,10 +3,14 @@
 use std::path::Path;
 
 use clap::Parser;
+use member::client::{Connection, Options};
 use member::commands::{MemberArgs, run};
 use member::folder::MemberFolder;
+use member::hosts::account_spaces;
+use member::replica::Replica;
 
 use super::kit::Kit;
+use super::settings::WAIT;
 
 #[derive(Parser)]
 struct Cli {
@@ -37,4 +41,23 @@ pub fn register_secrets(kit: &mut Kit, folder: &Path) {
         let read_key = entry.space.read_key().unwrap();
         kit.register_secret(read_key.did().to_string());
     }
+}
+
+/// Changes the device's first carry space and sends the result to the host.
+pub async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
+    let folder = MemberFolder::open(device).unwrap();
+    let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
+    let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
+    edit(&mut carry);
+    let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
+        .await
+        .unwrap();
+    let is_stored = |replica: &Replica| {
+        replica
+            .store()
+            .unconfirmed(&replica.device().did())
+            .is_empty()
+    };
+    connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
+    connection.close(&mut carry).await;
 }

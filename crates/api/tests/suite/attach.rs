@@ -277,7 +277,9 @@ async fn restore_updates_an_outdated_database() {
     );
     let restore = async || {
         let (bucket, secret) = (host.bucket().await, secret());
-        restore(&copy, &bucket, &secret, NOW).await.unwrap()
+        restore(&copy, &bucket, &secret, &Policy::paid(), NOW)
+            .await
+            .unwrap()
     };
     let restored = restore().await;
     assert_eq!(
@@ -307,7 +309,14 @@ async fn a_free_subscription_keeps_its_grace_period_after_a_restore() {
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
     let folder = tempfile::tempdir().unwrap();
     let empty_store = SqlStore::open_sqlite(folder.path()).await.unwrap();
-    let restored = restore(&empty_store, &host.bucket().await, &secret(), NOW).await;
+    let restored = restore(
+        &empty_store,
+        &host.bucket().await,
+        &secret(),
+        &Policy::paid(),
+        NOW,
+    )
+    .await;
     assert_eq!(restored.unwrap().restored, 1);
     assert_eq!(
         empty_store
@@ -358,9 +367,15 @@ async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
     let rolled_back = SubscriptionChange::new(&unpaid, None);
     host.store.write_subscription(&rolled_back).await.unwrap();
     assert_error(&host.status(&subscriber, &subscriber, NOW).await, 503);
-    restore(&*host.store, &host.bucket().await, &secret(), NOW)
-        .await
-        .unwrap();
+    restore(
+        &*host.store,
+        &host.bucket().await,
+        &secret(),
+        &Policy::paid(),
+        NOW,
+    )
+    .await
+    .unwrap();
     assert_eq!(
         status(&host.status(&subscriber, &subscriber, NOW).await)["state"],
         "active"
@@ -393,7 +408,7 @@ async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
     assert!(!backup.await.unwrap());
     for changed in [1, 0] {
         assert_eq!(
-            restore(&rolled_back, &bucket, &secret, NOW)
+            restore(&rolled_back, &bucket, &secret, &Policy::paid(), NOW)
                 .await
                 .unwrap()
                 .restored,

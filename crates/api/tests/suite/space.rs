@@ -195,7 +195,14 @@ async fn a_space_subscription_is_restored_from_the_bucket() {
     status(&host.submit_pass(&club, &pass(&club, Some(&key))).await);
     let folder = tempfile::tempdir().unwrap();
     let empty_store = SqlStore::open_sqlite(folder.path()).await.unwrap();
-    let restored = restore(&empty_store, &host.bucket().await, &secret(), NOW).await;
+    let restored = restore(
+        &empty_store,
+        &host.bucket().await,
+        &secret(),
+        &Policy::paid(),
+        NOW,
+    )
+    .await;
     let restored = restored.unwrap();
     assert_eq!((restored.restored, restored.unreadable), (1, 0));
     let hosted = empty_store.hosting_states(&[club.id()]).await.unwrap();
@@ -243,7 +250,14 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     };
     for (sealed_with, unreadable) in [(BucketSecret::from_host_seed(&[9; 32]), 1), (secret(), 0)] {
         host.put_backup(&subscription, &sealed_with).await;
-        let restored = restore(&*host.store, &host.bucket().await, &secret(), NOW).await;
+        let restored = restore(
+            &*host.store,
+            &host.bucket().await,
+            &secret(),
+            &Policy::paid(),
+            NOW,
+        )
+        .await;
         assert_eq!(restored.unwrap().unreadable, unreadable);
         assert!(host.service.sweep().await.unwrap().ran);
         assert!(host.is_hosted(&club).await);

@@ -5,10 +5,13 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 
-/// `1 space` or `2 spaces`. The noun must form its plural with `s`.
+/// `1 space` or `2 spaces`. The noun must form its plural with `s`, or end in `entry`.
 pub(super) fn count(number: u64, noun: &str) -> String {
-    let suffix = if number == 1 { "" } else { "s" };
-    format!("{number} {noun}{suffix}")
+    match (number, noun.strip_suffix("entry")) {
+        (1, _) => format!("1 {noun}"),
+        (_, Some(qualifier)) => format!("{number} {qualifier}entries"),
+        (_, None) => format!("{number} {noun}s"),
+    }
 }
 
 /// Writes a command's result to standard output.

@@ -1,6 +1,7 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
 use anyhow::{Result, bail};
+use bucket::MigrationReport;
 use clap::Args;
 
 use super::output::{count, print_line};
@@ -23,6 +24,9 @@ pub struct RestoreArgs {
 /// The restore failed, or the bucket has unreadable documents.
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
     let restored = recovery::restore(config, args.all).await?;
+    if let Some(migration) = &restored.migration {
+        print_migration(migration, config)?;
+    }
     print_line(format!(
         "Found {} in the bucket; {} scheduled for restore.",
         count(restored.listed, "space"),
@@ -34,6 +38,10 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
             count(restored.subscriptions, "subscription"),
             restored.restored_subscriptions
         ))?;
+    }
+    if restored.ledger_entries > 0 {
+        let entries = count(restored.ledger_entries, "ledger entry");
+        print_line(format!("Restored {entries}."))?;
     }
     if restored.released > 0 {
         let spaces = count(restored.released, "space");
@@ -53,8 +61,44 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
         bail!(
             "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
              copy of the bucket, then run `holdfast restore` again",
-            count(restored.unreadable, "space or subscription document")
+            count(restored.unreadable, "document")
         );
+    }
+    Ok(())
+}
+
+fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
+    if !found.unreadable.is_empty() {
+        for key in &found.unreadable {
+            print_line(format!("Unreadable: {}", key.escape_debug()))?;
+        }
+        bail!(
+            "cannot read {} of the reference host, so nothing was imported: repair each one or \
+             move it out of the bucket, then run `holdfast restore` again",
+            count(found.unreadable.len() as u64, "object")
+        );
+    }
+    print_line(format!(
+        "Converted the reference host's bucket: {}, {} and {} (${} in total).",
+        count(found.spaces, "space"),
+        count(found.spent_payments, "spent payment"),
+        count(found.funds, "balance"),
+        found.total_balance,
+    ))?;
+    if found.funds > 0 && config.billing.price_per_gb.is_none() {
+        print_line("Balances are not charged until you set `billing.price-per-gb`.")?;
+    }
+    if found.detached_subscriptions > 0 {
+        print_line(format!(
+            "Removed an invalid invite or pass from {}. Devices must hand over again.",
+            count(found.detached_subscriptions, "subscription")
+        ))?;
+    }
+    if found.unnamed_spaces > 0 {
+        print_line(format!(
+            "Left {} in the bucket that no readable pass names.",
+            count(found.unnamed_spaces, "space")
+        ))?;
     }
     Ok(())
 }

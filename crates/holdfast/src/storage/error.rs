@@ -67,6 +67,12 @@ pub enum OwnershipError {
          permanently lost, run `holdfast verify --repair`"
     )]
     EmptyBucket,
+    /// The bucket is a reference host's, and has not been converted completely.
+    #[error(
+        "the bucket has a reference host's data, which is not imported yet: stop that host and run \
+         `holdfast restore`, as described in docs/operations/migration.md"
+    )]
+    NeedsMigration,
     /// The owner record cannot be parsed.
     #[error(
         "`{OWNER_KEY}` in the bucket is damaged: check that this is the right bucket, then delete that object"

@@ -55,6 +55,7 @@ pub(crate) struct Ownership {
     record: Option<OwnerRecord>,
     bucket_has_data: bool,
     lists_unknown_space: bool,
+    needs_migration: bool,
 }
 
 impl Ownership {
@@ -75,6 +76,7 @@ impl Ownership {
                 .transpose()
                 .map_err(|_| OwnershipError::DamagedRecord)?;
             found.bucket_has_data = !bucket.is_empty().await?;
+            found.needs_migration = bucket.needs_migration().await?;
         }
         if let Some(store) = database.map(Database::store) {
             found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
@@ -97,6 +99,9 @@ impl Ownership {
 
     /// Checks that the database and the bucket may be used together for `purpose`.
     pub(crate) fn check(&self, config: &Config, purpose: OpenMode) -> Result<(), OwnershipError> {
+        if self.needs_migration && matches!(purpose, OpenMode::Serve | OpenMode::Restart) {
+            return Err(OwnershipError::NeedsMigration);
+        }
         let configured = config.store_kind();
         let mut needs_restore = self.lists_unknown_space;
         if let Some(record) = self.record.as_ref().filter(|_| !self.is_claimed()) {
@@ -129,6 +134,11 @@ impl Ownership {
             has_data: self.has_spaces || self.bucket_has_data,
             did: self.did.as_ref().or(in_bucket).cloned(),
         }
+    }
+
+    /// Whether the bucket is a reference host's, and has not been converted completely.
+    pub(crate) fn needs_migration(&self) -> bool {
+        self.needs_migration
     }
 
     /// Whether the database has been used and the bucket has lost its owner record.

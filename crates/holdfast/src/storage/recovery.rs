@@ -7,9 +7,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use bucket::{Bucket, BucketError, SpaceMetadata, schedule_restore, unrecorded_segments};
+use bucket::{
+    Bucket, BucketError, Migration, MigrationReport, SpaceMetadata, schedule_restore,
+    unrecorded_segments,
+};
 use clock::unix_seconds;
 use futures::StreamExt;
+use hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use store::{AcquireOutcome, BackedUpSpace, Holder, Lease, NewSpace, Shard, Store, StoreError};
 
@@ -31,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of a restore.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreSummary {
     /// Spaces that the bucket lists as hosted.
     pub listed: u64,
@@ -49,10 +53,14 @@ pub struct RestoreSummary {
     pub ledger_entries: u64,
     /// Space and subscription documents and ledger entries in the bucket that cannot be read.
     pub unreadable: u64,
+    /// The contents of the bucket, if it was a reference host's. If any object is unreadable, the
+    /// bucket was not converted and nothing was restored.
+    pub migration: Option<MigrationReport>,
 }
 
 /// Schedules a restore of every space that has newer data in the bucket than in the database, or of
-/// every space if `all` is set. Also merges subscriptions.
+/// every space if `all` is set. Also merges subscriptions and ledgers. A reference host's bucket
+/// is converted first.
 ///
 /// # Errors
 /// Workers are running, or the database, bucket or host key cannot be used.
@@ -70,10 +78,47 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
     ownership::claim(config, database, &bucket, OpenMode::Restore).await?;
-    match recover(config, database, &bucket).await? {
-        Some(restored) => Ok(restored),
-        None => merge(config, database, &bucket, all).await,
+    let migration = Box::pin(migrate(config, database, &bucket)).await?;
+    let restored = match &migration {
+        Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),
+        _ => match recover(config, database, &bucket).await? {
+            Some(restored) => restored,
+            None => merge(config, database, &bucket, all).await?,
+        },
+    };
+    Ok(RestoreSummary {
+        migration,
+        ..restored
+    })
+}
+
+/// Converts a reference host's bucket, unless it has unreadable objects. `None` for other buckets.
+async fn migrate(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+) -> Result<Option<MigrationReport>> {
+    if !bucket.needs_migration().await? {
+        return Ok(None);
     }
+    let (secret, policy) = (
+        read_bucket_secret(&config.host_key_file())?,
+        policy(config)?,
+    );
+    let migration = Migration::read(bucket, &secret).await?;
+    let report = migration.report();
+    if report.unreadable.is_empty() {
+        let watermark = database.recovery().watermark().await?;
+        let now = unix_seconds().min(database.hosting().database_clock().await?);
+        migration
+            .write(bucket, &secret, &policy, watermark, now)
+            .await?;
+    }
+    Ok(Some(report))
+}
+
+fn policy(config: &Config) -> Result<Policy> {
+    Ok(config.hosting()?.unwrap_or_else(Policy::paid))
 }
 
 /// Recovers the database if it is older than the bucket, or waits for another process to do so, and
@@ -262,7 +307,9 @@ impl<'a> Merge<'a> {
         // Merge subscriptions after spaces, so that a subscription does not create an empty space.
         let secret = read_bucket_secret(&self.config.host_key_file())?;
         let (hosting, now) = (&**self.database.hosting(), unix_seconds());
-        let merged = match api::hosting::restore(hosting, self.bucket, &secret, now).await {
+        let policy = policy(self.config)?;
+        let merged = match api::hosting::restore(hosting, self.bucket, &secret, &policy, now).await
+        {
             // Return the inner error, because start-up recognizes an outage by the error type.
             Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
             Err(api::hosting::RestoreError::Bucket(error)) => return Err(error.into()),

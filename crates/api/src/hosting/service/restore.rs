@@ -6,6 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hosting::attach::open_carry;
 use hosting::document::BucketSecret;
 use hosting::pass::pass_key;
+use hosting::policy::Policy;
 use hosting::references::EndReason;
 use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
@@ -48,10 +49,12 @@ pub async fn restore(
     store: &dyn HostingStore,
     bucket: &Bucket,
     secret: &BucketSecret,
+    policy: &Policy,
     now: u64,
 ) -> Result<RestoreReport, RestoreError> {
     let mut report = RestoreReport::default();
-    let mut page = Vec::new();
+    let ledger_ids = bucket.ledger_ids().await?;
+    let (mut page, mut was_free) = (Vec::new(), false);
     let mut listed = bucket.list_subscriptions(secret);
     while let Some(subscription) = listed.next().await {
         let subscription = match subscription {
@@ -63,6 +66,17 @@ pub async fn restore(
             Err(error) => return Err(error.into()),
         };
         report.listed += 1;
+        let id = &subscription.id;
+        let is_hosted_unpaid = subscription.referrer_id().is_some()
+            && subscription.paid_until == 0
+            && !ledger_ids.contains(id)
+            && policy.free_tier_for(id).is_none();
+        if is_hosted_unpaid && !was_free && store.subscription(id).await?.is_none() {
+            // Hosting was free when this backup was written. If it is paid now, the grace period
+            // begins at the next startup.
+            store.record_billing_mode(true, now).await?;
+            was_free = true;
+        }
         match referenced_space(store, &subscription).await? {
             None if subscription.referrer_id().is_some() => report.unreadable += 1,
             space => page.push((subscription, space)),
@@ -74,7 +88,7 @@ pub async fn restore(
     }
     report.restored += merge_page(store, &page, now).await?;
     let merge = |id: SubscriptionId| async move { merge_ledger(store, bucket, secret, &id).await };
-    let mut ledgers = stream::iter(bucket.ledger_ids().await?)
+    let mut ledgers = stream::iter(ledger_ids)
         .map(merge)
         .buffer_unordered(CONCURRENT_LEDGERS);
     while let Some(merged) = ledgers.try_next().await? {
@@ -109,15 +123,6 @@ async fn merge_page(
     page: &[(Subscription, Option<NewSpace>)],
     now: u64,
 ) -> Result<u64, StoreError> {
-    for (backup, _) in page {
-        let is_hosted_unpaid = backup.referrer_id().is_some() && backup.paid_until == 0;
-        if is_hosted_unpaid && store.subscription(&backup.id).await?.is_none() {
-            // Hosting was free when this backup was written. If it is paid now, the grace period
-            // begins at the next startup.
-            store.record_billing_mode(true, now).await?;
-            break;
-        }
-    }
     let mut changed = store.restore_subscriptions(page).await?;
     if changed < page.len() as u64 {
         for (subscription, _) in page {

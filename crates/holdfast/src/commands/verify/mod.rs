@@ -1,5 +1,6 @@
 //! `holdfast verify`: checks that stored data is intact and backed up.
 
+mod ledgers;
 mod report;
 mod subscriptions;
 
@@ -10,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bucket::{
-    BackupError, Bucket, BucketError, InconsistencyKind, RepairReport, ScrubProgress, ScrubReport,
-    ScrubThrottle, repair_space, scrub_space,
+    BackupError, Bucket, BucketError, InconsistencyKind, Migration, RepairReport, ScrubProgress,
+    ScrubReport, ScrubThrottle, repair_space, scrub_space,
 };
 use clock::unix_seconds;
 use futures::StreamExt;
@@ -27,6 +28,7 @@ use crate::storage::leases::{acquire_lease, ensure_no_workers};
 use crate::storage::ownership::{self, OpenMode, Ownership};
 use crate::storage::recovery;
 
+pub use ledgers::LedgerReport;
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
 
 /// Rows read per query.
@@ -125,6 +127,9 @@ impl Verifier<'_> {
     async fn run(mut self, requested: Vec<ContentId>) -> Result<Report> {
         let ownership = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
         ownership.check(self.config, OpenMode::Verify)?;
+        if ownership.needs_migration() {
+            return self.report_migration().await;
+        }
         let recovery = self.database.recovery();
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
@@ -158,6 +163,8 @@ impl Verifier<'_> {
         // reported early.
         let (config, database, report) = (self.config, self.database, &mut self.report);
         subscriptions::verify(config, database, &self.bucket, self.should_repair, report).await?;
+        report.ledgers =
+            ledgers::verify(config, database, &self.bucket, self.should_repair).await?;
         let mut after = None;
         loop {
             let page = self.store().hosted_spaces(after, PAGE_SIZE).await?;
@@ -169,6 +176,17 @@ impl Verifier<'_> {
                 break;
             }
         }
+        Ok(self.report)
+    }
+
+    /// Reports the contents of a reference host's bucket. Only `holdfast restore` imports them.
+    async fn report_migration(mut self) -> Result<Report> {
+        let secret = subscriptions::checked_secret(self.config, self.database).await?;
+        let found = Migration::read(&self.bucket, &secret).await?.report();
+        self.report.needs_migration = true;
+        self.report.unknown_spaces = found.spaces;
+        self.report.ledgers.not_imported = found.funds + found.spent_payments;
+        self.report.unreadable_objects = found.unreadable;
         Ok(self.report)
     }
 

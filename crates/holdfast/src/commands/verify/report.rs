@@ -9,6 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::hex;
 use serde::Serialize;
 
+use super::LedgerReport;
 use crate::commands::output::count;
 
 /// Maximum differences listed per space for each kind and repair source.
@@ -40,6 +41,12 @@ pub struct Report {
     pub missing_subscription_backups: u64,
     /// Such backups that `--repair` rewrote.
     pub repaired_subscription_backups: u64,
+    /// The results for the ledgers.
+    pub ledgers: LedgerReport,
+    /// Whether the bucket is a reference host's that `holdfast restore` has yet to import.
+    pub needs_migration: bool,
+    /// The keys of the objects that prevent that import.
+    pub unreadable_objects: Vec<String>,
     /// Whether the database is older than the bucket.
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
@@ -103,6 +110,8 @@ impl Report {
                 .is_some_and(|repair| repair.remaining_differences == 0)
         };
         !self.rolled_back
+            && !self.needs_migration
+            && self.ledgers.problems().is_empty()
             && self.unknown_spaces == 0
             && self.missing_subscription_backups == 0
             && self.inconsistent_spaces.iter().all(is_repaired)
@@ -177,6 +186,21 @@ impl Report {
                 spaces => format!("Found differences in {}.", count(spaces, "space")),
             }
         )?;
+        if self.needs_migration {
+            writeln!(
+                text,
+                "The bucket has a reference host's data, which is not imported yet. Run `holdfast restore`."
+            )?;
+        }
+        for key in &self.unreadable_objects {
+            writeln!(text, "Unreadable: {}", key.escape_debug())?;
+        }
+        for problem in self.ledgers.problems() {
+            writeln!(text, "{problem}")?;
+        }
+        if self.ledgers.repaired > 0 {
+            writeln!(text, "Repaired {}.", count(self.ledgers.repaired, "ledger"))?;
+        }
         if self.rolled_back {
             writeln!(
                 text,

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
+use hosting::document::BucketSecret;
 
 use super::{PAGE_SIZE, Report};
 use crate::config::Config;
@@ -23,16 +24,7 @@ pub(super) async fn verify(
     if page.is_empty() {
         return Ok(());
     }
-    // With another key, every backup would look damaged and be replaced by an unreadable one.
-    let key_file = config.host_key_file();
-    let did = host_key::read_did(&key_file)?.to_string();
-    let recorded = database.store().host_property(HOST_DID_PROPERTY).await?;
-    ensure!(
-        recorded.is_none_or(|recorded| recorded == did),
-        "{} is another host's key; check `host-key`",
-        key_file.display()
-    );
-    let secret = host_key::read_bucket_secret(&key_file)?;
+    let secret = checked_secret(config, database).await?;
     while let Some(last) = page.last().map(|row| row.id) {
         for row in &page {
             // The host has yet to write this backup.
@@ -59,4 +51,18 @@ pub(super) async fn verify(
         page = store.subscriptions(Some(&last), PAGE_SIZE).await?;
     }
     Ok(())
+}
+
+/// The bucket secret. Fails for another host's key, with which every backup would look damaged and
+/// be replaced by an unreadable one.
+pub(super) async fn checked_secret(config: &Config, database: &Database) -> Result<BucketSecret> {
+    let key_file = config.host_key_file();
+    let did = host_key::read_did(&key_file)?.to_string();
+    let recorded = database.store().host_property(HOST_DID_PROPERTY).await?;
+    ensure!(
+        recorded.is_none_or(|recorded| recorded == did),
+        "{} is another host's key; check `host-key`",
+        key_file.display()
+    );
+    Ok(host_key::read_bucket_secret(&key_file)?)
 }
