@@ -13,6 +13,8 @@ CREATE TABLE spaces (
     versions               bigint NOT NULL DEFAULT 0,
     -- The size of its stored files, their chunk lists, and the uploaded parts of incomplete files.
     file_bytes             bigint NOT NULL DEFAULT 0,
+    -- `bytes + file_bytes` when reviews of its subscriptions were last requested.
+    reviewed_bytes         bigint NOT NULL DEFAULT 0,
     -- The number of its rows in `file_refs`. At 0, dropping a body skips that table.
     file_refs              bigint NOT NULL DEFAULT 0,
     -- Incremented by every change that the metadata backup (`host/carried/…`) must reflect.
@@ -46,8 +48,8 @@ CREATE TABLE spaces (
     -- `retain_until` while the space may be deleted or pruned; otherwise NULL.
     delete_at              bigint,
     -- 0: all versions. 1: only `sys.*`, because it is hosted just as a carry space.
-    -- 2: only `sys.*`, because it is frozen. 3: all versions, but no new files.
-    ingest_mode            smallint NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 3),
+    -- 2: all versions, but no new files.
+    ingest_mode            smallint NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 2),
     -- Derived from the references by every transaction that changes one, like `ingest_mode`,
     -- `delete_at` and `is_carry_space`.
     is_hosted              boolean NOT NULL,

@@ -10,6 +10,10 @@ CREATE TABLE subscriptions (
     -- When the balance runs out, and when its grace ends. Copied from `balances` for queries.
     depleted_at     bigint NOT NULL DEFAULT 0,
     lapses_at       bigint NOT NULL DEFAULT 0,
+    -- The size of its spaces at the last review.
+    bytes           bigint NOT NULL DEFAULT 0,
+    -- When a free account expires unless it signs another request. NULL if it never does.
+    idle_at         bigint,
     -- Incremented by every change.
     revision        bigint NOT NULL CHECK (revision >= 0),
     -- The revision of its backup in the bucket. NULL before the first backup.
@@ -33,8 +37,41 @@ CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
     WHERE carry_space IS NOT NULL;
-CREATE INDEX subscriptions_with_quota ON subscriptions (carry_space)
-    WHERE carry_space IS NOT NULL AND quota IS NOT NULL;
+CREATE INDEX subscriptions_by_idle_at ON subscriptions (idle_at, id) WHERE idle_at IS NOT NULL;
+
+-- The queue of subscriptions whose usage, charge and quota must be reviewed.
+CREATE TABLE reviews (
+    -- 0 after a change to the subscription, 1 after a change of policy, otherwise a deadline.
+    due_at   bigint NOT NULL,
+    -- Incremented by every request, so that one that arrives during a review is not lost.
+    requests bigint NOT NULL DEFAULT 0,
+    id       text COLLATE "C" PRIMARY KEY
+);
+
+CREATE INDEX reviews_by_due_at ON reviews (due_at);
+
+-- A subscription's last size on each day on which it changed.
+CREATE TABLE usage_history (
+    -- The start of the day in UTC.
+    day   bigint NOT NULL,
+    bytes bigint NOT NULL,
+    id    text COLLATE "C" NOT NULL,
+    PRIMARY KEY (id, day)
+);
+
+CREATE INDEX usage_history_by_day ON usage_history (day);
+
+-- The accounts that are or recently were over the free quota (08 §17).
+CREATE TABLE quota_notices (
+    since     bigint NOT NULL,
+    -- When spaces begin to be withheld.
+    until     bigint NOT NULL,
+    -- When the row is deleted, unless a review finds the account over its quota again.
+    clears_at bigint NOT NULL,
+    account   text COLLATE "C" PRIMARY KEY
+);
+
+CREATE INDEX quota_notices_by_clears_at ON quota_notices (clears_at);
 
 -- Deleted subscriptions whose backups must still be deleted, with their last revisions.
 CREATE TABLE deleted_subscriptions (
@@ -54,8 +91,8 @@ CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
 CREATE TABLE carry_spaces (
     -- When a status response first reported the carry space at its quota. NULL while it is below.
     quota_reached_at bigint,
-    -- 0: under its quota. 1: at its quota. 2: far over.
-    quota_level      smallint NOT NULL DEFAULT 0 CHECK (quota_level BETWEEN 0 AND 2),
+    -- Whether its quota blocks new files.
+    are_files_paused boolean NOT NULL DEFAULT false,
     -- Whether the account is suspended, in which case its references host nothing.
     is_suspended     boolean NOT NULL,
     carry_space      bytea PRIMARY KEY CHECK (octet_length(carry_space) = 32),
@@ -67,16 +104,17 @@ CREATE TABLE carry_spaces (
 );
 
 CREATE INDEX carry_spaces_by_account ON carry_spaces (account);
-CREATE INDEX carry_spaces_at_quota ON carry_spaces (carry_space) WHERE quota_level > 0;
 
 -- The valid passes in those carry spaces.
 CREATE TABLE passes (
     -- Numbers the passes in the order they were first seen.
     pass         bigint GENERATED ALWAYS AS IDENTITY,
-    -- Whether the pass is waiting for free quota, in which case it has no effect.
+    -- Whether the pass is waiting for free quota or is withheld, in which case it hosts nothing.
     is_waiting   boolean NOT NULL,
-    -- Whether this carry space's quota freezes the space.
-    is_frozen    boolean NOT NULL DEFAULT false,
+    -- Set while the pass is withheld: the size of the space when that began.
+    withheld_bytes bigint,
+    -- Set while a withheld pass still retains the space: the end of that period.
+    keep_until   bigint,
     carry_space  bytea NOT NULL,
     -- The id of the referenced space.
     space        bytea NOT NULL CHECK (octet_length(space) = 32),
@@ -89,7 +127,7 @@ CREATE TABLE passes (
 );
 
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
-CREATE INDEX passes_over_quota ON passes (carry_space) WHERE is_waiting OR is_frozen;
+CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
 
 -- The queue of carry space records that may be passes and have changed since they were processed.
 CREATE TABLE changed_passes (

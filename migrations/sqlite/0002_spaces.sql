@@ -13,6 +13,7 @@ CREATE TABLE spaces (
     bytes                  INTEGER NOT NULL DEFAULT 0,
     versions               INTEGER NOT NULL DEFAULT 0,
     file_bytes             INTEGER NOT NULL DEFAULT 0,
+    reviewed_bytes         INTEGER NOT NULL DEFAULT 0,
     file_refs              INTEGER NOT NULL DEFAULT 0,
 
     -- The queues of the background jobs.
@@ -30,7 +31,7 @@ CREATE TABLE spaces (
     by_operator            INTEGER NOT NULL DEFAULT 0 CHECK (by_operator IN (0, 1)),
     is_unclaimed           INTEGER NOT NULL DEFAULT 0 CHECK (is_unclaimed IN (0, 1)),
     is_carry_space         INTEGER NOT NULL DEFAULT 0 CHECK (is_carry_space IN (0, 1)),
-    ingest_mode            INTEGER NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 3),
+    ingest_mode            INTEGER NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 2),
     retain_until           INTEGER,
     delete_at              INTEGER,
     pass_key               TEXT

@@ -7,6 +7,8 @@ CREATE TABLE subscriptions (
     created_at      INTEGER NOT NULL,
     depleted_at     INTEGER NOT NULL DEFAULT 0,
     lapses_at       INTEGER NOT NULL DEFAULT 0,
+    bytes           INTEGER NOT NULL DEFAULT 0,
+    idle_at         INTEGER,
     revision        INTEGER NOT NULL CHECK (revision >= 0),
     backup_revision INTEGER,
     invoice_at      INTEGER,
@@ -22,8 +24,33 @@ CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
     WHERE carry_space IS NOT NULL;
-CREATE INDEX subscriptions_with_quota ON subscriptions (carry_space)
-    WHERE carry_space IS NOT NULL AND quota IS NOT NULL;
+CREATE INDEX subscriptions_by_idle_at ON subscriptions (idle_at, id) WHERE idle_at IS NOT NULL;
+
+CREATE TABLE reviews (
+    id       TEXT    NOT NULL PRIMARY KEY,
+    due_at   INTEGER NOT NULL,
+    requests INTEGER NOT NULL DEFAULT 0
+) STRICT, WITHOUT ROWID;
+
+CREATE INDEX reviews_by_due_at ON reviews (due_at);
+
+CREATE TABLE usage_history (
+    id    TEXT    NOT NULL,
+    day   INTEGER NOT NULL,
+    bytes INTEGER NOT NULL,
+    PRIMARY KEY (id, day)
+) STRICT, WITHOUT ROWID;
+
+CREATE INDEX usage_history_by_day ON usage_history (day);
+
+CREATE TABLE quota_notices (
+    account   TEXT    NOT NULL PRIMARY KEY,
+    since     INTEGER NOT NULL,
+    until     INTEGER NOT NULL,
+    clears_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+CREATE INDEX quota_notices_by_clears_at ON quota_notices (clears_at);
 
 CREATE TABLE deleted_subscriptions (
     id       TEXT    NOT NULL PRIMARY KEY,
@@ -41,14 +68,13 @@ CREATE TABLE carry_spaces (
     carry_space      BLOB    NOT NULL PRIMARY KEY CHECK (length(carry_space) = 32),
     account          TEXT    NOT NULL,
     is_suspended     INTEGER NOT NULL CHECK (is_suspended IN (0, 1)),
-    quota_level      INTEGER NOT NULL DEFAULT 0 CHECK (quota_level BETWEEN 0 AND 2),
+    are_files_paused INTEGER NOT NULL DEFAULT 0 CHECK (are_files_paused IN (0, 1)),
     quota_reached_at INTEGER,
     read_key         TEXT,
     constitution     BLOB    NOT NULL
 ) STRICT;
 
 CREATE INDEX carry_spaces_by_account ON carry_spaces (account);
-CREATE INDEX carry_spaces_at_quota ON carry_spaces (carry_space) WHERE quota_level > 0;
 
 CREATE TABLE passes (
     pass         INTEGER PRIMARY KEY,
@@ -56,7 +82,8 @@ CREATE TABLE passes (
     key          TEXT    NOT NULL,
     space        BLOB    NOT NULL CHECK (length(space) = 32),
     is_waiting   INTEGER NOT NULL CHECK (is_waiting IN (0, 1)),
-    is_frozen    INTEGER NOT NULL DEFAULT 0 CHECK (is_frozen IN (0, 1)),
+    withheld_bytes INTEGER,
+    keep_until   INTEGER,
     read_key     TEXT,
     constitution BLOB    NOT NULL,
     UNIQUE (carry_space, key)
@@ -64,7 +91,7 @@ CREATE TABLE passes (
 
 -- To search the second column, a query must say `is_waiting = false`, not `NOT is_waiting`.
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
-CREATE INDEX passes_over_quota ON passes (carry_space) WHERE is_waiting OR is_frozen;
+CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
 
 CREATE TABLE changed_passes (
     change      INTEGER PRIMARY KEY,

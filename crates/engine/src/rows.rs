@@ -431,12 +431,9 @@ pub enum IngestMode {
     /// Only `sys.*` collections, which is also all that hellos advertise. Used for a carry space
     /// with no other reference (08 §10.1).
     SystemOnly {
-        /// From this usage on, only access changes and deletes are accepted.
+        /// From this usage on, only access changes, deletes and stubs are accepted.
         max_bytes: u64,
         /// The size of the stored versions.
         used_bytes: u64,
     },
-    /// Only `sys.*` collections, deletes and stubs. Other versions are silently discarded, and
-    /// stored data is still served. The subscribers are far over their quota (08 §17.1).
-    Frozen,
 }

@@ -10,8 +10,9 @@
 //! - [`self_funded`] accepts the pass of a space that has its own subscription.
 //! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
 //!   is hosted and how long it is retained afterwards.
+//! - [`review`] issues quota notices and withholds spaces once they end.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
-//! - [`sweep`] expires unpaid subscriptions.
+//! - [`sweep`] expires unpaid and idle subscriptions.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
 //!
@@ -27,6 +28,7 @@ mod json_writer;
 pub mod migration;
 pub mod pass;
 pub mod quota;
+pub mod review;
 pub mod subscription;
 
 pub use auth::{replay, request};

@@ -1,35 +1,32 @@
-//! Applies a subscription's quota: decides which spaces are hosted, waiting or frozen (08 §17.1).
+//! Applies a subscription's quota: decides which spaces are hosted, waiting or withheld (08 §17).
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use minca_record::content_id::ContentId;
+
+use crate::subscription::policy::Policy;
+use crate::subscription::{Plan, Subscription};
 
 /// Maximum number of spaces hosted per subscription, excluding its carry space (08 §17.2).
 pub const MAX_SPACES: usize = 1_000;
 
-/// Spaces are frozen once usage reaches this multiple of the quota.
-const FREEZE_MULTIPLIER: u64 = 2;
+/// Replaces [`MAX_SPACES`] on the free plan.
+pub const MAX_FREE_SPACES: usize = 200;
 
-/// A subscription's storage usage relative to its quota.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum QuotaLevel {
-    /// Below the quota.
-    #[default]
-    Under,
-    /// At or over the quota. A space accepts no more files unless it has another reference with
-    /// quota remaining.
-    Full,
-    /// At least twice the quota. The largest spaces are frozen.
-    FarOver,
-}
-
-impl QuotaLevel {
-    /// Classifies a usage of `bytes`. A `quota` of `None` means unlimited.
-    pub fn classify(quota: Option<u64>, bytes: u64) -> QuotaLevel {
-        match quota {
-            Some(quota) if bytes >= quota.saturating_mul(FREEZE_MULTIPLIER) => QuotaLevel::FarOver,
-            Some(quota) if bytes >= quota => QuotaLevel::Full,
-            Some(_) | None => QuotaLevel::Under,
-        }
-    }
+/// The limits that apply to a carry space at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The quota in bytes. `None` means unlimited.
+    pub quota: Option<u64>,
+    /// The number of spaces from which new ones wait.
+    pub max_spaces: usize,
+    /// Whether the free tier applies. Its quota leads to a notice instead of blocking files.
+    pub is_free_tier: bool,
+    /// Whether the account's notice has ended, so that spaces beyond the quota are withheld.
+    pub has_notice_ended: bool,
+    /// The time, in Unix seconds.
+    pub now: u64,
 }
 
 /// A space named by one of a subscription's passes.
@@ -37,30 +34,52 @@ impl QuotaLevel {
 pub struct RequestedSpace {
     /// The space id.
     pub space: ContentId,
-    /// The space's stored size.
+    /// The space's stored size. A withheld space keeps its size after its data is deleted, because
+    /// devices would upload the same data again.
     pub bytes: u64,
-    /// Whether the space is already hosted for this subscription.
-    pub is_hosted: bool,
-    /// Whether the space has another reference that keeps it from being frozen. References from
-    /// subscriptions [far over](QuotaLevel::FarOver) their quota do not count.
-    pub is_freeze_exempt: bool,
+    /// The pass's current effect.
+    pub state: PassState,
+    /// Whether the free line has stopped the space.
+    pub is_stopped: bool,
+    /// The space pays for itself before this time, in Unix seconds. 0 if it never did, and in the
+    /// usage of that subscription itself.
+    pub self_funded_until: u64,
+}
+
+/// The effect of a pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassState {
+    /// It has never hosted its space.
+    Waiting,
+    /// It hosts its space.
+    Hosted,
+    /// It no longer hosts its space.
+    Withheld {
+        /// It retains the data until this time, in Unix seconds. `None` once that has passed.
+        keep_until: Option<u64>,
+    },
 }
 
 /// A subscription's storage usage and the resulting state of each of its spaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaReport {
-    /// The total size of the carry space and the hosted spaces, in bytes.
+    /// The bytes that count against the quota and are charged for.
     pub bytes: u64,
     /// The quota in bytes. `None` means unlimited.
     pub quota: Option<u64>,
     /// Whether a newly requested space would have to wait.
     pub is_full: bool,
+    /// Whether the free tier's quota is exceeded, which starts or continues a notice.
+    pub needs_notice: bool,
+    /// Whether a quota outside the free tier is used up. A space then accepts no new files, unless
+    /// it has another reference with quota remaining.
+    pub are_files_paused: bool,
     /// The hosted spaces, in input order.
     pub hosted: Vec<ContentId>,
     /// The spaces that are not hosted yet, each with the limit that blocks it.
     pub waiting: Vec<(ContentId, BlockingLimit)>,
-    /// The hosted spaces that accept only `sys.*` versions, largest first.
-    pub frozen: Vec<ContentId>,
+    /// The spaces that are no longer hosted, each with the limit that blocks it.
+    pub withheld: Vec<(ContentId, BlockingLimit)>,
 }
 
 /// The limit that prevents a space from being hosted.
@@ -68,75 +87,142 @@ pub struct QuotaReport {
 pub enum BlockingLimit {
     /// The storage quota is used up.
     Bytes,
-    /// The subscription already has [`MAX_SPACES`] spaces.
+    /// The subscription already has [`Limits::max_spaces`] spaces.
     Spaces,
+    /// The free line has stopped the space.
+    FreeLine,
+}
+
+impl Limits {
+    /// The limits of a carry space at `now`, in Unix seconds, before any notice has ended: the most
+    /// generous among the `subscriptions` that have attached it.
+    pub fn new(subscriptions: &[Subscription], policy: &Policy, now: u64) -> Limits {
+        let mut quotas = subscriptions.iter().map(|each| each.quota(policy, now));
+        let mut plans = subscriptions.iter().map(|each| each.plan(policy, now));
+        let is_free_plan = plans.clone().all(|plan| plan == Some(Plan::Free));
+        Limits {
+            quota: quotas.try_fold(0, |max: u64, quota| Some(max.max(quota?))),
+            max_spaces: if is_free_plan {
+                MAX_FREE_SPACES
+            } else {
+                MAX_SPACES
+            },
+            is_free_tier: plans.any(|plan| plan.is_some()),
+            has_notice_ended: false,
+            now,
+        }
+    }
+
+    fn is_reached(&self, bytes: u64) -> bool {
+        self.quota.is_some_and(|quota| bytes >= quota)
+    }
+
+    fn is_exceeded(&self, bytes: u64) -> bool {
+        self.is_free_tier && self.quota.is_some_and(|quota| bytes > quota)
+    }
+
+    fn is_self_funded(&self, space: &RequestedSpace) -> bool {
+        space.self_funded_until > self.now
+    }
+
+    fn is_stopped(&self, space: &RequestedSpace) -> bool {
+        self.is_free_tier && space.is_stopped && !self.is_self_funded(space)
+    }
+
+    fn counted_bytes(&self, space: &RequestedSpace) -> u64 {
+        match self.is_self_funded(space) || self.is_stopped(space) {
+            true => 0,
+            false => space.bytes,
+        }
+    }
+}
+
+impl RequestedSpace {
+    /// An empty space that nothing else pays for or restricts.
+    pub fn new(space: ContentId, state: PassState) -> RequestedSpace {
+        RequestedSpace {
+            space,
+            bytes: 0,
+            state,
+            is_stopped: false,
+            self_funded_until: 0,
+        }
+    }
 }
 
 impl QuotaReport {
-    /// Usage relative to the quota.
-    pub fn quota_level(&self) -> QuotaLevel {
-        QuotaLevel::classify(self.quota, self.bytes)
-    }
-
     /// Admits spaces until a limit is reached. `requested` must be in the order in which the passes
-    /// were first seen. Spaces that are already hosted stay hosted.
+    /// were first seen. Only the free line and the end of a notice remove an admitted space.
     pub fn evaluate(
-        quota: Option<u64>,
+        limits: &Limits,
         carry_space_bytes: u64,
         requested: &[RequestedSpace],
     ) -> QuotaReport {
-        let hosted = requested.iter().filter(|candidate| candidate.is_hosted);
-        let mut count = hosted.clone().count();
-        let mut bytes = hosted.fold(carry_space_bytes, |bytes, candidate| {
-            bytes.saturating_add(candidate.bytes)
-        });
-        let blocking_limit = |count: usize, bytes: u64| {
-            if QuotaLevel::classify(quota, bytes) > QuotaLevel::Under {
-                return Some(BlockingLimit::Bytes);
+        let add = |bytes: u64, space| bytes.saturating_add(limits.counted_bytes(space));
+        let admitted: Vec<_> = requested
+            .iter()
+            .filter(|space| space.state != PassState::Waiting && !limits.is_stopped(space))
+            .collect();
+        let mut count = admitted.len();
+        let mut bytes = admitted.iter().copied().fold(carry_space_bytes, add);
+        let excess = select_excess(limits, bytes, admitted);
+        let counts_waiting = limits.is_free_tier && limits.quota.is_some();
+        if counts_waiting {
+            bytes = requested.iter().fold(carry_space_bytes, add);
+        }
+        let mut report = QuotaReport::default();
+        for space in requested {
+            let is_new = space.state == PassState::Waiting;
+            let limit = if limits.is_stopped(space) {
+                Some(BlockingLimit::FreeLine)
+            } else if !is_new {
+                excess
+                    .contains(&space.space)
+                    .then_some(BlockingLimit::Bytes)
+            } else if limits.is_reached(bytes) && !limits.is_self_funded(space) {
+                Some(BlockingLimit::Bytes)
+            } else {
+                (count >= limits.max_spaces).then_some(BlockingLimit::Spaces)
+            };
+            match limit {
+                Some(limit) if is_new => report.waiting.push((space.space, limit)),
+                Some(limit) => report.withheld.push((space.space, limit)),
+                None => report.hosted.push(space.space),
             }
-            (count >= MAX_SPACES).then_some(BlockingLimit::Spaces)
-        };
-        let mut report = QuotaReport {
-            quota,
-            ..QuotaReport::default()
-        };
-        let mut freezable = Vec::new();
-        for candidate in requested {
-            if !candidate.is_hosted {
-                if let Some(limit) = blocking_limit(count, bytes) {
-                    report.waiting.push((candidate.space, limit));
-                    continue;
-                }
+            if is_new && limit.is_none() {
                 count += 1;
-                bytes = bytes.saturating_add(candidate.bytes);
-            }
-            report.hosted.push(candidate.space);
-            if !candidate.is_freeze_exempt {
-                freezable.push((candidate.bytes, candidate.space));
+                if !counts_waiting {
+                    bytes = add(bytes, space);
+                }
             }
         }
-        report.bytes = bytes;
-        report.is_full = blocking_limit(count, bytes).is_some();
-        report.frozen = select_frozen(quota, bytes, freezable);
-        report
+        QuotaReport {
+            bytes,
+            quota: limits.quota,
+            is_full: limits.is_reached(bytes) || count >= limits.max_spaces,
+            needs_notice: limits.is_exceeded(bytes),
+            are_files_paused: limits.is_reached(bytes) && !limits.is_free_tier,
+            ..report
+        }
     }
 }
 
-/// Selects the largest spaces until the remainder is below twice the quota.
-fn select_frozen(
-    quota: Option<u64>,
-    bytes: u64,
-    mut spaces: Vec<(u64, ContentId)>,
-) -> Vec<ContentId> {
-    let mut remaining = bytes;
+/// After the notice, selects the largest of the `admitted` spaces until the rest of `bytes` fits.
+fn select_excess(
+    limits: &Limits,
+    mut bytes: u64,
+    mut admitted: Vec<&RequestedSpace>,
+) -> BTreeSet<ContentId> {
+    if !limits.has_notice_ended {
+        return BTreeSet::new();
+    }
+    admitted.retain(|space| !limits.is_self_funded(space));
     // Ties are broken by id to keep the selection deterministic.
-    spaces.sort_by(|a, b| b.cmp(a));
-    let freeze_next = |(bytes, space): (u64, ContentId)| {
-        if QuotaLevel::classify(quota, remaining) < QuotaLevel::FarOver {
-            return None;
-        }
-        remaining = remaining.saturating_sub(bytes);
-        Some(space)
+    admitted.sort_by_key(|space| Reverse((space.bytes, space.space)));
+    let select = |space: &RequestedSpace| {
+        let is_exceeded = limits.is_exceeded(bytes);
+        bytes = bytes.saturating_sub(space.bytes);
+        is_exceeded.then_some(space.space)
     };
-    spaces.into_iter().map_while(freeze_next).collect()
+    admitted.into_iter().map_while(select).collect()
 }

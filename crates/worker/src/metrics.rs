@@ -23,7 +23,6 @@ const LIMITS: &[&str] = &[
     "not_hosted",
     "parse_memory",
     "peers",
-    "quota_frozen",
     "quota_full",
     "reconcile_malformed",
     "reconciled_malformed",

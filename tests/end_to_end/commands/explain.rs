@@ -197,12 +197,11 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
 
     let folder = kit.config().data;
     let (id, data) = (space.id().to_string(), folder.to_str().unwrap());
-    // The stored ingest modes: everything, only `sys.*`, frozen, and no files.
+    // The stored ingest modes: everything, only `sys.*`, and no files.
     let all = [
         (0, "not-received"),
         (1, "carry-space-only"),
-        (2, "frozen"),
-        (3, "quota-reached"),
+        (2, "quota-reached"),
     ];
     for (takes, expected) in all {
         tamper(&folder, &format!("UPDATE spaces SET ingest_mode = {takes}")).await;

@@ -79,14 +79,11 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
     let key = written["key"].as_str().unwrap();
     member(&device, &["delete", key]).await;
     member(&device, &["sync"]).await;
-    member(&device, &["write", "app.note", "\"while it is frozen\""]).await;
-    let refused = try_member(&device, &["sync", "--timeout", "2"]).await;
-    assert!(refused.is_err(), "a frozen space accepted a write");
 
-    // Usage is measured again and is now below the quota, so the skipped versions are accepted.
+    // Usage is measured again and is now below the quota, so files are accepted.
     set_quota(&kit, subscription, bytes / 3).await;
-    let thawed = status(&device).await;
-    assert_eq!(thawed["full"], false);
+    let recovered = status(&device).await;
+    assert_eq!(recovered["full"], false);
     member(&device, &["sync"]).await;
     put(&device, "a picture", "20").await.unwrap();
     kit.finish().await;

@@ -33,7 +33,7 @@ pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use spaces::{CarriedView, CarryRequest, ReferenceView, SpaceView};
 pub use subscription_views::{
-    QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
+    QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspensions::{SuspendedKind, SuspendedView};

@@ -76,8 +76,6 @@ pub struct SpaceView {
     pub references: Vec<ReferenceView>,
     /// Whether the operator suspended it.
     pub is_suspended: bool,
-    /// Whether it accepts only `sys.*` records.
-    pub is_frozen: bool,
     /// Whether file transfers are paused because every referencing subscription is at its quota.
     pub files_paused: bool,
     /// When its data may be deleted if it stays unreferenced, in seconds since 1970. Null if no
@@ -92,7 +90,7 @@ pub struct ReferenceView {
     pub subscription: String,
     /// True for the subscription's carry space, false for a space named by a pass.
     pub is_carry_space: bool,
-    /// Whether the space is waiting for quota.
+    /// Whether the space is waiting for quota or withheld.
     pub is_waiting_for_quota: bool,
 }
 
@@ -114,7 +112,6 @@ impl SpaceView {
             added_by_operator: state.by_operator,
             references: references.collect(),
             is_suspended: state.is_suspended,
-            is_frozen: state.is_frozen,
             files_paused: state.are_files_paused,
             delete_at: state.delete_at,
         }

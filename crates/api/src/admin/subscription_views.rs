@@ -1,7 +1,7 @@
 //! The admin API's representations of a subscription.
 
 use hosting::policy::Policy;
-use hosting::quota::{BlockingLimit, QuotaReport};
+use hosting::quota::{BlockingLimit, PassState, QuotaReport};
 use hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
 use store::Usage;
@@ -36,7 +36,7 @@ impl SubscriptionView {
             state: subscription.state(policy, now).as_str().to_owned(),
             paid_until: subscription.paid_until,
             created_at: subscription.created_at,
-            quota: subscription.quota(policy),
+            quota: subscription.quota(policy, now),
             has_custom_quota: subscription.quota.is_some(),
             account: carry.map(|carry| carry.account.to_string()),
             carry_space: carry.map(|carry| carry.space.to_string()),
@@ -65,10 +65,23 @@ pub struct UsageView {
     pub quota: Option<u64>,
     /// Whether a further space would have to wait for quota.
     pub is_full: bool,
+    /// Whether the quota blocks new files.
+    pub files_paused: bool,
+    /// The account's notice for exceeding the free quota, if any.
+    pub notice: Option<QuotaNoticeView>,
     /// Bytes of the carry space itself, if there is one.
     pub carry_space_bytes: u64,
     /// The spaces named by passes, in the order they were first seen.
     pub spaces: Vec<SpaceUsageView>,
+}
+
+/// A notice that an account has exceeded the free quota. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuotaNoticeView {
+    /// When the quota was first exceeded.
+    pub since: u64,
+    /// From this time, the largest spaces are withheld until the rest fit.
+    pub until: u64,
 }
 
 /// The usage of one space that a subscription references.
@@ -78,9 +91,10 @@ pub struct SpaceUsageView {
     pub space: String,
     /// Bytes stored.
     pub bytes: u64,
-    /// The quota's effect. A `frozen` space accepts only `sys.*` records. A space that would exceed
-    /// the quota or the limit on spaces is not hosted yet.
+    /// The quota's effect.
     pub state: QuotaState,
+    /// When a withheld space stops being retained, in seconds since 1970; null if it is not.
+    pub keep_until: Option<u64>,
 }
 
 /// The effect of a subscription's quota on one space.
@@ -89,8 +103,10 @@ pub struct SpaceUsageView {
 pub enum QuotaState {
     /// The space is hosted normally.
     Hosted,
-    /// Only `sys.*` records are accepted, because usage is far above the quota.
-    Frozen,
+    /// No longer hosted, because the account is over its quota and its notice has ended.
+    Withheld,
+    /// Not hosted for this account, because the free line has stopped the space.
+    OverFreeLine,
     /// Not hosted yet, because the byte quota is used up.
     QuotaReached,
     /// Not hosted yet, because the limit on the number of spaces is reached.
@@ -100,11 +116,13 @@ pub enum QuotaState {
 impl UsageView {
     pub(super) fn new(report: &QuotaReport, usage: &Usage, is_suspended: bool) -> UsageView {
         let state = |space| {
-            let blocked = report.waiting.iter().find(|(waiting, _)| *waiting == space);
-            match blocked {
+            let is_match = |(blocked, _): &&(_, BlockingLimit)| *blocked == space;
+            let withheld = report.withheld.iter().find(is_match);
+            match withheld.or(report.waiting.iter().find(is_match)) {
+                Some((_, BlockingLimit::FreeLine)) => QuotaState::OverFreeLine,
+                Some(_) if withheld.is_some() => QuotaState::Withheld,
                 Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
                 Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
-                None if report.frozen.contains(&space) => QuotaState::Frozen,
                 None => QuotaState::Hosted,
             }
         };
@@ -112,12 +130,21 @@ impl UsageView {
             space: requested.space.to_string(),
             bytes: requested.bytes,
             state: state(requested.space),
+            keep_until: match requested.state {
+                PassState::Withheld { keep_until } => keep_until,
+                PassState::Hosted | PassState::Waiting => None,
+            },
         });
         UsageView {
             is_suspended,
             bytes: report.bytes,
             quota: report.quota,
             is_full: report.is_full,
+            files_paused: report.are_files_paused,
+            notice: usage.notice.map(|notice| QuotaNoticeView {
+                since: notice.since,
+                until: notice.until,
+            }),
             carry_space_bytes: usage.carry_space_bytes,
             spaces: spaces.collect(),
         }

@@ -171,7 +171,8 @@ impl Admin {
         let Some(referrer_id) = subscription.referrer_id() else {
             return Ok(None);
         };
-        let (usage, report) = quota_usage(&*self.hosting, policy, &referrer_id).await?;
+        let (usage, report) =
+            quota_usage(&*self.hosting, policy, &referrer_id, (self.clock)()).await?;
         let is_suspended = match (&subscription.carry, subscription.id) {
             (Some(Carry { account, .. }), _) => {
                 let account = SuspensionTarget::Account(*account);
@@ -200,10 +201,7 @@ impl Admin {
             .update_subscription(id, event, IfMissing::Reject, change)
             .await?;
         let id = parse_id(id)?;
-        // Applies the new quota without waiting for the leader's next scan.
-        if let Some(carry_space) = self.require_subscription(&id).await?.referrer_id() {
-            service.apply_quota(&carry_space).await?;
-        }
+        service.review_now(&id).await?;
         service.wait_applied(&id).await?;
         Ok(changed)
     }

@@ -19,9 +19,6 @@ const NOT_HOSTED: &str = "not_hosted";
 /// Limit label: the subscribers are at their quota.
 const QUOTA_FULL: &str = "quota_full";
 
-/// Limit label: the subscribers are far over their quota.
-const QUOTA_FROZEN: &str = "quota_frozen";
-
 /// Limit label: a carry space is at its size limit.
 const CARRY_SPACE_FULL: &str = "carry_space_bytes";
 
@@ -39,7 +36,7 @@ pub(crate) struct IngestFilter {
 impl IngestFilter {
     pub(crate) fn new(policy: IngestPolicy) -> IngestFilter {
         let holds = match policy.mode {
-            IngestMode::All | IngestMode::NoNewFiles | IngestMode::Frozen => Holds::All,
+            IngestMode::All | IngestMode::NoNewFiles => Holds::All,
             IngestMode::SystemOnly { .. } => Holds::Only(BTreeSet::new()),
         };
         IngestFilter {
@@ -61,10 +58,7 @@ impl IngestFilter {
 
     /// Whether a quota may discard versions of an advertised collection.
     pub(crate) fn may_discard(&self, collection: &str) -> bool {
-        match is_system(collection) {
-            true => self.is_full() && !is_access_collection(&collection.into()),
-            false => self.policy.mode == IngestMode::Frozen,
-        }
+        self.is_full() && is_system(collection) && !is_access_collection(&collection.into())
     }
 
     /// The label of the limit that blocks all file fetches, if any.
@@ -72,7 +66,6 @@ impl IngestFilter {
         match self.policy.mode {
             IngestMode::All | IngestMode::NoNewFiles => None,
             IngestMode::SystemOnly { .. } => Some(NOT_HOSTED),
-            IngestMode::Frozen => Some(QUOTA_FROZEN),
         }
     }
 
@@ -106,19 +99,12 @@ impl IngestFilter {
 
     /// The label of the limit that excludes a version, if any.
     fn exclusion(&self, version: &Object) -> Option<&'static str> {
-        let is_system = is_system(claims::collection(version));
-        match self.policy.mode {
-            IngestMode::SystemOnly { .. } if !is_system => Some(NOT_HOSTED),
-            IngestMode::SystemOnly { .. } if self.is_full() && !claims::is_change(version) => {
-                Some(CARRY_SPACE_FULL)
-            }
-            // A delete frees quota, and may follow versions that only exist as stubs.
-            IngestMode::Frozen if !is_system && claims::has_body(version) => Some(QUOTA_FROZEN),
-            IngestMode::All
-            | IngestMode::NoNewFiles
-            | IngestMode::SystemOnly { .. }
-            | IngestMode::Frozen => None,
+        if !self.holds.includes(claims::collection(version)) {
+            return Some(NOT_HOSTED);
         }
+        // A delete frees quota, and may follow versions that only exist as stubs.
+        let adds_data = claims::has_body(version) && !claims::is_change(version);
+        (self.is_full() && adds_data).then_some(CARRY_SPACE_FULL)
     }
 
     fn is_full(&self) -> bool {
@@ -127,7 +113,7 @@ impl IngestFilter {
                 max_bytes,
                 used_bytes: bytes,
             } => bytes >= max_bytes,
-            IngestMode::All | IngestMode::NoNewFiles | IngestMode::Frozen => false,
+            IngestMode::All | IngestMode::NoNewFiles => false,
         }
     }
 

@@ -28,10 +28,9 @@ fn restricted_host(mode: IngestMode, collection: &str) -> (Host, VersionSigner, 
     let stored = ["a", "b"].map(|name| record(&mut signer, collection, name));
     host.receive_versions(1, &stored);
     host.settle();
-    let is_carry_space = mode != IngestMode::Frozen;
     host.restart_with_policy(
         IngestPolicy {
-            is_carry_space,
+            is_carry_space: true,
             mode,
         },
         host.node,
@@ -42,27 +41,23 @@ fn restricted_host(mode: IngestMode, collection: &str) -> (Host, VersionSigner, 
 
 #[test]
 fn a_discarded_write_stays_pending_and_is_not_resent() {
-    for (mode, collection) in [
-        (IngestMode::Frozen, "app.note"),
-        (FULL_CARRY_SPACE, "sys.pass"),
-    ] {
-        for initiates in [true, false] {
-            let (mut host, mut signer, stored) = restricted_host(mode, collection);
-            let mut client = Client::connect(&mut host, 2, initiates);
-            client.write_offline(&record(&mut signer, collection, "offline"));
-            client.run(&mut host, 1_000);
-            assert!(stored.iter().all(|version| client.has(version)));
-            assert!(!client.is_synced);
-            client.write(&record(&mut signer, collection, "live"));
-            client.run(&mut host, 120_000);
-            assert_eq!((client.pending.len(), client.is_synced), (2, false));
-            assert_eq!((client.versions_sent, client.versions_received), (1, 2));
-            assert!(
-                client.messages_received < 40,
-                "{}",
-                client.messages_received
-            );
-        }
+    let collection = "sys.pass";
+    for initiates in [true, false] {
+        let (mut host, mut signer, stored) = restricted_host(FULL_CARRY_SPACE, collection);
+        let mut client = Client::connect(&mut host, 2, initiates);
+        client.write_offline(&record(&mut signer, collection, "offline"));
+        client.run(&mut host, 1_000);
+        assert!(stored.iter().all(|version| client.has(version)));
+        assert!(!client.is_synced);
+        client.write(&record(&mut signer, collection, "live"));
+        client.run(&mut host, 120_000);
+        assert_eq!((client.pending.len(), client.is_synced), (2, false));
+        assert_eq!((client.versions_sent, client.versions_received), (1, 2));
+        assert!(
+            client.messages_received < 40,
+            "{}",
+            client.messages_received
+        );
     }
 }
 
@@ -87,16 +82,16 @@ fn a_carry_space_confirms_only_system_collections() {
 }
 
 #[test]
-fn a_reader_of_a_frozen_space_becomes_synced() {
+fn a_reader_of_a_full_carry_space_becomes_synced() {
     for (initiates, known) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
-        let (mut host, _, stored) = restricted_host(IngestMode::Frozen, "app.note");
+        let (mut host, _, stored) = restricted_host(FULL_CARRY_SPACE, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
-        client.holds = Holds::Only(["app.note".into()].into());
+        client.holds = Holds::Only(["sys.pass".into()].into());
         stored[..known]
             .iter()
             .for_each(|version| client.store(version));
         client.run(&mut host, 10);
-        client.want("app.note", &[version_id(&stored[1])]);
+        client.want("sys.pass", &[version_id(&stored[1])]);
         client.run(&mut host, 1_000);
         assert!(client.is_synced && stored.iter().all(|version| client.has(version)));
     }
@@ -105,12 +100,12 @@ fn a_reader_of_a_frozen_space_becomes_synced() {
 #[test]
 fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
     for initiates in [true, false] {
-        let (mut host, mut signer, stored) = restricted_host(IngestMode::Frozen, "app.note");
+        let (mut host, mut signer, stored) = restricted_host(FULL_CARRY_SPACE, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
-        client.holds = Holds::Only(["app.note".into()].into());
+        client.holds = Holds::Only(["sys.pass".into()].into());
         client.run(&mut host, 1_000);
-        client.write(&record(&mut signer, "app.note", "live"));
-        client.want("app.note", &[version_id(&stored[0])]);
+        client.write(&record(&mut signer, "sys.pass", "live"));
+        client.want("sys.pass", &[version_id(&stored[0])]);
         client.run(&mut host, 1_000);
         assert_eq!((client.pending.len(), client.versions_received), (1, 3));
     }
@@ -119,7 +114,7 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
 #[test]
 fn a_record_can_be_deleted_after_its_edit_was_discarded() {
     for initiates in [true, false] {
-        let (mut host, mut signer, stored) = restricted_host(IngestMode::Frozen, "app.note");
+        let (mut host, mut signer, stored) = restricted_host(FULL_CARRY_SPACE, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
         let edit = signer.write(&Draft::after(&stored[0], Some("two")));
         client.write(&edit);

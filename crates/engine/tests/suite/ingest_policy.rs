@@ -1,21 +1,14 @@
-//! Restricted ingest policies: carry spaces and frozen spaces (08 §10.1, §17.1).
+//! Restricted ingest policies: carry spaces and their size limit (08 §10.1).
 
 use crate::support::files::{file_content, named_file, run_ready, write_with_files};
-use crate::support::host::{Host, sync_pair};
+use crate::support::host::Host;
 use engine::rows::{IngestMode, IngestPolicy};
 use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage};
-use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
-use minca_record::signing::SigningKey;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, RequestId};
 use minca_sync::shallow::Depth;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
-
-const FROZEN: IngestPolicy = IngestPolicy {
-    is_carry_space: false,
-    mode: IngestMode::Frozen,
-};
 
 fn system_only(max_bytes: u64, used_bytes: u64) -> IngestPolicy {
     IngestPolicy {
@@ -51,23 +44,6 @@ fn hellos(messages: Vec<PeerMessage>) -> Vec<Hello> {
         _ => None,
     });
     hellos.collect()
-}
-
-/// Two DIDs, the lower first.
-fn nodes() -> (Did, Did) {
-    let (a, b) = (key(901).did(), key(902).did());
-    (a.min(b), a.max(b))
-}
-
-/// A host preloaded with the founder's `versions`.
-fn preloaded_host(node: Did, founder: &SigningKey, versions: &[Object]) -> Host {
-    let mut host = Host::new(node, &space(&[founder], &[]));
-    host.join(7, founder.did());
-    host.receive_versions(7, versions);
-    host.settle();
-    host.event(Event::PeerLeft { peer: PeerId(7) });
-    host.sent.clear();
-    host
 }
 
 #[test]
@@ -123,7 +99,7 @@ fn a_carry_space_holds_and_advertises_only_system_collections() {
 
 #[test]
 fn repeatedly_offering_excluded_versions_causes_no_backpressure() {
-    for policy in [system_only(1 << 20, 0), FROZEN] {
+    for policy in [system_only(1 << 20, 0), system_only(0, 0)] {
         let (mut host, mut signer) = host_with_policy(policy);
         host.take_sent(1);
         let notes: Vec<Object> = (0..100)
@@ -254,100 +230,32 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
 }
 
 #[test]
-fn a_frozen_space_is_served_and_accepts_only_system_collections_and_deletes() {
-    let founder = key(1);
-    let mut signer = VersionSigner::new(founder.clone(), &space(&[&founder], &[]));
-    let common: Vec<Object> = (0..20)
-        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
-        .collect();
-    let lost = signer.write(&Draft::first("lost", "one"));
-    let (later, access) = (
-        signer.write(&Draft::first("later", "one")),
-        signer.write(&pass("a")),
-    );
-    let edited = signer.write(&Draft::after(&common[0], Some("two")));
-    let deleted = signer.write(&Draft::after(&edited, None));
-    for is_initiator in [true, false] {
-        let (lower, higher) = nodes();
-        let (node, other) = if is_initiator {
-            (lower, higher)
-        } else {
-            (higher, lower)
-        };
-        let mut frozen = preloaded_host(
-            node,
-            &founder,
-            &[&common[..], std::slice::from_ref(&lost)].concat(),
-        );
-        frozen.restart_with_policy(FROZEN, node, EngineConfig::default());
-        let both = [&common[..], &[later.clone(), access.clone()]].concat();
-        let both = [&both[..], &[edited.clone(), deleted.clone()]].concat();
-        let mut peer = preloaded_host(other, &founder, &both);
-        for _ in 0..3 {
-            // Every reconnect must end with both hosts idle.
-            frozen.join(1, other);
-            peer.join(1, node);
-            sync_pair(&mut frozen, &mut peer);
-            frozen.event(Event::PeerLeft { peer: PeerId(1) });
-            peer.event(Event::PeerLeft { peer: PeerId(1) });
-        }
-        assert!(
-            peer.rows.versions.contains_key(&version_id(&lost)),
-            "the frozen space is served"
-        );
-        assert!(frozen.rows.versions.contains_key(&version_id(&access)));
-        assert!(!frozen.rows.versions.contains_key(&version_id(&later)));
-        assert!(frozen.rows.versions.contains_key(&version_id(&deleted)));
-        assert_eq!(frozen.rows.versions[&version_id(&common[0])].body, None);
-        assert_eq!(
-            frozen.limit_hits("quota_frozen"),
-            3,
-            "fetched once per connection"
-        );
-
-        // Once unfrozen, the host fetches the missing versions.
-        frozen.restart(node, EngineConfig::default());
-        frozen.join(1, other);
-        peer.join(1, node);
-        sync_pair(&mut frozen, &mut peer);
-        assert_eq!(frozen.rows, peer.rows);
-    }
-}
-
-#[test]
-fn a_frozen_space_fetches_no_files() {
+fn a_carry_space_fetches_no_files() {
     let file = file_content(1_000, 1);
-    for (policy, limit) in [
-        (FROZEN, "quota_frozen"),
-        (system_only(1 << 20, 0), "not_hosted"),
-    ] {
-        let (mut host, mut signer) = host_with_policy(policy);
-        host.take_sent(1);
-        host.engine.fetch_pending_files();
-        let version = write_with_files(&mut signer, &pass("a"), &[named_file(&file)]);
-        host.receive_versions(1, &[version]);
-        run_ready(&mut host);
-        assert_eq!(host.acknowledged(1).len(), 1);
-        assert!(host.files.stored.is_empty() && host.files.is_idle());
-        assert_eq!(
-            host.limit_hits(limit),
-            2,
-            "once for pending files, once for the new one"
-        );
-    }
+    let (mut host, mut signer) = host_with_policy(system_only(1 << 20, 0));
+    host.take_sent(1);
+    host.engine.fetch_pending_files();
+    let version = write_with_files(&mut signer, &pass("a"), &[named_file(&file)]);
+    host.receive_versions(1, &[version]);
+    run_ready(&mut host);
+    assert_eq!(host.acknowledged(1).len(), 1);
+    assert!(host.files.stored.is_empty() && host.files.is_idle());
+    assert_eq!(
+        host.limit_hits("not_hosted"),
+        2,
+        "once for pending files, once for the new one"
+    );
 }
 
 #[test]
 fn a_restore_ignores_the_ingest_policy() {
-    for policy in [system_only(0, 0), FROZEN] {
-        let (mut host, mut signer) = host_with_policy(policy);
-        let versions = [
-            signer.write(&Draft::first("a", "one")),
-            signer.write(&pass("b")),
-        ];
-        let versions = versions.into_iter().map(Value::Object).collect();
-        host.event(Event::Restore { versions, bytes: 0 });
-        host.settle();
-        assert_eq!(host.rows.versions.len(), 2);
-    }
+    let (mut host, mut signer) = host_with_policy(system_only(0, 0));
+    let versions = [
+        signer.write(&Draft::first("a", "one")),
+        signer.write(&pass("b")),
+    ];
+    let versions = versions.into_iter().map(Value::Object).collect();
+    host.event(Event::Restore { versions, bytes: 0 });
+    host.settle();
+    assert_eq!(host.rows.versions.len(), 2);
 }

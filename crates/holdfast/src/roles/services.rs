@@ -92,7 +92,8 @@ impl Services {
                 secret,
                 policy,
                 unix_seconds,
-            );
+            )
+            .with_review_interval(config.hosting.review_interval);
             Arc::new(service.with_metrics(metrics.billing.clone()))
         });
         let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);

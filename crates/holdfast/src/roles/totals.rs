@@ -21,6 +21,10 @@ const NO_LABELS: &[&str] = &[];
 #[derive(Clone)]
 pub(super) struct TotalsMetrics {
     subscriptions: IntGaugeVec,
+    plans: IntGaugeVec,
+    quota_notices: IntGaugeVec,
+    due_reviews: IntGaugeVec,
+    ledger_backlog: IntGaugeVec,
     spaces: IntGaugeVec,
     bytes: IntGaugeVec,
 }
@@ -32,6 +36,26 @@ impl TotalsMetrics {
                 "minca_host_subscriptions",
                 "Subscriptions by state: active, grace or lapsed. Leader only, if hosting is on.",
                 &[("state", &[])],
+            )?,
+            plans: registry.gauges(
+                "minca_host_accounts",
+                "Account subscriptions by plan: free or paid. Leader only, with a free tier.",
+                &[("plan", &[])],
+            )?,
+            quota_notices: registry.gauges(
+                "minca_host_quota_notices",
+                "Accounts with a notice for exceeding the free quota. Leader only, with a free tier.",
+                &[],
+            )?,
+            due_reviews: registry.gauges(
+                "minca_host_reviews_overdue",
+                "Subscriptions whose usage review is due but not done. Leader only, if hosting is on.",
+                &[],
+            )?,
+            ledger_backlog: registry.gauges(
+                "minca_host_ledger_entries_awaiting_backup",
+                "Ledger entries that are not in the bucket yet. Leader only, if hosting is on.",
+                &[],
             )?,
             spaces: registry.gauges(
                 "minca_host_stored_spaces",
@@ -49,7 +73,15 @@ impl TotalsMetrics {
     }
 
     fn clear(&self) {
-        for gauges in [&self.subscriptions, &self.spaces, &self.bytes] {
+        for gauges in [
+            &self.subscriptions,
+            &self.plans,
+            &self.quota_notices,
+            &self.due_reviews,
+            &self.ledger_backlog,
+            &self.spaces,
+            &self.bytes,
+        ] {
             gauges.reset();
         }
     }
@@ -96,6 +128,13 @@ impl TotalsJob {
             set(&metrics.subscriptions, &["active"], totals.active);
             set(&metrics.subscriptions, &["grace"], totals.grace);
             set(&metrics.subscriptions, &["lapsed"], totals.lapsed);
+            set(&metrics.due_reviews, NO_LABELS, totals.due_reviews);
+            set(&metrics.ledger_backlog, NO_LABELS, totals.ledger_backlog);
+        }
+        if policy.free_tier.is_some() {
+            set(&metrics.plans, &["free"], totals.free_plan);
+            set(&metrics.plans, &["paid"], totals.paid_plan);
+            set(&metrics.quota_notices, NO_LABELS, totals.quota_notices);
         }
         set(&metrics.bytes, &["records"], totals.record_bytes);
         set(&metrics.bytes, &["files"], totals.file_bytes);

@@ -88,6 +88,9 @@ pub enum CarryInviteError {
     /// The invite does not include the space key.
     #[error("the invite must include the space's key")]
     MissingKey,
+    /// The host has a free tier and already hosts the space for another purpose.
+    #[error("this host already has the space as an ordinary space: create a new carry space")]
+    OrdinarySpace,
 }
 
 impl AttachError {

@@ -202,14 +202,24 @@ impl Subscription {
 
     /// The plan at `now`, if the free tier applies. The operator's date counts as payment.
     pub fn plan(&self, policy: &Policy, now: u64) -> Option<Plan> {
-        let is_paid = self.paid_until >= now || self.ledger.balance().depleted_at() > now;
+        let is_paid = self.unpaid_from() > now;
         let plan = if is_paid { Plan::Paid } else { Plan::Free };
         policy.free_tier_for(&self.id).map(|_| plan)
     }
 
-    /// The effective quota in bytes. `None` means unlimited.
-    pub fn quota(&self, policy: &Policy) -> Option<u64> {
-        self.quota.or(policy.quota)
+    /// The first second that neither the operator's date nor the balance covers.
+    pub fn unpaid_from(&self) -> u64 {
+        let granted = self.paid_until.saturating_add(1);
+        granted.max(self.ledger.balance().depleted_at())
+    }
+
+    /// The effective quota in bytes at `now`. `None` means unlimited.
+    pub fn quota(&self, policy: &Policy, now: u64) -> Option<u64> {
+        match policy.free_tier_for(&self.id) {
+            Some(_) if self.unpaid_from() > now => None,
+            Some(tier) => self.quota.or(Some(tier.account_bytes)),
+            None => self.quota.or(policy.quota),
+        }
     }
 
     /// Whether there is an unexpired invoice.
@@ -264,15 +274,6 @@ impl Subscription {
         // A space id is the hash of a constitution, and no constitution starts with `space:`.
         is_self_funded.then(|| ContentId::of(self.id.to_string().as_bytes()))
     }
-}
-
-/// The quota of a carry space that is attached to several subscriptions: the largest of their
-/// quotas, in bytes. `None` means unlimited.
-pub fn max_quota(subscriptions: &[Subscription], policy: &Policy) -> Option<u64> {
-    let mut quotas = subscriptions
-        .iter()
-        .map(|subscription| subscription.quota(policy));
-    quotas.try_fold(0, |max: u64, quota| Some(max.max(quota?)))
 }
 
 impl State {

@@ -110,6 +110,11 @@ impl Policy {
             .filter(|_| matches!(id, SubscriptionId::Account(_)))
     }
 
+    /// How long a free account is kept without a signed request. `None` if it never expires.
+    pub fn idle_seconds(&self) -> Option<u64> {
+        Some(self.free_tier?.idle_days?.saturating_mul(DAY))
+    }
+
     /// The terms for a subscription whose spaces total `bytes`. Without prices the rate is zero.
     pub fn terms(&self, id: &SubscriptionId, bytes: u64) -> Terms {
         let free_tier = self.free_tier_for(id);

@@ -11,7 +11,7 @@ use super::policy::Policy;
 use super::{Plan, State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
-use crate::quota::{QuotaLevel, QuotaReport};
+use crate::quota::QuotaReport;
 
 /// A subscription's status, as reported by the host.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,7 +36,7 @@ pub struct Status {
     pub bytes: Option<u64>,
     /// The storage quota, in bytes.
     pub quota: Option<u64>,
-    /// Set while usage is at or over the quota.
+    /// The free tier's notice. Elsewhere, set while usage is at or over the quota.
     pub full: Option<QuotaNotice>,
     /// The space's current read key according to the host. Set only for a private, self-funded
     /// space (08 §7).
@@ -95,8 +95,7 @@ impl Status {
     /// Builds the status of `id` at `now`, in Unix seconds. `subscription` is `None` if it does not
     /// exist.
     ///
-    /// `usage` is the latest measurement, and is reported only for account subscriptions. The
-    /// caller sets `full` and `read_key`.
+    /// `usage` is the latest measurement. The caller sets `full` and `read_key`.
     pub fn new(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
@@ -135,24 +134,22 @@ impl Status {
         match id {
             SubscriptionId::Account(_) => {
                 status.is_carrying = subscription.carry.is_some();
+                status.quota = status.plan.and(subscription.quota(policy, now));
                 if let Some(usage) = usage.filter(|_| subscription.carry.is_some()) {
                     status.spaces = usage.hosted.len() as u64;
                     status.bytes = Some(usage.bytes);
                     status.quota = usage.quota;
                 }
             }
-            // Anyone who knows the space id can request this status, so it omits the size.
             SubscriptionId::Space(_) => {
                 status.is_carrying = subscription.pass.is_some() && status.state != State::Lapsed;
                 status.spaces = status.is_carrying.into();
+                // Anyone who knows the space id can request this status, so it gives the size only
+                // where that determines the charge.
+                status.bytes = policy.pricing.and(usage).map(|usage| usage.bytes);
             }
         }
         status
-    }
-
-    /// Usage relative to the quota. Unreported usage counts as zero.
-    pub fn quota_level(&self) -> QuotaLevel {
-        QuotaLevel::classify(self.quota, self.bytes.unwrap_or_default())
     }
 
     /// Serializes the status as the JSON payload to sign.

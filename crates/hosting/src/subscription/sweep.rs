@@ -1,4 +1,4 @@
-//! Decides what the periodic sweep does with unpaid or disallowed subscriptions (08 §8.3).
+//! Decides what the periodic sweep does with unpaid, idle or disallowed subscriptions (08 §8.3).
 
 use super::policy::Policy;
 use super::references::EndReason;
@@ -60,6 +60,20 @@ impl SweepAction {
     }
 }
 
+/// The new idle deadline for a signed request at `now`, or `None` if `idle_at` is late enough. It
+/// includes a spare day, so that it is written at most daily. Times are in Unix seconds.
+pub fn renewed_idle_deadline(idle_at: u64, idle_seconds: u64, now: u64) -> Option<u64> {
+    let earliest = now.saturating_add(idle_seconds);
+    (idle_at < earliest).then(|| earliest.saturating_add(DAY))
+}
+
+/// The time until which payments keep an account that has passed its idle deadline, or `None` if it
+/// expires at `now`. The idle period starts no earlier than the end of the paid plan.
+pub fn idle_reprieve(subscription: &Subscription, idle_seconds: u64, now: u64) -> Option<u64> {
+    let until = subscription.unpaid_from().min(now.saturating_add(1));
+    Some(until.saturating_add(idle_seconds)).filter(|until| *until > now)
+}
+
 /// Time thresholds with which a store can query for lapsed subscriptions. For every match,
 /// [`SweepAction::decide`] returns an action other than `Keep`. All times are in Unix seconds.
 ///
@@ -76,6 +90,8 @@ pub struct OverdueFilter {
     pub created_before: u64,
     /// The balance's grace must have ended by this time.
     pub lapsed_by: u64,
+    /// Whether only self-funded spaces match, because accounts have a free tier.
+    pub excludes_accounts: bool,
 }
 
 impl OverdueFilter {
@@ -94,6 +110,7 @@ impl OverdueFilter {
             invoiced_before: now.saturating_sub(INVOICE_TTL_SECONDS),
             created_before: now.saturating_sub(NEVER_PAID_RETENTION_SECONDS),
             lapsed_by: now,
+            excludes_accounts: policy.free_tier.is_some(),
         })
     }
 }

@@ -1,137 +1,219 @@
-//! Admitting, queueing and freezing spaces under a quota (08 §17.1).
+//! Admitting and withholding spaces under a quota, and the dates of a notice (08 §17).
 
-use hosting::quota::{BlockingLimit, MAX_SPACES, QuotaLevel, QuotaReport, RequestedSpace};
+use hosting::policy::{FreeTier, Policy};
+use hosting::quota::PassState::{Hosted, Waiting, Withheld};
+use hosting::quota::{BlockingLimit, Limits, MAX_SPACES, PassState, QuotaReport, RequestedSpace};
+use hosting::review::{PassChange, Review, ReviewTime, Usage};
+use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::sweep::{idle_reprieve, renewed_idle_deadline};
 use minca_record::content_id::ContentId;
 use proptest::prelude::*;
 
-use testkit::accounts::dummy_id;
+use testkit::accounts::{DAY, did, dummy_id};
 
-fn requested(n: u8, bytes: u64, is_hosted: bool) -> RequestedSpace {
+const TIER: FreeTier = FreeTier {
+    account_bytes: 100,
+    space_writers: 10,
+    space_bytes: 500,
+    window_days: 5,
+    grace_days: 3,
+    keep_days: 4,
+    idle_days: Some(9),
+};
+
+fn requested(n: u8, bytes: u64, state: PassState) -> RequestedSpace {
     RequestedSpace {
-        space: dummy_id(n),
         bytes,
-        is_hosted,
-        is_freeze_exempt: false,
+        ..RequestedSpace::new(dummy_id(n), state)
+    }
+}
+
+fn limits(quota: Option<u64>) -> Limits {
+    Limits {
+        quota,
+        max_spaces: MAX_SPACES,
+        is_free_tier: false,
+        has_notice_ended: false,
+        now: 10,
+    }
+}
+
+fn after_notice() -> Limits {
+    Limits {
+        is_free_tier: true,
+        has_notice_ended: true,
+        ..limits(Some(100))
+    }
+}
+
+fn account(paid_until: u64, quota: Option<u64>) -> Subscription {
+    Subscription {
+        paid_until,
+        quota,
+        ..Subscription::new(SubscriptionId::Account(did("subscription")), 0)
     }
 }
 
 #[test]
 fn full_subscription_keeps_hosted_spaces_and_queues_new_ones() {
-    let spaces = [requested(1, 60, true), requested(2, 0, false)];
-    let below = QuotaReport::evaluate(Some(100), 39, &spaces);
-    assert_eq!((below.bytes, below.is_full), (99, false));
+    let spaces = [requested(1, 60, Hosted), requested(2, 0, Waiting)];
+    let below = QuotaReport::evaluate(&limits(Some(100)), 39, &spaces);
+    assert_eq!(
+        (below.bytes, below.is_full, below.are_files_paused),
+        (99, false, false)
+    );
     assert_eq!(below.hosted, [dummy_id(1), dummy_id(2)]);
-    let full = QuotaReport::evaluate(Some(100), 40, &spaces);
-    assert_eq!((full.bytes, full.is_full), (100, true));
-    assert_eq!(full.hosted, [dummy_id(1)]);
-    assert_eq!(full.waiting, [(dummy_id(2), BlockingLimit::Bytes)]);
-    assert!(full.frozen.is_empty());
-    let without_a_quota = QuotaReport::evaluate(None, u64::MAX, &spaces);
+    for carry_space_bytes in [40, u64::MAX] {
+        let full = QuotaReport::evaluate(&limits(Some(100)), carry_space_bytes, &spaces);
+        assert!(full.is_full && full.are_files_paused && !full.needs_notice);
+        assert_eq!(full.hosted, [dummy_id(1)]);
+        assert_eq!(full.waiting, [(dummy_id(2), BlockingLimit::Bytes)]);
+    }
+    let without_a_quota = QuotaReport::evaluate(&limits(None), u64::MAX, &spaces);
     assert_eq!(without_a_quota.hosted.len(), 2);
 }
 
 #[test]
 fn spaces_are_admitted_in_pass_order_until_the_quota_is_reached() {
     let spaces = [
-        requested(3, 50, false),
-        requested(1, 50, false),
-        requested(2, 0, false),
+        requested(3, 50, Waiting),
+        requested(1, 50, Waiting),
+        requested(2, 0, Waiting),
     ];
-    let report = QuotaReport::evaluate(Some(100), 0, &spaces);
+    let report = QuotaReport::evaluate(&limits(Some(100)), 0, &spaces);
     assert_eq!(report.hosted, [dummy_id(3), dummy_id(1)]);
     assert_eq!(report.waiting, [(dummy_id(2), BlockingLimit::Bytes)]);
 }
 
 #[test]
-fn level_is_full_at_the_quota_and_far_over_at_twice_the_quota() {
-    let level = |bytes| QuotaLevel::classify(Some(100), bytes);
-    let all = [0, 99, 100, 199, 200, u64::MAX].map(level);
-    let expected = [
-        QuotaLevel::Under,
-        QuotaLevel::Under,
-        QuotaLevel::Full,
-        QuotaLevel::Full,
-        QuotaLevel::FarOver,
-        QuotaLevel::FarOver,
-    ];
-    assert_eq!(all, expected);
-    assert_eq!(QuotaLevel::classify(None, u64::MAX), QuotaLevel::Under);
-    // Reaching the limit on spaces does not block files.
-    let many = (0..MAX_SPACES).map(|n| RequestedSpace {
-        space: ContentId::of(&n.to_be_bytes()),
-        ..requested(0, 0, true)
-    });
-    let report = QuotaReport::evaluate(Some(100), 99, &many.collect::<Vec<_>>());
-    assert!(report.is_full);
-    assert_eq!(report.quota_level(), QuotaLevel::Under);
-}
-
-#[test]
-fn number_of_spaces_is_limited() {
-    let space = |n: usize| RequestedSpace {
-        space: ContentId::of(&n.to_be_bytes()),
-        ..requested(0, 0, n < MAX_SPACES)
+fn the_plan_determines_the_quota_and_the_number_of_spaces() {
+    let policy = Policy {
+        free_tier: Some(TIER),
+        ..Policy::paid()
     };
+    let space = |n: usize| RequestedSpace::new(ContentId::of(&n.to_be_bytes()), Waiting);
     let spaces: Vec<RequestedSpace> = (0..=MAX_SPACES).map(space).collect();
-    let report = QuotaReport::evaluate(None, 0, &spaces);
-    assert_eq!(report.hosted.len(), MAX_SPACES);
-    assert_eq!(
-        report.waiting,
-        [(space(MAX_SPACES).space, BlockingLimit::Spaces)]
-    );
-    assert!(report.is_full);
+    for (subscription, quota, hosted) in [
+        (account(9, None), Some(100), 200),
+        (account(9, Some(7)), Some(7), 200),
+        (account(10, Some(7)), None, MAX_SPACES),
+    ] {
+        let limits = Limits::new(&[subscription], &policy, 10);
+        let report = QuotaReport::evaluate(&limits, 0, &spaces);
+        assert_eq!((report.quota, report.hosted.len()), (quota, hosted));
+        assert_eq!(
+            report.waiting[0],
+            (space(hosted).space, BlockingLimit::Spaces)
+        );
+        assert!(report.is_full && !report.are_files_paused);
+    }
 }
 
 #[test]
-fn largest_spaces_are_frozen_when_far_over_quota() {
-    let shared = RequestedSpace {
-        is_freeze_exempt: true,
-        ..requested(1, 90, true)
+fn self_funded_and_stopped_spaces_do_not_count() {
+    let space = |n, is_stopped, self_funded_until| RequestedSpace {
+        is_stopped,
+        self_funded_until,
+        ..requested(n, 90, Hosted)
     };
-    let with = |others: u64| [shared, requested(2, 30, true), requested(3, others, true)];
-    let frozen = |others| QuotaReport::evaluate(Some(100), 0, &with(others)).frozen;
-    assert_eq!(frozen(79), []);
-    assert_eq!(frozen(80), [dummy_id(3)]);
-    // The shared space is exempt unless the other subscription is also far over its quota.
-    let mut none_exempt = with(80);
-    none_exempt[0].is_freeze_exempt = false;
+    let spaces = [space(1, true, 11), space(2, true, 10), space(3, false, 10)];
+    let report = QuotaReport::evaluate(&after_notice(), 10, &spaces);
+    assert_eq!((report.bytes, report.needs_notice), (100, false));
+    assert_eq!(report.withheld, [(dummy_id(2), BlockingLimit::FreeLine)]);
+    // The carry space alone is over the quota.
+    let report = QuotaReport::evaluate(&after_notice(), 101, &spaces);
     assert_eq!(
-        QuotaReport::evaluate(Some(100), 0, &none_exempt).frozen,
-        [dummy_id(1)]
+        (report.needs_notice, report.hosted),
+        (true, vec![dummy_id(1)])
     );
 }
 
-fn arbitrary_spaces() -> impl Strategy<Value = Vec<RequestedSpace>> {
-    let space = (0..200u64, any::<[bool; 2]>());
-    proptest::collection::vec(space, 0..12).prop_map(|spaces| {
-        let space = |(n, (bytes, [a, b])): (usize, (u64, [bool; 2]))| RequestedSpace {
-            space: dummy_id(n as u8),
-            bytes,
-            is_hosted: a,
-            is_freeze_exempt: b,
-        };
-        spaces.into_iter().enumerate().map(space).collect()
-    })
+#[test]
+fn a_waiting_space_counts_on_the_free_tier_but_displaces_no_hosted_one() {
+    let spaces = [requested(1, 80, Hosted), requested(2, 30, Waiting)];
+    let report = QuotaReport::evaluate(&after_notice(), 0, &spaces);
+    assert_eq!((report.bytes, report.needs_notice), (110, true));
+    assert_eq!(report.hosted, [dummy_id(1)]);
+}
+
+#[test]
+fn the_idle_period_follows_the_last_request_and_the_paid_plan() {
+    let idle_at = renewed_idle_deadline(0, 9 * DAY, 5).unwrap();
+    assert_eq!(renewed_idle_deadline(idle_at, 9 * DAY, 5 + DAY), None);
+    assert!(renewed_idle_deadline(idle_at, 9 * DAY, 6 + DAY) >= Some(6 + 10 * DAY));
+    let reprieve = |paid_until| idle_reprieve(&account(paid_until, None), 9, 100);
+    assert_eq!([90, 91, 500].map(reprieve), [None, Some(101), Some(110)]);
 }
 
 proptest! {
+    /// Each step resizes a space, pays or stops paying, changes the settings, and lets time pass.
+    /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a change.
     #[test]
-    fn every_space_is_hosted_or_waiting_and_none_is_dropped(
-        spaces in arbitrary_spaces(),
-        quota in 0..400u64,
+    fn no_space_is_withheld_or_released_before_its_stated_date(
+        steps in proptest::collection::vec(
+            (0..4usize, 0..90u64, proptest::bool::weighted(0.2), 1..6u64, 1..240u64),
+            1..30,
+        ),
+        lag in 0..DAY,
     ) {
-        let report = QuotaReport::evaluate(Some(quota), 10, &spaces);
-        prop_assert_eq!(report.hosted.len() + report.waiting.len(), spaces.len());
-        for space in &spaces {
-            let is_hosted = report.hosted.contains(&space.space);
-            prop_assert!(is_hosted || !space.is_hosted);
-            prop_assert!(is_hosted || !report.frozen.contains(&space.space));
+        let passed = (0..4).map(|n| requested(n, 0, Hosted)).collect();
+        let mut usage = Usage { passed, ..Usage::default() };
+        let (mut now, mut clears_at, mut over_until) = (DAY, 0, 0);
+        for (index, bytes, is_paid, days, hours) in steps {
+            usage.passed[index].bytes = bytes;
+            let tier = FreeTier { grace_days: days, keep_days: days, ..TIER };
+            let total: u64 = usage.passed.iter().map(|space| space.bytes).sum();
+            let is_over = !is_paid && total > 100;
+            let (end, mut due) = (now + hours * 3_600, Some(now));
+            while now < end {
+                let time = ReviewTime { trusted: now - lag, latest: now };
+                if due.is_some_and(|due| due <= now) {
+                    let limits = Limits { quota: (!is_paid).then_some(100), now, ..after_notice() };
+                    let review = Review::decide(&usage, &limits, Some(tier), time);
+                    prop_assert_eq!(review.notice.is_some(), is_over);
+                    if let Some((notice, at)) = review.notice {
+                        let new = (now, now + days * DAY);
+                        let expected = usage.notice.map_or(new, |old| (old.since, old.until));
+                        prop_assert_eq!((notice.since, notice.until), expected);
+                        (usage.notice, clears_at) = (Some(notice), at);
+                    }
+                    for (id, change) in review.changes {
+                        let space = usage.passed.iter_mut().find(|space| space.space == id).unwrap();
+                        space.state = match (change, space.state) {
+                            (PassChange::Withhold { keep_until, .. }, Hosted) => {
+                                prop_assert_eq!(keep_until, now + days * DAY);
+                                Withheld { keep_until: Some(keep_until) }
+                            }
+                            (PassChange::Release, Withheld { keep_until: Some(at) }) => {
+                                prop_assert!(at <= time.trusted);
+                                Withheld { keep_until: None }
+                            }
+                            (PassChange::Resume, Withheld { .. }) => Hosted,
+                            other => panic!("{other:?}"),
+                        };
+                    }
+                    due = review.next_at;
+                }
+                if is_over {
+                    over_until = now + 3_600;
+                }
+                if clears_at <= now && usage.notice.take().is_some() {
+                    prop_assert!(now >= over_until + TIER.window_days * DAY);
+                }
+                // The naive model: keep the smallest spaces that fit.
+                let is_enforced = is_over && usage.notice.unwrap().until <= time.trusted;
+                let mut by_size = usage.passed.clone();
+                by_size.sort_by_key(|space| (space.bytes, space.space));
+                let mut sum = 0;
+                for space in by_size {
+                    sum += space.bytes;
+                    prop_assert_eq!(space.state == Hosted, !is_enforced || sum <= 100);
+                    if let Withheld { keep_until: Some(at) } = space.state {
+                        prop_assert!(at > time.trusted);
+                    }
+                }
+                now += 3_600;
+            }
         }
-        // Evaluation is idempotent.
-        let mut again = spaces.clone();
-        for space in &mut again {
-            space.is_hosted = report.hosted.contains(&space.space);
-        }
-        prop_assert_eq!(QuotaReport::evaluate(Some(quota), 10, &again), report);
     }
 }

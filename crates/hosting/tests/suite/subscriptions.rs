@@ -224,7 +224,6 @@ fn self_funded_space_is_hosted_while_paid() {
         bytes: 5,
         quota: Some(1),
         is_full: true,
-        frozen: vec![private.id()],
         ..QuotaReport::default()
     };
     let status = |subscription: &Subscription| {
@@ -252,7 +251,10 @@ fn self_funded_space_is_hosted_while_paid() {
 #[test]
 fn unknown_subscription_has_a_status() {
     let id = SubscriptionId::Account(did("subscription"));
-    let usage = QuotaReport::evaluate(Some(1), 5, &[]);
+    let usage = QuotaReport {
+        bytes: 5,
+        ..QuotaReport::default()
+    };
     let status = Status::new(
         id,
         None,
@@ -299,7 +301,6 @@ proptest! {
         };
         let usage = QuotaReport {
             hosted: hosted.iter().map(|n| dummy_id(*n)).collect(),
-            frozen: hosted.iter().map(|n| dummy_id(*n)).collect(),
             bytes: 5,
             ..QuotaReport::default()
         };

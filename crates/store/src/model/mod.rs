@@ -23,18 +23,21 @@ pub use clock::ClockState;
 pub use cluster::{ClusterSnapshot, LeaseStatus, WorkerInfo, WorkerLoad, WorkerStatus};
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use file::{DroppedFile, FileUpload, StoredFile};
+pub use hosting::review::Usage;
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use notification::{Listener, Topic};
 pub use rate_limit::RateLimit;
 pub use recovery::{RollbackDetector, Watermark};
 pub use reference::{
-    ChangedPass, HostingState, PassTarget, SpaceReferences, SuspensionTarget, Usage,
+    ChangedPass, HostingState, PassTarget, SpaceReferences, SuspensionTarget,
     referencing_subscription,
 };
 pub use space::{
     HostedSpace, NewSpace, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
 };
-pub use subscription::{AcceptedRequest, OverdueSubscription, SubscriptionChange, WriteOutcome};
+pub use subscription::{
+    AcceptedRequest, DueReview, OverdueSubscription, SubscriptionChange, WriteOutcome,
+};
 
 pub(crate) use notification::Notifier;
 pub(crate) use recovery::CounterRow;

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use engine::rows::IngestPolicy;
-use hosting::quota::RequestedSpace;
 use hosting::references::Reference;
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -27,18 +26,10 @@ pub struct ChangedPass {
 pub struct PassTarget {
     /// The space, with its constitution's read key.
     pub space: NewSpace,
-    /// Whether the pass must wait for free quota. Ignored if the pass is already active, or if the
-    /// space was restored and is still unclaimed.
+    /// Whether the pass must wait for free quota. Ignored if the pass is already active or
+    /// withheld, or if the space was restored and is still unclaimed. A new pass for a space that
+    /// the free line has stopped always waits.
     pub is_waiting: bool,
-}
-
-/// The storage used by a carry space and the spaces that its passes reference.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// The size of the carry space itself, in bytes.
-    pub carry_space_bytes: u64,
-    /// The spaces that its passes reference, in the order they were first seen.
-    pub passed: Vec<RequestedSpace>,
 }
 
 /// The references to a space, and their effect.
@@ -48,12 +39,10 @@ pub struct SpaceReferences {
     pub is_hosted: bool,
     /// Whether the operator references the space.
     pub by_operator: bool,
-    /// The references by subscriptions, each with whether it is waiting for quota.
+    /// The references by subscriptions, each with whether it is waiting for quota or withheld.
     pub by_subscriptions: Vec<(Reference, bool)>,
     /// Whether the operator suspended the space.
     pub is_suspended: bool,
-    /// Whether only `sys.*` records are accepted.
-    pub is_frozen: bool,
     /// Whether new files are refused because every referencing subscription is at its quota.
     pub are_files_paused: bool,
     /// When the space may be deleted unless it is referenced again, in seconds since 1970.

@@ -102,4 +102,14 @@ pub struct Totals {
     pub grace: u64,
     /// Subscriptions that have ended or were never paid.
     pub lapsed: u64,
+    /// Accounts on the free plan. 0 without a free tier.
+    pub free_plan: u64,
+    /// Accounts on the paid plan. 0 without a free tier.
+    pub paid_plan: u64,
+    /// Accounts with a quota notice.
+    pub quota_notices: u64,
+    /// Subscriptions whose review is due.
+    pub due_reviews: u64,
+    /// Ledger entries that are not backed up.
+    pub ledger_backlog: u64,
 }

@@ -71,3 +71,12 @@ pub struct OverdueSubscription {
     /// The end of the paid period, in seconds since 1970.
     pub paid_until: u64,
 }
+
+/// An entry of the review queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DueReview {
+    /// The subscription, which may have been deleted.
+    pub id: SubscriptionId,
+    /// Identifies the last request that the review covers.
+    pub(crate) requests: u64,
+}

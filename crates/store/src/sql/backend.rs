@@ -37,7 +37,8 @@ pub(crate) enum Access {
 /// 1. the reference lock, which keeps the set of suspensions stable;
 /// 2. the row of the subscription that it writes;
 /// 3. the carry spaces ([`BackendTransaction::lock_carry_spaces`]), which covers their passes;
-/// 4. the rows of the affected spaces ([`BackendTransaction::lock_spaces`]).
+/// 4. the rows of the affected spaces ([`BackendTransaction::lock_spaces`]);
+/// 5. the rows of the reviews that it requests.
 ///
 /// Everything that it reads afterwards stays current until the transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq)]

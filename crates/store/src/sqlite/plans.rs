@@ -7,7 +7,7 @@ use super::{SqliteBackend, commit, read};
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
     attachments, audit, backup, compaction, files, hosting_state, passes, prune, quota, references,
-    restore, scrub, spaces, subscriptions, suspensions, versions,
+    restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -99,13 +99,13 @@ async fn statements_read_only_the_requested_rows() {
         prune::FIRST_RUN,
         prune::FIRST_VERSIONS,
         prune::TO_PRUNE,
+        quota::ADMIT_PASSES,
         quota::AFFECTED_SPACES,
-        quota::PAGE,
-        quota::TO_MEASURE,
+        quota::CARRY_SPACE,
+        quota::PASSED,
+        quota::PAUSE_FILES,
         quota::UNDER_QUOTA,
-        quota::UPDATE_LEVEL,
-        quota::UPDATE_PASSES,
-        quota::USAGE,
+        quota::WITHHOLD,
         read::ITEMS,
         read::RUNS,
         read::UNFLUSHED,
@@ -119,6 +119,12 @@ async fn statements_read_only_the_requested_rows() {
         references::UNCLAIMED,
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
+        reviews::DUE,
+        reviews::HISTORY,
+        reviews::IDLE,
+        reviews::POSTPONE_RANGE,
+        reviews::RANGE_END,
+        reviews::RESIZED,
         scrub::COUNTERS,
         scrub::DELETE_QUARANTINED,
         scrub::REQUEUE,
@@ -150,6 +156,7 @@ async fn statements_read_only_the_requested_rows() {
         hosting_state::WRITE_STATES,
         passes::CHANGED_IN_SHARD,
         passes::QUEUE_ALL,
+        reviews::PRUNE_HISTORY,
         scrub::TO_SCRUB,
         subscriptions::DELETE_EXPIRED_REQUESTS,
         versions::OPEN,

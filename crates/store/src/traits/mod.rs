@@ -8,6 +8,7 @@ mod host;
 mod ledger;
 mod reader;
 mod references;
+mod reviews;
 mod spaces;
 mod subscriptions;
 
@@ -27,6 +28,7 @@ pub use host::{AuditStore, ClockStore, RateLimitStore, RecoveryStore};
 pub use ledger::LedgerStore;
 pub use reader::SpaceReader;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
+pub use reviews::ReviewStore;
 pub use spaces::{SpaceStore, VersionStore};
 pub use subscriptions::SubscriptionStore;
 
@@ -72,6 +74,7 @@ pub trait HostingStore:
     + SpaceRefStore
     + PassStore
     + QuotaStore
+    + ReviewStore
     + SuspensionStore
     + RateLimitStore
     + MaintenanceStore
@@ -85,7 +88,8 @@ pub trait MaintenanceStore: Send + Sync {
     /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
     /// over: `write_subscription`, `delete_subscription`, `mark_subscription_backed_up`,
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
-    /// `set_quota_state`, `orphan_unclaimed_spaces`,
+    /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
+    /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
     /// `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 

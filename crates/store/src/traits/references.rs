@@ -7,13 +7,16 @@
 //!
 //! Every change to a reference updates the hosting state in the same transaction. A space that
 //! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
-//! space is *unclaimed* until a subscription references it.
+//! space is *unclaimed* until a subscription references it. A *withheld* pass hosts nothing, but
+//! retains its space for a while.
 //!
 //! [`Subscription::referrer_id`]: hosting::subscription::Subscription::referrer_id
 
 use async_trait::async_trait;
-use hosting::quota::QuotaLevel;
+use hosting::review::PassChange;
+use hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 
 use crate::error::StoreResult;
 use crate::model::{
@@ -120,31 +123,32 @@ pub trait QuotaStore: Send + Sync {
     /// The usage of a carry space, from the counters that commits maintain.
     async fn usage(&self, carry_space: &ContentId) -> StoreResult<Usage>;
 
-    /// Finds the attached carry spaces that are at their quota or have waiting or frozen passes.
-    /// The quota is the largest [`quota`](hosting::subscription::Subscription::quota) among the
-    /// attaching subscriptions, with `quota` as the default; `None` is unlimited.
-    ///
-    /// Examines at most `limit` carry spaces after `after`, in id order. Also returns the cursor
-    /// for the next call, or `None` at the end. Very cheap if no quota is set at all.
-    async fn carry_spaces_to_measure(
-        &self,
-        quota: Option<u64>,
-        after: Option<ContentId>,
-        limit: usize,
-    ) -> StoreResult<(Vec<ContentId>, Option<ContentId>)>;
-
-    /// Records a carry space's quota state, and the complete lists of its waiting and frozen
-    /// spaces. An active pass never returns to waiting.
-    ///
-    /// A space is frozen while every carry space with a pass for it lists it as frozen, unless the
-    /// operator references it. Its files are paused while none of those carry spaces is under its
-    /// quota.
+    /// Admits the waiting passes of a carry space, except those for `waiting`, and records whether
+    /// its quota blocks new files. A space's files are paused while that holds for every carry
+    /// space with a pass for it, unless the operator references it.
     async fn set_quota_state(
         &self,
         carry_space: &ContentId,
         waiting: &[ContentId],
-        frozen: &[ContentId],
-        level: QuotaLevel,
+        are_files_paused: bool,
+    ) -> StoreResult<()>;
+
+    /// Withholds, releases or resumes the passes for the given spaces, and requests another review.
+    /// A space that loses its last reference may be deleted from `delete_at` (seconds since 1970).
+    async fn change_passes(
+        &self,
+        carry_space: &ContentId,
+        changes: &[(ContentId, PassChange)],
+        delete_at: u64,
+    ) -> StoreResult<()>;
+
+    /// Stores an account's notice unless it has one, and keeps it until at least `clears_at`
+    /// (seconds since 1970).
+    async fn renew_quota_notice(
+        &self,
+        account: &Did,
+        notice: QuotaNotice,
+        clears_at: u64,
     ) -> StoreResult<()>;
 
     /// Records whether a carry space is at its quota at `now`, and returns when that was first
@@ -156,7 +160,7 @@ pub trait QuotaStore: Send + Sync {
         now: u64,
     ) -> StoreResult<Option<u64>>;
 
-    /// A few of the carry spaces that reference `space` and are under their quota. Empty if the
+    /// A few of the carry spaces that reference `space` and accept new files. Empty if the
     /// operator references the space.
     async fn carry_spaces_under_quota(&self, space: &ContentId) -> StoreResult<Vec<ContentId>>;
 }

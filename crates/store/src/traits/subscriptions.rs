@@ -101,6 +101,9 @@ pub trait SubscriptionStore: Send + Sync {
         limit: usize,
     ) -> StoreResult<Vec<(SubscriptionId, u64)>>;
 
+    /// The last revision of a deleted subscription whose backup must still be deleted.
+    async fn deleted_revision(&self, id: &SubscriptionId) -> StoreResult<Option<u64>>;
+
     /// Records that the backup of a subscription swept at `revision` no longer needs to be deleted.
     async fn mark_subscription_backup_deleted(
         &self,

@@ -46,7 +46,7 @@ impl HostingContext {
         &self,
         space: &ContentId,
     ) -> Result<Option<u64>, StoreError> {
-        remaining_quota(&*self.store, &self.policy, space).await
+        remaining_quota(&*self.store, &self.policy, space, self.now()).await
     }
 
     /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].
@@ -56,6 +56,11 @@ impl HostingContext {
 
     pub(super) fn policy(&self) -> &Policy {
         &self.policy
+    }
+
+    /// The current time, in Unix seconds.
+    pub(super) fn now(&self) -> u64 {
+        self.retention.deadline(0)
     }
 
     /// The end of the retention period of a reference that ends now, in Unix seconds.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use backon::Retryable;
 use engine::rows::{Batch, OpenedSpace, VersionRow};
 use hosting::constants::PASSES;
+use hosting::quota::Limits;
 use hosting::references::EndReason;
 use hosting::subscription::{Carry, Subscription};
 use jobs::Queue;
@@ -175,10 +176,11 @@ impl PassApplier {
             return Ok(false);
         };
         let usage = self.hosting.read(store.usage(&carry_space)).await?;
+        let limits = Limits::new(&subscriptions, self.hosting.policy(), self.hosting.now());
         let mut context = PageContext {
             lease,
             carry_space,
-            tracker: QuotaTracker::new(usage, &subscriptions, self.hosting.policy()),
+            tracker: QuotaTracker::new(usage, limits),
             subscriptions,
         };
         let result = self

@@ -3,29 +3,23 @@
 use std::collections::HashMap;
 
 use hosting::pass::{MAX_PASSES, pass_key};
-use hosting::policy::Policy;
-use hosting::quota::{QuotaReport, RequestedSpace};
-use hosting::subscription::{Subscription, max_quota};
+use hosting::quota::{Limits, PassState, QuotaReport, RequestedSpace};
 use minca_record::content_id::ContentId;
 use store::Usage;
 
 /// A carry space's usage, updated as its passes are applied.
 pub(super) struct QuotaTracker {
-    quota: Option<u64>,
+    limits: Limits,
     usage: Usage,
     /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
 }
 
 impl QuotaTracker {
-    pub(super) fn new(
-        usage: Usage,
-        subscriptions: &[Subscription],
-        policy: &Policy,
-    ) -> QuotaTracker {
+    pub(super) fn new(usage: Usage, limits: Limits) -> QuotaTracker {
         let by_key = usage.passed.iter();
         QuotaTracker {
-            quota: max_quota(subscriptions, policy),
+            limits,
             by_key: by_key
                 .map(|passed| (pass_key(&passed.space), passed.space))
                 .collect(),
@@ -42,18 +36,18 @@ impl QuotaTracker {
             }
             self.by_key.insert(key.to_owned(), space);
             // Bytes already stored for other subscribers count from the next measurement.
-            self.usage.passed.push(RequestedSpace {
-                space,
-                bytes: 0,
-                is_hosted: false,
-                is_freeze_exempt: false,
-            });
+            self.usage
+                .passed
+                .push(RequestedSpace::new(space, PassState::Waiting));
         }
         let passed = &mut self.usage.passed;
-        let allocation = QuotaReport::evaluate(self.quota, self.usage.carry_space_bytes, passed);
+        let allocation = QuotaReport::evaluate(&self.limits, self.usage.carry_space_bytes, passed);
         let is_hosted = allocation.hosted.contains(&space);
-        for passed in passed.iter_mut().filter(|passed| passed.space == space) {
-            passed.is_hosted = is_hosted;
+        for passed in passed
+            .iter_mut()
+            .filter(|passed| is_hosted && passed.space == space)
+        {
+            passed.state = PassState::Hosted;
         }
         Some(!is_hosted)
     }
@@ -68,7 +62,8 @@ impl QuotaTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hosting::subscription::SubscriptionId;
+    use hosting::policy::Policy;
+    use hosting::subscription::{Subscription, SubscriptionId};
 
     fn space(number: u64) -> ContentId {
         ContentId::of(&number.to_be_bytes())
@@ -83,10 +78,10 @@ mod tests {
     fn tracker(bytes: u64, quotas: &[Option<u64>], policy: &Policy) -> QuotaTracker {
         let usage = Usage {
             carry_space_bytes: bytes,
-            passed: Vec::new(),
+            ..Usage::default()
         };
         let subscriptions: Vec<Subscription> = quotas.iter().copied().map(with_quota).collect();
-        QuotaTracker::new(usage, &subscriptions, policy)
+        QuotaTracker::new(usage, Limits::new(&subscriptions, policy, 1))
     }
 
     fn add(tracker: &mut QuotaTracker, number: u64) -> Option<bool> {

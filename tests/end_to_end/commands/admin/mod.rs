@@ -114,7 +114,7 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
     for expected in [
         format!("Account:      {ACCOUNT}\n"),
         format!("Carry space:  {}\n", carry_space.space),
-        format!("{}  0 B  frozen", hosted.space),
+        format!("{}  0 B  hosted", hosted.space),
         format!(
             "{}  0 B  waiting: the storage quota is used up",
             waiting.space

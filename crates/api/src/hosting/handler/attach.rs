@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use front::AddressKey;
-use hosting::attach::{AttachContext, AttachError, Attachment, attach};
+use hosting::attach::{AttachContext, AttachError, Attachment, CarryInviteError, attach};
 use hosting::call::Call;
-use hosting::references::EndReason;
+use hosting::references::{EndReason, Reference};
 use hosting::replay::{ReplayAction, ReplayLookup};
 use hosting::request::SignedRequest;
 use hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
 use store::{AcceptedRequest, NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
 use super::Handler;
@@ -57,6 +58,8 @@ impl Handler {
             if self.service.store.is_suspended(&account).await? {
                 return Err(AttachError::NotAllowed.into());
             }
+            self.check_not_ordinary(&carry_space.constitution.id())
+                .await?;
             if expected_revision.is_none() {
                 self.limits.charge_creation(client).await?;
                 self.limits.charge_change(&id).await?;
@@ -72,6 +75,26 @@ impl Handler {
             }
         }
         Err(ApiError::unavailable())
+    }
+
+    /// On the free tier, a shared space must not escape the free line as a carry space. One that is
+    /// already attached stays valid, so that a stranger's pass cannot lock its account out.
+    async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
+        if self.service.policy.free_tier.is_none() {
+            return Ok(());
+        }
+        let found = self
+            .service
+            .store
+            .references(space)
+            .await?
+            .unwrap_or_default();
+        let mut references = found.by_subscriptions.iter();
+        let is_attached = references.any(|(each, _)| matches!(each, Reference::CarrySpace(_)));
+        if !is_attached && (found.by_operator || !found.by_subscriptions.is_empty()) {
+            return Err(AttachError::Invite(CarryInviteError::OrdinarySpace).into());
+        }
+        Ok(())
     }
 
     /// Detaches the carry space. The subscription and its paid period remain.

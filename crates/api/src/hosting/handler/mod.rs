@@ -13,10 +13,9 @@ use axum::response::Response;
 use front::AddressKey;
 use hosting::call::{Call, RouteError};
 use hosting::description::{Description, FundOffer};
-use hosting::quota::{QuotaLevel, QuotaReport};
 use hosting::request::{self, RequestAuthError};
 use hosting::status::{QuotaNotice, Status};
-use hosting::subscription::{State, Subscription, SubscriptionId};
+use hosting::subscription::{State, SubscriptionId};
 use minca_record::signing::SigningKey;
 use store::quota_usage;
 use tokio::sync::Semaphore;
@@ -142,6 +141,7 @@ impl Handler {
             .await?
             .map_err(|error| self.unauthorized(client, error))?;
         let id = SubscriptionId::Account(subscription);
+        self.service.record_activity(&id).await?;
         match call {
             Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
@@ -179,27 +179,28 @@ impl Handler {
     /// The subscription's signed status.
     async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
         let found = self.service.store.subscription(&id).await?;
-        let usage = match &found {
-            Some(subscription) => self.usage(subscription).await?,
-            None => None,
-        };
         let service = &*self.service;
-        let (store, policy) = (&service.store, &service.policy);
+        let (store, policy, now) = (&service.store, &service.policy, (service.clock)());
+        let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
+            Some(referrer) => Some(quota_usage(&**store, policy, &referrer, now).await?),
+            None => None,
+        }
+        .unzip();
         let mut status = Status::new(
             id,
             found.as_ref(),
-            usage.as_ref(),
+            report.as_ref(),
             policy,
             self.key.did(),
-            (service.clock)(),
+            now,
         );
-        if let Some(carry) = found
-            .as_ref()
-            .and_then(|subscription| subscription.carry.as_ref())
-        {
-            let is_full = status.quota_level() > QuotaLevel::Under;
+        if status.plan.is_some() {
+            // A paying account keeps its notice for later, but has no quota to report it against.
+            status.full = status.quota.and(usage).and_then(|usage| usage.notice);
+        } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
+            let is_full = report.is_some_and(|report| report.are_files_paused);
             let since = store
-                .track_quota_reached(&carry.space, is_full, status.at)
+                .track_quota_reached(&carry.space, is_full, now)
                 .await?;
             status.full = since.map(|since| QuotaNotice {
                 since,
@@ -229,16 +230,6 @@ impl Handler {
         }
         self.run_blocking(move |handler| status.sign(&handler.key).to_json())
             .await
-    }
-
-    /// An account's storage usage; `None` if it has no carry space.
-    async fn usage(&self, subscription: &Subscription) -> Result<Option<QuotaReport>, ApiError> {
-        let Some(carry) = &subscription.carry else {
-            return Ok(None);
-        };
-        let (store, policy) = (&*self.service.store, &self.service.policy);
-        let (_, usage) = quota_usage(store, policy, &carry.space).await?;
-        Ok(Some(usage))
     }
 
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {

@@ -4,15 +4,15 @@
 //! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
 
 mod backup;
+mod idle;
 mod outage;
-mod quota;
+mod review;
 mod sweep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
-use minca_record::content_id::ContentId;
 use store::{LeaderLease, StoreError, Topic};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ use super::service::{POLL_INTERVAL, SubscriptionService};
 pub use sweep::SweepReport;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
-const QUOTA_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// The retry delay of a sweep that a safety check blocked.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -80,20 +80,12 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
         return std::future::pending().await;
     };
     let service = Arc::new(service.fenced(lease));
-    let job = |name| Job::new(name).backoff(Duration::from_secs(15), QUOTA_INTERVAL / 2);
+    let job = |name| Job::new(name).backoff(Duration::from_secs(15), MAX_RETRY_DELAY);
 
     let sweeps = Queue::default();
     sweeps.trigger(());
     runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
-    // Each term starts at a different id, so that every subscription is eventually scanned even if
-    // terms are shorter than a full scan.
-    let start = ContentId::of(&lease.term().to_be_bytes());
-    runner.spawn_periodic(
-        job("quota"),
-        QUOTA_INTERVAL,
-        Arc::clone(&service),
-        move |service| async move { Ok(service.scan_quotas(start).await?) },
-    );
+    let reviews = review::spawn(runner, Arc::clone(&service));
     runner.spawn_periodic(
         job("prune_rate_limits"),
         SWEEP_INTERVAL,
@@ -119,6 +111,7 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
     loop {
         scans.trigger(());
         changes.changed().await;
+        reviews.trigger(review::Run::Queued);
     }
 }
 

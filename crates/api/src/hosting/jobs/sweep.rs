@@ -1,4 +1,4 @@
-//! The sweep: removes lapsed subscriptions and releases unreferenced restored spaces
+//! The sweep: removes lapsed and idle subscriptions and releases unreferenced restored spaces
 //! (08 §8.3, §15).
 
 use bucket::DeletionKind;
@@ -65,6 +65,7 @@ impl SubscriptionService {
             }
         }
         deferred.defer(self.sweep_disallowed(now, &mut report).await)?;
+        deferred.defer(self.sweep_idle(now, &mut report).await)?;
         while has_unclaimed {
             let delete_at = self.delete_at(EndReason::PassRemoved).await?;
             let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;

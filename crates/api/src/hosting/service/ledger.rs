@@ -17,16 +17,17 @@ impl SubscriptionService {
         postings: &[Posting],
     ) -> Result<Vec<Entry>, StoreError> {
         let subscription = self.store.subscription(id).await?;
+        let now = self.billing_time().await?;
         let bytes = match subscription.and_then(|subscription| subscription.referrer_id()) {
             Some(referrer) => {
-                quota_usage(&*self.store, &self.policy, &referrer)
+                quota_usage(&*self.store, &self.policy, &referrer, now)
                     .await?
                     .1
                     .bytes
             }
             None => 0,
         };
-        let (terms, now) = (self.policy.terms(id, bytes), self.billing_time().await?);
+        let terms = self.policy.terms(id, bytes);
         let entries = self
             .store
             .append_to_ledger(id, terms, postings, now)

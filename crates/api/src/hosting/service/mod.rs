@@ -47,6 +47,7 @@ pub struct SubscriptionService {
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: Policy,
     pub(super) clock: fn() -> u64,
+    pub(super) review_interval: Duration,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
 }
@@ -65,6 +66,7 @@ impl SubscriptionService {
             retention: Arc::new(RetentionClock::new(Arc::clone(&cluster) as _, clock)),
             control: Control::new(Arc::clone(&cluster)),
             secret: Arc::new(secret),
+            review_interval: Duration::from_secs(60),
             cluster,
             store,
             bucket,
@@ -79,6 +81,15 @@ impl SubscriptionService {
     pub fn with_metrics(self, metrics: BillingMetrics) -> SubscriptionService {
         SubscriptionService {
             metrics: Some(metrics),
+            ..self
+        }
+    }
+
+    /// Sets the pause between billing rounds, which is a minute by default.
+    #[must_use]
+    pub fn with_review_interval(self, review_interval: Duration) -> SubscriptionService {
+        SubscriptionService {
+            review_interval,
             ..self
         }
     }
@@ -128,9 +139,7 @@ impl SubscriptionService {
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
         // A swept subscription's backup outlives its row for a moment.
-        let swept = self.store.subscription_backups_to_delete(PAGE_SIZE).await?;
-        let swept = swept.iter().find(|(swept, _)| swept == id);
-        let revision = revision.or(swept.map(|(_, revision)| *revision));
+        let revision = revision.or(self.store.deleted_revision(id).await?);
         let backup = self.bucket.subscription_backup(id, &self.secret);
         Ok(match timeout(WAIT_TIMEOUT, backup).await {
             Ok(Ok(SubscriptionBackup::Present(backup))) => Some(backup.revision) <= revision,
@@ -147,7 +156,7 @@ impl SubscriptionService {
 
     /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a
     /// slow clock in this process cannot shorten a retention period.
-    async fn latest_time(&self) -> Result<u64, StoreError> {
+    pub(super) async fn latest_time(&self) -> Result<u64, StoreError> {
         let now = (self.clock)();
         Ok(now.max(check_clock(&*self.cluster, now).await?.latest()))
     }

@@ -95,6 +95,7 @@ pub async fn restore(
         report.ledger_entries += merged.new_entries.len() as u64;
         report.unreadable += merged.unreadable;
     }
+    store.reset_reviews().await?;
     Ok(report)
 }
 

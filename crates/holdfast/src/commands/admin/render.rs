@@ -7,7 +7,6 @@ use api::admin::{
     SuspendedKind, SuspendedView, UsageView,
 };
 use api::hosting::SweepReport;
-use hosting::quota::QuotaLevel;
 use hosting::subscription::SubscriptionId;
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -96,7 +95,14 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
     if usage.is_full && !is_for_space {
         out += "\nThe subscription is full: new spaces are not accepted.";
     }
-    if QuotaLevel::classify(usage.quota, usage.bytes) > QuotaLevel::Under {
+    if let Some(notice) = usage.notice {
+        let (since, until) = (format_time(notice.since), format_time(notice.until));
+        let _ = write!(
+            out,
+            "\nQuota notice: since {since}; spaces beyond the free quota are withheld from {until}."
+        );
+    }
+    if usage.files_paused {
         out +=
             "\nFile uploads are paused, except in spaces that another subscription has quota for.";
     }
@@ -109,11 +115,16 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
 fn space_line(space: &SpaceUsageView) -> String {
     let state = match space.state {
         QuotaState::Hosted => "hosted",
-        QuotaState::Frozen => "frozen: usage is far above the quota",
+        QuotaState::Withheld => "withheld: the account is over its quota",
+        QuotaState::OverFreeLine => "withheld: the space is over the free line",
         QuotaState::QuotaReached => "waiting: the storage quota is used up",
         QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
     };
-    format!("{}  {}  {state}", space.space, HumanBytes(space.bytes))
+    let kept = space
+        .keep_until
+        .map(|at| format!(", kept until {}", format_time(at)));
+    let (bytes, kept) = (HumanBytes(space.bytes), kept.unwrap_or_default());
+    format!("{}  {bytes}  {state}{kept}", space.space)
 }
 
 impl Render for SpaceView {
@@ -137,16 +148,13 @@ impl Render for SpaceView {
                 false => "Named by a pass of subscription",
             };
             let waiting = match reference.is_waiting_for_quota {
-                true => " (waiting for quota)",
+                true => " (waiting for quota, or withheld)",
                 false => "",
             };
             let _ = write!(out, "\n  {relation} {}{waiting}.", reference.subscription);
         }
         if !self.added_by_operator && self.references.is_empty() {
             out += "\n  No subscription references it.";
-        }
-        if self.is_frozen {
-            out += "\n  Frozen: it accepts only `sys.*` records.";
         }
         if self.files_paused {
             out += "\n  File uploads are paused: every referencing subscription is at its quota.";

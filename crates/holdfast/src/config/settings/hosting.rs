@@ -12,6 +12,9 @@ use serde::Serialize;
 use super::Config;
 use crate::config::units;
 
+/// The default of `hosting.new-subscriptions-per-day` where a subscription costs nothing.
+const FREE_TIER_SIGN_UPS_PER_DAY: u32 = 5;
+
 /// Subscription terms and the rate limits of the hosting API.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -111,6 +114,17 @@ pub struct HostingConfig {
     )]
     pub grace_period: Duration,
 
+    /// Pause between billing rounds, which measure the spaces that have changed and apply charges
+    /// and quotas
+    #[arg(
+        id = "hosting.review-interval",
+        long = "hosting-review-interval",
+        value_name = "DURATION",
+        default_value = "1m",
+        value_parser = units::seconds(1..=3_600)
+    )]
+    pub review_interval: Duration,
+
     /// Rate limit on hosting API requests per client address. Further ones get HTTP 429
     #[arg(
         id = "hosting.requests-per-minute",
@@ -154,13 +168,15 @@ pub struct HostingConfig {
     )]
     pub carry_calls_per_hour: u32,
 
-    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429
+    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429 [default: 30,
+    /// or 5 if `free-tier.enabled` is set]
     #[arg(
         id = "hosting.new-subscriptions-per-day",
         long = "hosting-new-subscriptions-per-day",
         value_name = "COUNT",
         default_value = "30",
-        value_parser = units::positive()
+        value_parser = units::positive(),
+        hide_default_value = true
     )]
     pub new_subscriptions_per_day: u32,
 }
@@ -275,6 +291,9 @@ impl Config {
         if is_unset("hosting.enabled") && !self.is_reachable_remotely() {
             self.hosting.enabled = true;
             self.hosting.free |= is_unset("hosting.free") && is_unset("billing.price-per-gb");
+        }
+        if self.free_tier.enabled && is_unset("hosting.new-subscriptions-per-day") {
+            self.hosting.new_subscriptions_per_day = FREE_TIER_SIGN_UPS_PER_DAY;
         }
     }
 

@@ -30,10 +30,10 @@ const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
     ) AS selected
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
-/// Deletes a carry space's rows, and retains it and the spaces of its active passes until `$2`.
+/// Deletes a carry space's rows, and retains it and the spaces that its passes retain until `$2`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
-            DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting
+            DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, keep_until
         ), dequeued AS (
             DELETE FROM changed_passes WHERE carry_space = $1
         ), detached AS (
@@ -42,7 +42,7 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         UPDATE spaces s SET retain_until = greatest(s.retain_until, $2),
             pass_key = coalesce(nullif(released.key, $3), s.pass_key)
         FROM (
-            SELECT space, key FROM ended WHERE NOT is_waiting
+            SELECT space, key FROM ended WHERE NOT is_waiting OR keep_until IS NOT NULL
             UNION SELECT carry_space, NULL FROM detached
         ) AS released (id, key)
         WHERE s.id = released.id",
@@ -55,7 +55,7 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         WHERE id IN (
             SELECT carry_space FROM carry_spaces WHERE carry_space = $1
             UNION ALL
-            SELECT space FROM passes WHERE carry_space = $1 AND NOT is_waiting
+            SELECT space FROM passes WHERE carry_space = $1 AND (NOT is_waiting OR keep_until IS NOT NULL)
         );
         DELETE FROM passes WHERE carry_space = $1;
         DELETE FROM changed_passes WHERE carry_space = $1;

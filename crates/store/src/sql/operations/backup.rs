@@ -31,7 +31,8 @@ macro_rules! select_pending_metadata {
     ($filter:literal) => {
         select_spaces!(
             "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
-                OR EXISTS (SELECT 1 FROM passes p WHERE p.space = s.id AND p.is_waiting = false))",
+                OR EXISTS (SELECT 1 FROM passes p
+                    WHERE p.space = s.id AND (NOT p.is_waiting OR p.keep_until IS NOT NULL)))",
             where $filter
         )
     };

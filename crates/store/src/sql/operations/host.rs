@@ -32,7 +32,10 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 /// Scans `spaces` and `subscriptions` once each. The filters mirror `Subscription::state`. `$1` is
 /// when charging began; `$2` and `$3` are the earliest ends of an active subscription and of one in
 /// its grace period. `$4` is the current time, and `$5` is whether accounts have a free tier.
-const TOTALS: &str = "SELECT s.*, u.*
+const TOTALS: &str = "SELECT s.*, u.*,
+        (SELECT count(*) FROM quota_notices),
+        (SELECT count(*) FROM reviews WHERE due_at <= $4),
+        (SELECT count(*) FROM ledger_entries WHERE NOT is_backed_up)
     FROM (
         SELECT count(*) AS spaces, CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
             CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes
@@ -40,12 +43,15 @@ const TOTALS: &str = "SELECT s.*, u.*
     ) s, (
         SELECT count(*) FILTER (WHERE is_active) AS active,
             count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
-            count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed
+            count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed,
+            count(*) FILTER (WHERE has_plan AND NOT is_paid) AS free_plan,
+            count(*) FILTER (WHERE has_plan AND is_paid) AS paid_plan
         FROM (
-            SELECT ends >= $2 OR depleted_at > $4 OR ($5 AND id LIKE 'did:%') AS is_active,
+            SELECT ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
+                paid_until >= $4 OR depleted_at > $4 AS is_paid,
                 ends >= $3 OR lapses_at > $4 AS is_in_service
             FROM (
-                SELECT id, depleted_at, lapses_at,
+                SELECT $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
                     CASE WHEN created_at < $1 AND paid_until < $1 THEN $1 ELSE paid_until END AS ends
                 FROM subscriptions
             ) terms
@@ -137,6 +143,11 @@ impl FromRow for Totals {
             active: row.get(3)?,
             grace: row.get(4)?,
             lapsed: row.get(5)?,
+            free_plan: row.get(6)?,
+            paid_plan: row.get(7)?,
+            quota_notices: row.get(8)?,
+            due_reviews: row.get(9)?,
+            ledger_backlog: row.get(10)?,
         })
     }
 }

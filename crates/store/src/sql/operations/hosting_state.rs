@@ -24,10 +24,8 @@ use crate::sql::transaction::Transaction;
 const ALL: i16 = 0;
 /// Only `sys.*`, because the space is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
-/// Only `sys.*`, because every subscription that references the space is far over its quota.
-pub(super) const FROZEN: i16 = 2;
 /// No new files, because every subscription that references the space is at its quota.
-pub(super) const NO_NEW_FILES: i16 = 3;
+pub(super) const NO_NEW_FILES: i16 = 2;
 
 /// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. The
 /// revision starts at the current time, as it does when the operator adds a space.
@@ -82,22 +80,27 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
             (SELECT true FROM suspensions WHERE space = s.id) IS NOT NULL,
             (SELECT NOT is_suspended FROM carry_spaces WHERE carry_space = s.id),
-            (SELECT true FROM passes p WHERE p.space = s.id AND NOT p.is_waiting LIMIT 1) IS NOT NULL,
             (
-                SELECT CASE WHEN p.is_frozen THEN 2 WHEN c.quota_level > 0 THEN 3 ELSE 0 END
+                SELECT true FROM passes p
+                WHERE p.space = s.id AND (NOT p.is_waiting OR p.keep_until IS NOT NULL) LIMIT 1
+            ) IS NOT NULL,
+            (
+                SELECT CASE WHEN c.are_files_paused THEN 2 ELSE 0 END
                 FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_suspended
-                ORDER BY p.is_frozen, c.quota_level > 0 LIMIT 1
+                ORDER BY c.are_files_paused LIMIT 1
             )
         FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
     sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
             EXISTS (SELECT 1 FROM suspensions WHERE space = s.id),
             (SELECT NOT is_suspended FROM carry_spaces WHERE carry_space = s.id),
-            EXISTS (SELECT 1 FROM passes WHERE space = s.id AND is_waiting = false),
+            EXISTS (
+                SELECT 1 FROM passes
+                WHERE space = s.id AND (NOT is_waiting OR keep_until IS NOT NULL)
+            ),
             (
-                SELECT CASE max(CASE WHEN p.is_frozen THEN 0 WHEN c.quota_level > 0 THEN 1 ELSE 2 END)
-                    WHEN 0 THEN 2 WHEN 1 THEN 3 WHEN 2 THEN 0 END
+                SELECT min(CASE WHEN c.are_files_paused THEN 2 ELSE 0 END)
                 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_suspended
             )
@@ -151,9 +154,9 @@ struct References {
     is_suspended: bool,
     /// `None` unless the space is attached as a carry space. False if its account is suspended.
     attachment_is_active: Option<bool>,
-    /// Whether it has a pass that is not waiting for quota.
+    /// Whether it has an active pass, or a withheld one that still retains it.
     has_pass: bool,
-    /// The most permissive mode among such passes of accounts that are not suspended.
+    /// The most permissive mode among the active passes of accounts that are not suspended.
     ingest_mode_by_pass: Option<i16>,
 }
 
@@ -282,7 +285,6 @@ pub(super) fn decode_policy(row: &Row, first: usize) -> StoreResult<IngestPolicy
             max_bytes: MAX_CARRY_SPACE_BYTES,
             used_bytes: row.get(first + 2)?,
         },
-        FROZEN => IngestMode::Frozen,
         NO_NEW_FILES => IngestMode::NoNewFiles,
         _ => IngestMode::All,
     };

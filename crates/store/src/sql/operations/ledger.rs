@@ -6,7 +6,7 @@ use hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::subscriptions;
+use super::{reviews, subscriptions};
 use crate::error::{StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::sql::SqlStore;
@@ -160,7 +160,9 @@ async fn save_and_commit(
     let balance = state.balance();
     let sql = "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1";
     let params: Params = &[id, &balance.depleted_at(), &balance.lapses_at()];
-    tx.execute_and_commit(sql, params).await.map(drop)
+    tx.execute(sql, params).await?;
+    reviews::request(&mut tx, Some(id), None).await?;
+    tx.commit().await
 }
 
 fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {

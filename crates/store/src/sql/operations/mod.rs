@@ -23,6 +23,7 @@ pub(crate) mod rate_limits;
 pub(crate) mod recovery;
 pub(crate) mod references;
 pub(crate) mod restore;
+pub(crate) mod reviews;
 pub(crate) mod scrub;
 pub(crate) mod spaces;
 pub(crate) mod subscription_row;

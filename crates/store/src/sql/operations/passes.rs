@@ -5,7 +5,7 @@ use hosting::constants::PASSES;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
-use super::hosting_state;
+use super::{hosting_state, reviews};
 use crate::codec;
 use crate::error::StoreResult;
 use crate::middleware::Operation;
@@ -95,18 +95,24 @@ const DEQUEUE: Sql = Sql::PerDatabase {
         )",
 };
 
-const DELETE_PASS: &str =
-    "DELETE FROM passes WHERE carry_space = $1 AND key = $2 RETURNING is_waiting";
+/// Returns whether the pass retained its space.
+const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $2
+    RETURNING NOT is_waiting OR keep_until IS NOT NULL";
 
-const RETAIN_SPACE: &str = "UPDATE spaces
+pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
     SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
 
-/// An existing pass keeps its position and never returns to waiting. A pass for an unclaimed space
-/// does not wait either, because that space was within the quota before the restore.
+/// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
+/// new pass for a stopped space waits. A pass for an unclaimed space never does: that space was
+/// hosted or retained before the restore, so only a review may withhold it.
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
-    VALUES ($1, $2, $3, $4 AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND is_unclaimed), $5, $6)
-    ON CONFLICT (carry_space, key) DO UPDATE SET is_waiting = p.is_waiting AND excluded.is_waiting";
+    VALUES ($1, $2, $3,
+        ($4 OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM space_lines WHERE space = $3 AND is_stopped)))
+            AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND is_unclaimed),
+        $5, $6)
+    ON CONFLICT (carry_space, key) DO UPDATE
+    SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
 #[async_trait]
 impl PassStore for SqlStore {
@@ -164,8 +170,8 @@ impl PassStore for SqlStore {
                 return tx.roll_back().await;
             }
             if old_space.is_some() && old_space != new_space {
-                let was_waiting = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
-                if was_waiting == Some(false) {
+                let did_retain = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
+                if did_retain == Some(true) {
                     tx.execute(RETAIN_SPACE, &[&old_space, &delete_at, key])
                         .await?;
                 }
@@ -174,6 +180,7 @@ impl PassStore for SqlStore {
                 upsert(&mut tx, carry_space, key, &target.space, target.is_waiting).await?;
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
+            reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })
         .await

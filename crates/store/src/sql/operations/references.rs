@@ -174,7 +174,6 @@ fn decode_references(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<Sp
             references.is_hosted = row.get(4)?;
             references.by_operator = row.get(5)?;
             references.is_suspended = row.get(6)?;
-            references.is_frozen = ingest_mode == Some(hosting_state::FROZEN);
             references.are_files_paused = ingest_mode == Some(hosting_state::NO_NEW_FILES);
             references.delete_at = row.get(8)?;
             continue;

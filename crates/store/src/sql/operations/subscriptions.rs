@@ -7,8 +7,8 @@ use hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 
 use super::attachments::{Detachment, attach};
-use super::clock;
 use super::subscription_row::{self, select_subscriptions};
+use super::{clock, reviews};
 use crate::error::StoreResult;
 use crate::middleware::Operation;
 use crate::model::{
@@ -33,9 +33,9 @@ pub(crate) const TO_BACK_UP: &str = select_subscriptions!(where
     ORDER BY created_at, id LIMIT $3"
 );
 
-/// An index-only scan.
+/// An index-only scan of the ids after `$8`.
 pub(crate) const OVERDUE: &str = "SELECT id, paid_until FROM subscriptions
-    WHERE (paid_until, id) > ($4, $5) AND paid_until < $1 AND lapses_at <= $7
+    WHERE (paid_until, id) > ($4, $5) AND paid_until < $1 AND lapses_at <= $7 AND id > $8
         AND (carry_space IS NOT NULL
             OR (coalesce(invoice_at < $2, true) AND (paid_until > 0 OR created_at < $3)))
     ORDER BY paid_until, id LIMIT $6";
@@ -156,7 +156,8 @@ impl SubscriptionStore for SqlStore {
             Operation::new("delete_subscription", "subscriptions"),
             async {
                 let mut tx = self.begin_hosting().await?;
-                let Some(carry_space) = tx.fetch_optional(DELETE, &[id, &revision]).await? else {
+                let deleted = tx.fetch_optional(DELETE, &[id, &revision]).await?;
+                let Some(carry_space): Option<Option<ContentId>> = deleted else {
                     tx.roll_back().await?;
                     return Ok(false);
                 };
@@ -169,6 +170,7 @@ impl SubscriptionStore for SqlStore {
                         detachment.apply(&mut tx, delete_at, &locked).await?;
                     }
                 }
+                reviews::request(&mut tx, Some(id), carry_space.as_ref()).await?;
                 tx.commit().await?;
                 Ok(true)
             },
@@ -226,7 +228,14 @@ impl SubscriptionStore for SqlStore {
         limit: usize,
     ) -> StoreResult<Vec<OverdueSubscription>> {
         let op = Operation::new("overdue_subscriptions", "subscriptions");
-        let (paid_until, id) = cursor(after.map(|last| (last.paid_until, last.id)));
+        // Accounts sort before spaces, so starting there skips all free accounts in the index.
+        let first_id = if overdue.excludes_accounts {
+            "space:"
+        } else {
+            ""
+        };
+        let start = (0, first_id.to_owned());
+        let (paid_until, id) = cursor(after.map(|last| (last.paid_until, last.id))).max(start);
         let params: Params = &[
             &overdue.paid_before,
             &overdue.invoiced_before,
@@ -235,6 +244,7 @@ impl SubscriptionStore for SqlStore {
             &id,
             &limit,
             &overdue.lapsed_by,
+            &first_id,
         ];
         self.run(op, self.read_all(OVERDUE, params)).await
     }
@@ -282,6 +292,12 @@ impl SubscriptionStore for SqlStore {
         let op = Operation::new("subscription_backups_to_delete", "subscriptions");
         let sql = "SELECT id, revision FROM deleted_subscriptions ORDER BY id LIMIT $1";
         self.run(op, self.read_all(sql, &[&limit])).await
+    }
+
+    async fn deleted_revision(&self, id: &SubscriptionId) -> StoreResult<Option<u64>> {
+        let op = Operation::new("deleted_revision", "subscriptions");
+        let sql = "SELECT revision FROM deleted_subscriptions WHERE id = $1";
+        self.run(op, self.read_optional(sql, &[id])).await
     }
 
     async fn mark_subscription_backup_deleted(
@@ -366,6 +382,7 @@ async fn write_change(
     if let Some(detachment) = detachment {
         detachment.apply(tx, change.delete_at, &locked).await?;
     }
+    reviews::request(tx, Some(&subscription.id), old.as_ref()).await?;
     Ok(WriteOutcome::Written)
 }
 
@@ -398,7 +415,7 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
 }
 
 /// The cursor of a page that is ordered by a time and the id. No id is empty.
-fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
+pub(super) fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
 }
 

@@ -1,6 +1,5 @@
 //! The outbox, flush requests and operator changes without a lease.
 
-use hosting::quota::QuotaLevel;
 use minca_record::content_id::ContentId;
 use store::{ChangeKind, Scope, Store, SuspensionTarget};
 
@@ -35,10 +34,7 @@ pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Stor
     remove_pass(store, &lease, 1, 8, DEFAULT_DELETE_AT).await;
     assert!(is_pending(Scope::Space(space(8))).await && !is_pending(subscription).await);
     expect_changes(store, &[8]).await;
-    store
-        .set_quota_state(&space(1), &[], &[], QuotaLevel::Full)
-        .await
-        .unwrap();
+    store.set_quota_state(&space(1), &[], true).await.unwrap();
     assert!(is_pending(subscription).await);
     expect_changes(store, &[6, 7]).await;
 

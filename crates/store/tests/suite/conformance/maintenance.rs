@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use hosting::quota::QuotaLevel;
 use store::{
     LeaderLease, RateLimit, Shard, Store, StoreError, SubscriptionChange, are_references_known,
 };
@@ -35,9 +34,14 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Store) {
             leader.mark_subscription_backed_up(&id(1), 1).await,
             leader.delete_subscription(&id(2), 1, NOW).await.map(drop),
             leader.mark_subscription_backup_deleted(&id(2), 1).await,
+            leader.set_quota_state(&space(1), &[], true).await,
+            leader.change_passes(&space(1), &[], NOW).await,
             leader
-                .set_quota_state(&space(1), &[], &[], QuotaLevel::Full)
-                .await,
+                .request_all_reviews("", None, None, 1)
+                .await
+                .map(drop),
+            leader.record_usage(&id(1), 1, None, NOW).await,
+            leader.prune_reviews(NOW).await,
             leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),

@@ -25,6 +25,7 @@ pub(crate) mod reference_recovery;
 pub(crate) mod references;
 pub(crate) mod references_model;
 pub(crate) mod restore;
+pub(crate) mod reviews;
 pub(crate) mod scrub;
 pub(crate) mod segments;
 pub(crate) mod snapshot_reader;
@@ -132,12 +133,20 @@ macro_rules! conformance_tests {
             passes::passes_are_queued_again_when_access_changes,
             passes::applying_a_pass_requires_a_current_lease_and_an_attached_space,
             references_model::random_reference_changes_match_the_model,
-            quota::usage_reflects_stored_bytes_and_other_references,
+            quota::usage_lists_stored_bytes_in_pass_order,
             quota::the_time_of_reaching_the_quota_is_kept_until_usage_drops,
             quota::files_are_paused_while_no_referencing_subscription_is_under_quota,
             quota::remaining_quota_is_the_maximum_over_referencing_subscriptions,
             quota::waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted,
-            quota::carry_spaces_that_may_exceed_their_quota_are_measured,
+            reviews::changes_request_reviews_of_the_affected_subscriptions,
+            reviews::a_request_during_a_review_is_not_lost,
+            reviews::a_resized_space_requests_reviews_once,
+            reviews::a_new_policy_requests_all_reviews_and_postpones_idle_deadlines,
+            reviews::history_has_the_last_size_of_each_day_with_a_change,
+            reviews::a_notice_keeps_its_dates_until_it_clears,
+            reviews::a_withheld_space_keeps_its_size_after_its_deletion,
+            reviews::usage_reports_when_a_space_pays_for_itself,
+            reviews::the_sweep_skips_accounts_on_the_free_tier,
             suspensions::a_suspended_accounts_spaces_are_unhosted_but_not_deleted,
             suspensions::a_suspended_space_behaves_as_unhosted,
             suspensions::suspensions_are_paginated_in_order,

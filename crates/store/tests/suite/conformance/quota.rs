@@ -2,7 +2,7 @@
 
 use engine::rows::IngestMode;
 use hosting::policy::Policy;
-use hosting::quota::{QuotaLevel, RequestedSpace};
+use hosting::quota::{PassState, RequestedSpace};
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
@@ -16,20 +16,16 @@ async fn usage(store: &dyn Store, carry_space: u32) -> Usage {
     store.usage(&space(carry_space)).await.unwrap()
 }
 
-/// A passed space that is hosted for this pass only.
 fn passed(number: u32, bytes: u64) -> RequestedSpace {
     RequestedSpace {
-        space: space(number),
         bytes,
-        is_hosted: true,
-        is_freeze_exempt: false,
+        ..RequestedSpace::new(space(number), PassState::Hosted)
     }
 }
 
-pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn Store) {
+pub(crate) async fn usage_lists_stored_bytes_in_pass_order(store: &dyn Store) {
     assert_eq!(usage(store, 1).await, Usage::default());
     let lease = attach_and_lease(store, 1, 1).await;
-    attach_and_lease(store, 2, 2).await;
     for number in [9, 7, 8] {
         add_pass(store, &lease, 1, &pass_target(number)).await;
     }
@@ -52,38 +48,12 @@ pub(crate) async fn usage_reflects_stored_bytes_and_other_references(store: &dyn
     let mut expected = Usage {
         carry_space_bytes: bytes,
         passed: vec![passed(9, 0), passed(7, bytes), passed(8, 0), passed(6, 0)],
+        notice: None,
     };
-    expected.passed[3].is_hosted = false;
+    expected.passed[3].state = PassState::Waiting;
     assert_eq!(usage(store, 1).await, expected);
     // Rewriting a pass keeps its position.
     add_pass(store, &lease, 1, &pass_target(9)).await;
-    assert_eq!(usage(store, 1).await, expected);
-
-    add_pass(store, &lease, 2, &pass_target(7)).await;
-    add_pass(
-        store,
-        &lease,
-        2,
-        &PassTarget {
-            is_waiting: true,
-            ..pass_target(9)
-        },
-    )
-    .await;
-    add_pass(store, &lease, 1, &pass_target(2)).await;
-    store.host_space(&lease, &new_space(8)).await.unwrap();
-    expected.passed.push(passed(2, 0));
-    for index in [1, 2, 4] {
-        expected.passed[index].is_freeze_exempt = true;
-    }
-    assert_eq!(usage(store, 1).await, expected);
-    store
-        .set_quota_state(&space(2), &[space(9)], &[], QuotaLevel::FarOver)
-        .await
-        .unwrap();
-    for index in [1, 4] {
-        expected.passed[index].is_freeze_exempt = false;
-    }
     assert_eq!(usage(store, 1).await, expected);
 }
 
@@ -112,7 +82,7 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
     }
     let write = async |carry_space, quota_state| {
         let id = space(carry_space);
-        let written = store.set_quota_state(&id, &[], &[], quota_state);
+        let written = store.set_quota_state(&id, &[], quota_state);
         written.await.unwrap();
     };
     let mode_of = async |number| {
@@ -120,7 +90,6 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
         let references = store.references(&space(number)).await.unwrap().unwrap();
         let mode = opened.unwrap().policy.mode;
         assert_eq!(references.are_files_paused, mode == IngestMode::NoNewFiles);
-        assert!(!references.is_frozen);
         mode
     };
     let all = async || [mode_of(7).await, mode_of(8).await];
@@ -131,10 +100,8 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
             .unwrap()
     };
     assert_eq!(under_quota(7).await, [space(1)]);
-    for quota_state in [QuotaLevel::Full, QuotaLevel::FarOver] {
-        write(1, quota_state).await;
-        assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
-    }
+    write(1, true).await;
+    assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
     // A space newly passed by a subscription at its quota is paused too.
     add_pass(store, &lease, 1, &pass_target(9)).await;
     assert_eq!(mode_of(9).await, IngestMode::NoNewFiles);
@@ -145,11 +112,11 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
         (under_quota(7).await, under_quota(8).await),
         (vec![space(2)], vec![])
     );
-    write(2, QuotaLevel::Full).await;
+    write(2, true).await;
     assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
     store.host_space(&lease, &new_space(8)).await.unwrap();
     assert_eq!(all().await, [IngestMode::NoNewFiles, IngestMode::All]);
-    write(1, QuotaLevel::Under).await;
+    write(1, false).await;
     assert_eq!(all().await, [IngestMode::All; 2]);
     assert_eq!(
         (under_quota(7).await, under_quota(8).await),
@@ -169,7 +136,7 @@ pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscription
     let bytes = row.stored_bytes();
     commit(store, &lease, space(7), insert_batch(vec![row])).await;
     let remaining = async || {
-        remaining_quota(store, &Policy::free(None), &space(7))
+        remaining_quota(store, &Policy::free(None), &space(7), 1)
             .await
             .unwrap()
     };
@@ -223,7 +190,7 @@ pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
     assert_eq!(hosted_numbers(store).await, [1, 8]);
     let write = async |waiting: &[ContentId]| {
         store
-            .set_quota_state(&space(1), waiting, &[], QuotaLevel::Under)
+            .set_quota_state(&space(1), waiting, false)
             .await
             .unwrap();
         hosted_numbers(store).await
@@ -244,86 +211,6 @@ pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
     assert_eq!(hosted_numbers(store).await, [1, 6, 8]);
     assert_eq!(write(&[]).await, [1, 6, 7, 8]);
     // Carry space 2 is not attached, so this has no effect.
-    store
-        .set_quota_state(&space(2), &all, &all, QuotaLevel::FarOver)
-        .await
-        .unwrap();
+    store.set_quota_state(&space(2), &all, true).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
-}
-
-/// Collects the carry spaces to measure, in pages of two.
-async fn to_measure(store: &dyn Store, quota: Option<u64>) -> Vec<ContentId> {
-    let (mut found, mut after, mut pages) = (Vec::new(), None, 0);
-    loop {
-        let page = store.carry_spaces_to_measure(quota, after, 2).await;
-        let (ids, last) = page.unwrap();
-        assert!(ids.len() <= 2);
-        found.extend(ids);
-        after = last;
-        pages += 1;
-        if after.is_none() {
-            assert!(pages <= 3);
-            return found;
-        }
-    }
-}
-
-pub(crate) async fn carry_spaces_that_may_exceed_their_quota_are_measured(store: &dyn Store) {
-    let mut lease = None;
-    for number in 0..5 {
-        lease = Some(attach_and_lease(store, number, number).await);
-    }
-    let lease = lease.unwrap();
-    let ids = |numbers: &[u32]| {
-        let mut ids: Vec<_> = numbers.iter().map(|number| space(*number)).collect();
-        ids.sort_by_key(|id| *id.digest());
-        ids
-    };
-    let row = version(1);
-    let bytes = row.stored_bytes();
-    add_pass(store, &lease, 1, &pass_target(7)).await;
-    for number in [0, 1, 7] {
-        commit(
-            store,
-            &lease,
-            space(number),
-            insert_batch(vec![row.clone()]),
-        )
-        .await;
-    }
-    assert_eq!(to_measure(store, None).await, []);
-    assert_eq!(to_measure(store, Some(2 * bytes + 1)).await, []);
-    assert_eq!(to_measure(store, Some(2 * bytes)).await, ids(&[1]));
-    assert_eq!(to_measure(store, Some(bytes)).await, ids(&[0, 1]));
-    // The largest quota among the attached subscriptions applies.
-    let set = async |subscription, quota| set_quota(store, subscription, quota).await;
-    set(0, Some(bytes)).await;
-    set(1, Some(2 * bytes + 1)).await;
-    assert_eq!(to_measure(store, None).await, ids(&[0]));
-    assert_eq!(to_measure(store, Some(1)).await, ids(&[0]));
-    attach_and_lease(store, 5, 0).await;
-    assert_eq!(to_measure(store, None).await, []);
-    assert_eq!(to_measure(store, Some(1)).await, ids(&[0]));
-    // A carry space with a waiting or frozen pass, or one marked full, is always measured.
-    add_pass(
-        store,
-        &lease,
-        2,
-        &PassTarget {
-            is_waiting: true,
-            ..pass_target(8)
-        },
-    )
-    .await;
-    add_pass(store, &lease, 3, &pass_target(8)).await;
-    store
-        .set_quota_state(&space(3), &[], &[space(8)], QuotaLevel::Under)
-        .await
-        .unwrap();
-    store
-        .set_quota_state(&space(4), &[], &[], QuotaLevel::Full)
-        .await
-        .unwrap();
-    assert_eq!(to_measure(store, None).await, ids(&[2, 3, 4]));
-    assert_eq!(to_measure(store, Some(u64::MAX)).await, ids(&[2, 3, 4]));
 }

@@ -3,7 +3,6 @@
 
 use engine::rows::{Batch, IngestMode, IngestPolicy, VersionRow};
 use hosting::pass::pass_key;
-use hosting::quota::QuotaLevel;
 use hosting::references::MAX_CARRY_SPACE_BYTES;
 use hosting::subscription::{Carry, Subscription};
 use store::{HostingState, Store, StoreError, SubscriptionChange};
@@ -221,23 +220,16 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Store) 
     };
     assert_eq!(policy_of(1).await, all);
     assert!(revision_rose().await);
-    let frozen = [space(1)];
-    store
-        .set_quota_state(&space(2), &[], &frozen, QuotaLevel::FarOver)
-        .await
-        .unwrap();
+    store.set_quota_state(&space(2), &[], true).await.unwrap();
     assert_eq!(
         policy_of(1).await,
         IngestPolicy {
-            mode: IngestMode::Frozen,
+            mode: IngestMode::NoNewFiles,
             ..system
         }
     );
     assert!(revision_rose().await);
-    store
-        .set_quota_state(&space(2), &[], &frozen, QuotaLevel::Under)
-        .await
-        .unwrap();
+    store.set_quota_state(&space(2), &[], true).await.unwrap();
     assert!(!revision_rose().await);
     store.host_space(&lease, &new_space(1)).await.unwrap();
     assert_eq!(policy_of(1).await, all);

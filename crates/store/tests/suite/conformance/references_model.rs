@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hosting::quota::QuotaLevel;
 use hosting::references::Reference;
+use hosting::review::PassChange;
 use minca_record::did::Did;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -26,7 +26,14 @@ struct Pass {
     carry_space: u32,
     space: u32,
     is_waiting: bool,
-    is_frozen: bool,
+    /// Set while the pass is withheld: whether it still retains the space.
+    is_kept: Option<bool>,
+}
+
+impl Pass {
+    fn retains(&self) -> bool {
+        !self.is_waiting || self.is_kept == Some(true)
+    }
 }
 
 #[derive(Default)]
@@ -34,10 +41,10 @@ struct Model {
     /// The carry space of each subscription that has one.
     attached: BTreeMap<u32, u32>,
     passes: Vec<Pass>,
-    /// Spaces with their own subscription: whether each is frozen, and its quota state.
-    space_subscriptions: BTreeMap<u32, (bool, QuotaLevel)>,
-    /// The quota state of each attached carry space. A missing entry means under quota.
-    quota_states: BTreeMap<u32, QuotaLevel>,
+    /// Spaces with their own subscription, and whether each is at its quota.
+    space_subscriptions: BTreeMap<u32, bool>,
+    /// Whether each attached carry space is at its quota. A missing entry means that it is not.
+    quota_states: BTreeMap<u32, bool>,
     by_operator: BTreeSet<u32>,
     accounts_suspended: BTreeSet<Did>,
     spaces_suspended: BTreeSet<u32>,
@@ -68,7 +75,10 @@ impl Model {
     fn is_referenced(&self, space: u32) -> bool {
         self.is_attached(space)
             || self.space_subscriptions.contains_key(&space)
-            || self.passes_for(space).next().is_some()
+            || self
+                .passes
+                .iter()
+                .any(|pass| pass.space == space && pass.retains())
     }
 
     /// Whether a subscription that is not suspended references the space.
@@ -85,23 +95,20 @@ impl Model {
             && !self.being_deleted.contains(&space)
     }
 
-    /// Whether the space is frozen, and whether its files are paused.
-    fn quota_restrictions(&self, space: u32) -> (bool, bool) {
+    fn are_files_paused(&self, space: u32) -> bool {
         let passes = self.passes_for(space);
         let passes = passes.filter(|pass| self.is_account_active(pass.carry_space));
         let passes = passes.map(|pass| {
             let quota_state = self.quota_states.get(&pass.carry_space);
-            (pass.is_frozen, quota_state.copied().unwrap_or_default())
+            quota_state.copied().unwrap_or_default()
         });
         let all: Vec<_> = passes
             .chain(self.space_subscriptions.get(&space).copied())
             .collect();
         if all.is_empty() || !self.is_hosted(space) || self.by_operator.contains(&space) {
-            return (false, false);
+            return false;
         }
-        let is_frozen = all.iter().all(|(freezes, _)| *freezes);
-        let is_under_quota = all.contains(&(false, QuotaLevel::Under));
-        (is_frozen, !is_frozen && !is_under_quota)
+        !all.contains(&false)
     }
 
     fn delete_at(&self, space: u32) -> Option<u64> {
@@ -134,14 +141,12 @@ impl Model {
         references.sort_unstable();
         let is_suspended = self.spaces_suspended.contains(&number);
         let is_known = self.rows.contains_key(&number) || is_suspended || !references.is_empty();
-        let (is_frozen, are_files_paused) = self.quota_restrictions(number);
         is_known.then(|| SpaceReferences {
             is_hosted: self.is_hosted(number),
             by_operator: self.by_operator.contains(&number),
             by_subscriptions: references,
             is_suspended,
-            is_frozen,
-            are_files_paused,
+            are_files_paused: self.are_files_paused(number),
             delete_at: self.delete_at(number),
         })
     }
@@ -177,7 +182,7 @@ impl Model {
             .extract_if(.., |pass| pass.carry_space == detached)
             .collect::<Vec<_>>()
         {
-            if !pass.is_waiting {
+            if pass.retains() {
                 self.retain_until(pass.space, delete_at);
             }
         }
@@ -187,12 +192,12 @@ impl Model {
         let mut passes = self.passes.iter_mut();
         let existing = passes.find(|pass| (pass.carry_space, pass.space) == (carry_space, space));
         match existing {
-            Some(pass) => pass.is_waiting &= is_waiting,
+            Some(pass) => pass.is_waiting &= is_waiting || pass.is_kept.is_some(),
             None => self.passes.push(Pass {
                 carry_space,
                 space,
                 is_waiting,
-                is_frozen: false,
+                is_kept: None,
             }),
         }
     }
@@ -200,8 +205,26 @@ impl Model {
     fn remove_pass(&mut self, carry_space: u32, space: u32, delete_at: u64) {
         let matches = |pass: &Pass| (pass.carry_space, pass.space) == (carry_space, space);
         let existing = self.passes.iter().position(matches);
-        if existing.is_some_and(|index| !self.passes.remove(index).is_waiting) {
+        if existing.is_some_and(|index| self.passes.remove(index).retains()) {
             self.retain_until(space, delete_at);
+        }
+    }
+
+    fn change_pass(&mut self, carry_space: u32, space: u32, change: PassChange, delete_at: u64) {
+        let matches = |pass: &&mut Pass| (pass.carry_space, pass.space) == (carry_space, space);
+        let Some(pass) = self.passes.iter_mut().find(matches) else {
+            return;
+        };
+        match (change, pass.is_kept) {
+            (PassChange::Withhold { .. }, _) if !pass.is_waiting => {
+                (pass.is_waiting, pass.is_kept) = (true, Some(true));
+            }
+            (PassChange::Resume, Some(_)) => (pass.is_waiting, pass.is_kept) = (false, None),
+            (PassChange::Release, Some(true)) => {
+                pass.is_kept = Some(false);
+                self.retain_until(space, delete_at);
+            }
+            _ => {}
         }
     }
 
@@ -231,11 +254,6 @@ fn random_spaces(rng: &mut StdRng) -> BTreeSet<u32> {
     (0..SPACES).filter(|_| rng.random_bool(0.3)).collect()
 }
 
-fn random_quota_state(rng: &mut StdRng) -> QuotaLevel {
-    let all = [QuotaLevel::Under, QuotaLevel::Full, QuotaLevel::FarOver];
-    *all.choose(rng).unwrap()
-}
-
 /// Applies one random reference change to both the store and the model.
 async fn random_change(
     store: &dyn Store,
@@ -248,7 +266,7 @@ async fn random_change(
     let carry_space = rng.random_range(0..CARRY_SPACES);
     let subscription = rng.random_range(0..SUBSCRIPTIONS);
     let delete_at = now + rng.random_range(0..10);
-    match rng.random_range(0..19) {
+    match rng.random_range(0..22) {
         0 | 1 => {
             attach(store, subscription, carry_space, delete_at).await;
             model.attach(subscription, Some(carry_space), delete_at);
@@ -279,15 +297,15 @@ async fn random_change(
             model.remove_pass(carry_space, number, delete_at);
         }
         8 | 9 => {
-            let [waiting, frozen] = [random_spaces(rng), random_spaces(rng)];
+            let waiting = random_spaces(rng);
             let ids = |numbers: &BTreeSet<u32>| {
                 let ids = numbers.iter().map(|number| space(*number));
                 ids.collect::<Vec<_>>()
             };
-            let (wait, freeze) = (ids(&waiting), ids(&frozen));
-            let quota_state = random_quota_state(rng);
+            let wait = ids(&waiting);
+            let quota_state = rng.random_bool(0.5);
             let id = space(carry_space);
-            let written = store.set_quota_state(&id, &wait, &freeze, quota_state);
+            let written = store.set_quota_state(&id, &wait, quota_state);
             written.await.unwrap();
             if model.is_attached(carry_space) {
                 model.quota_states.insert(carry_space, quota_state);
@@ -297,8 +315,7 @@ async fn random_change(
                 .iter_mut()
                 .filter(|pass| pass.carry_space == carry_space)
             {
-                pass.is_waiting &= waiting.contains(&pass.space);
-                pass.is_frozen = frozen.contains(&pass.space);
+                pass.is_waiting &= waiting.contains(&pass.space) || pass.is_kept.is_some();
             }
         }
         10 if !model.being_deleted.contains(&number) => {
@@ -348,14 +365,31 @@ async fn random_change(
             }
         }
         18 => {
-            let freezes = rng.random_bool(0.5);
-            let frozen = freezes.then_some(space(number));
             let reference_id = space_subscriptions::reference_id(number);
-            let quota_state = random_quota_state(rng);
-            let written = store.set_quota_state(&reference_id, &[], frozen.as_slice(), quota_state);
+            let quota_state = rng.random_bool(0.5);
+            let written = store.set_quota_state(&reference_id, &[], quota_state);
             written.await.unwrap();
             if let Some(own) = model.space_subscriptions.get_mut(&number) {
-                *own = (freezes, quota_state);
+                *own = quota_state;
+            }
+        }
+        19..=21 => {
+            let withhold = PassChange::Withhold {
+                bytes: 0,
+                keep_until: now,
+            };
+            let change = *[withhold, PassChange::Release, PassChange::Resume]
+                .choose(rng)
+                .unwrap();
+            let numbers = random_spaces(rng);
+            let changes: Vec<_> = numbers
+                .iter()
+                .map(|number| (space(*number), change))
+                .collect();
+            let id = space(carry_space);
+            store.change_passes(&id, &changes, delete_at).await.unwrap();
+            for number in numbers {
+                model.change_pass(carry_space, number, change, delete_at);
             }
         }
         _ => {}

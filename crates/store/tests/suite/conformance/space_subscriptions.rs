@@ -1,6 +1,6 @@
 //! Spaces that have their own subscription (08 §19), alongside references from accounts.
 
-use hosting::quota::QuotaLevel;
+use hosting::quota::PassState;
 use hosting::references::Reference;
 use hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -139,7 +139,7 @@ pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
         panic!("expected one space, got {usage:?}");
     };
     assert_eq!((usage.carry_space_bytes, passed.space), (0, space(7)));
-    assert!(passed.bytes > 0 && passed.is_hosted && !passed.is_freeze_exempt);
+    assert!(passed.bytes > 0 && passed.state == PassState::Hosted);
     let subscriptions = store.subscriptions_for(&id).await.unwrap();
     assert_eq!(
         subscriptions
@@ -149,26 +149,10 @@ pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
         [space_subscription_id(7)]
     );
 
-    let measured = async |quota| {
-        let page = store.carry_spaces_to_measure(Some(quota), None, 9).await;
-        page.unwrap().0
-    };
-    assert_eq!(measured(passed.bytes + 1).await, []);
-    assert_eq!(measured(passed.bytes).await, [id]);
-    let is_frozen = async || {
+    for is_paused in [true, false] {
+        store.set_quota_state(&id, &[], is_paused).await.unwrap();
         let references = store.references(&space(7)).await.unwrap();
-        references.unwrap().is_frozen
-    };
-    for frozen in [&[space(7)][..], &[]] {
-        let fullness = match frozen {
-            [] => QuotaLevel::Under,
-            _ => QuotaLevel::FarOver,
-        };
-        store
-            .set_quota_state(&id, &[], frozen, fullness)
-            .await
-            .unwrap();
-        assert_eq!(is_frozen().await, !frozen.is_empty());
+        assert_eq!(references.unwrap().are_files_paused, is_paused);
     }
 }
 

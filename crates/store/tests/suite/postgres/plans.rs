@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use engine::rows::{Batch, RowQuery};
 use hosting::policy::Policy;
-use hosting::quota::QuotaLevel;
+use hosting::quota::PassState;
+use hosting::review::PassChange;
+use hosting::status::QuotaNotice;
 use hosting::subscription::Subscription;
 use hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
@@ -25,7 +27,8 @@ use super::{SqlSession, migrate_and_open, open_store};
 use crate::conformance::audit::{call, outcome};
 use crate::conformance::files_model::version_files;
 use crate::conformance::hosting_helpers::{
-    add_pass, apply_pass, attach_and_lease, changed_pass, pass_target, pass_version, remove_pass,
+    account_of, add_pass, apply_pass, attach_and_lease, changed_pass, pass_target, pass_version,
+    remove_pass,
 };
 use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
@@ -338,6 +341,39 @@ async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
     }
 }
 
+/// Runs every statement on reviews, using subscription and carry space number `from`.
+async fn exercise_reviews(store: &dyn Store, from: u32, passed: ContentId) {
+    let (id, carry_space) = (id(from), space(from));
+    let withhold = PassChange::Withhold {
+        bytes: 1,
+        keep_until: 1,
+    };
+    let changes = [withhold, PassChange::Release, PassChange::Resume].map(|each| (passed, each));
+    store
+        .change_passes(&carry_space, &changes, 0)
+        .await
+        .unwrap();
+    let (account, notice) = (account_of(&carry_space), QuotaNotice { since: 1, until: 2 });
+    store.renew_quota_notice(&account, notice, 3).await.unwrap();
+    store.request_reviews_for_space(&passed).await.unwrap();
+    store.request_reviews_for_resized(0).await.unwrap();
+    store
+        .request_all_reviews("", Some(1), None, 3)
+        .await
+        .unwrap();
+    store.record_usage(&id, 1, Some(1), 1).await.unwrap();
+    store.usage_history(&id).await.unwrap();
+    store.idle_deadline(&id).await.unwrap();
+    store.postpone_idle_deadline(&id, 2).await.unwrap();
+    store.idle_subscriptions(2, None, 3).await.unwrap();
+    store.deleted_revision(&id).await.unwrap();
+    let due = store.due_reviews(1, 3).await.unwrap();
+    for next_at in [Some(9), None] {
+        store.finish_review(&due[0], next_at).await.unwrap();
+    }
+    store.prune_reviews(3).await.unwrap();
+}
+
 /// Runs every statement on references, using carry space number `from` with passes for the next
 /// `count` spaces.
 async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
@@ -374,11 +410,11 @@ async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
     let find_passed = |is_hosted| {
         let mut passed = usage.passed.iter();
         passed
-            .find(|passed| passed.is_hosted == is_hosted)
+            .find(|passed| (passed.state == PassState::Hosted) == is_hosted)
             .unwrap()
             .space
     };
-    let (frozen, waiting) = ([find_passed(true)], [find_passed(false)]);
+    let waiting = [find_passed(false)];
     assert_eq!(
         store
             .carry_spaces_under_quota(&find_passed(true))
@@ -387,12 +423,9 @@ async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
             .len(),
         1
     );
-    let written = store.set_quota_state(&carry_space, &waiting, &frozen, QuotaLevel::FarOver);
+    let written = store.set_quota_state(&carry_space, &waiting, true);
     written.await.unwrap();
-    for quota in [None, Some(1)] {
-        let page = store.carry_spaces_to_measure(quota, None, 3).await;
-        page.unwrap();
-    }
+    exercise_reviews(store, from, find_passed(true)).await;
     for target in [
         SuspensionTarget::Space(space(from + 1)),
         SuspensionTarget::Address([10, 0, 0, 1].into()),

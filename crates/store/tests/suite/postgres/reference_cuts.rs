@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during changes to space references.
 
-use hosting::quota::QuotaLevel;
+use hosting::review::PassChange;
 use hosting::subscription::Subscription;
 use store::{BackedUpSpace, Lease, Store, StoreError, SubscriptionChange, SuspensionTarget};
 
@@ -147,21 +147,52 @@ async fn applying_a_pass_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+async fn withholding_a_space_is_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_passes,
+            async |store, _| {
+                let withhold = PassChange::Withhold {
+                    bytes: 1,
+                    keep_until: 9,
+                };
+                store
+                    .change_passes(&space(1), &[(space(6), withhold)], 0)
+                    .await
+            },
+            async |store, _| assert_eq!(hosted_numbers(store).await, [1, 7, 8]),
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn recording_usage_is_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_passes,
+            async |store, _| store.record_usage(&id(1), 7, Some(9), 0).await,
+            async |store, _| assert_eq!(store.usage_history(&id(1)).await.unwrap(), [(0, 7)]),
+        )
+        .await;
+}
+
+#[tokio::test]
 async fn setting_the_quota_state_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
         .assert_atomic(
             with_passes,
             async |store, _| {
-                let frozen = [space(6)];
                 let carry = space(1);
-                let written = store.set_quota_state(&carry, &[], &frozen, QuotaLevel::FarOver);
+                let written = store.set_quota_state(&carry, &[], true);
                 written.await
             },
             async |store, _| {
                 assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
                 let references = store.references(&space(6)).await.unwrap();
-                assert!(references.unwrap().is_frozen);
+                assert!(references.unwrap().are_files_paused);
             },
         )
         .await;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hosting::quota::QuotaLevel;
+use hosting::review::PassChange;
 use hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -75,12 +75,17 @@ async fn random_operation(store: &dyn Store, lease: &Lease, seed: u64) -> Result
         }
         7 => {
             let spaces = [space(number)];
-            let quota_state = match flag {
-                true => QuotaLevel::Full,
-                false => QuotaLevel::Under,
+            let change = match flag {
+                true => PassChange::Withhold {
+                    bytes: 0,
+                    keep_until: 1,
+                },
+                false => PassChange::Resume,
             };
+            let carry_space = space(carry_space);
+            store.set_quota_state(&carry_space, &spaces, flag).await?;
             store
-                .set_quota_state(&space(carry_space), &spaces, &spaces, quota_state)
+                .change_passes(&carry_space, &[(spaces[0], change)], 0)
                 .await?;
         }
         8 => {

@@ -7,7 +7,6 @@ use bucket::ObjectBackend;
 use hosting::constants::PASSES;
 use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
-use hosting::quota::QuotaLevel;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
@@ -128,14 +127,10 @@ impl Fixture {
         self.subscribe(account, Some(account.carry()), 0).await;
     }
 
-    /// Freezes exactly these spaces for the account, without notifying the worker.
-    pub(crate) async fn freeze(&self, account: &Account, frozen: &[ContentId]) {
-        let level = match frozen {
-            [] => QuotaLevel::Under,
-            _ => QuotaLevel::FarOver,
-        };
+    /// Pauses or resumes the account's files, without notifying the worker.
+    pub(crate) async fn pause_files(&self, account: &Account, is_paused: bool) {
         let carry = account.carry.id();
-        let update = self.store.set_quota_state(&carry, &[], frozen, level);
+        let update = self.store.set_quota_state(&carry, &[], is_paused);
         update.await.unwrap();
     }
 

@@ -44,17 +44,16 @@ async fn an_orphaned_space_is_deleted_only_after_its_retention_period() {
 }
 
 #[tokio::test]
-async fn freezing_or_thawing_a_space_disconnects_its_peers() {
+async fn pausing_or_resuming_files_disconnects_peers_and_never_blocks_records() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
     let mut signer = VersionSigner::new(key(1), &club);
     fixture.host_space(&mut account, &club).await;
-    for (connection, frozen) in [(2, vec![club.id()]), (3, Vec::new())] {
-        let is_frozen = !frozen.is_empty();
+    for (connection, is_paused) in [(2, true), (3, false)] {
         let front = &mut fixture.host.front;
         front.join(connection, club.id(), key(1).did()).await;
-        fixture.freeze(&account, &frozen).await;
+        fixture.pause_files(&account, is_paused).await;
         fixture.host.control.notify().await;
         let front = &mut fixture.host.front;
         assert_eq!(
@@ -74,7 +73,7 @@ async fn freezing_or_thawing_a_space_disconnects_its_peers() {
             .send_versions(redial, &[note.clone(), profile.clone()])
             .await;
         let stored = front.next_stored(redial).await;
-        assert_eq!(stored.contains(&version_id(&note)), !is_frozen);
+        assert!(stored.contains(&version_id(&note)));
         assert!(stored.contains(&version_id(&profile)));
         front.disconnect(redial).await;
     }
@@ -95,7 +94,7 @@ async fn polling_finds_a_change_that_was_not_notified() {
         fixture.host_space(&mut account, &club).await;
         fixture.host.front.join(2, club.id(), key(1).did()).await;
         // The worker is not notified.
-        fixture.freeze(&account, &[club.id()]).await;
+        fixture.pause_files(&account, true).await;
         assert_eq!(
             fixture.host.front.next_code(2).await,
             Close::TryAgainLater.code()

@@ -52,8 +52,6 @@ pub struct PendingFile {
 /// Why a file has not been fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PendingReason {
-    /// The space is frozen.
-    Frozen,
     /// Every subscription that references the space has used up its quota.
     QuotaReached,
     /// The space is hosted only as a carry space.
@@ -106,7 +104,6 @@ impl FileFacts {
                 .remaining_quota
                 .filter(|remaining| file.remaining_bytes() > *remaining);
             let reason = match (mode, max_bytes.filter(is_over), parts) {
-                (IngestMode::Frozen, ..) => PendingReason::Frozen,
                 (IngestMode::NoNewFiles, _, 0) => PendingReason::QuotaReached,
                 (IngestMode::SystemOnly { .. }, ..) => PendingReason::CarrySpaceOnly,
                 (_, Some(max_bytes), _) => PendingReason::FileLimit { max_bytes },
@@ -151,7 +148,6 @@ impl PendingReason {
     /// The reason code used in JSON output.
     pub fn as_str(&self) -> &'static str {
         match self {
-            PendingReason::Frozen => "frozen",
             PendingReason::QuotaReached => "quota-reached",
             PendingReason::CarrySpaceOnly => "carry-space-only",
             PendingReason::FileLimit { .. } => "file-limit",
@@ -165,11 +161,6 @@ impl PendingReason {
 impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PendingReason::Frozen => write!(
-                f,
-                "blocked: the space is frozen because its subscriptions are far above their \
-                 quotas"
-            ),
             PendingReason::QuotaReached => write!(
                 f,
                 "blocked: the space's subscriptions have used up their quotas"
@@ -286,7 +277,6 @@ mod tests {
             used_bytes: 0,
         };
         let expected = [
-            (IngestMode::Frozen, PendingReason::Frozen),
             (IngestMode::NoNewFiles, PendingReason::QuotaReached),
             (system, PendingReason::CarrySpaceOnly),
         ];

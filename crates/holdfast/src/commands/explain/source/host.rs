@@ -55,7 +55,9 @@ impl HostSource {
             withheld: store.withheld_versions(space, None, limit).await?,
             ingest_mode: state.context(NOT_HOSTED)?.policy.mode,
             remaining_quota: match &self.policy {
-                Some(policy) => remaining_quota(hosting, policy, space).await?,
+                Some(policy) => {
+                    remaining_quota(hosting, policy, space, clock::unix_seconds()).await?
+                }
                 None => None,
             },
         })

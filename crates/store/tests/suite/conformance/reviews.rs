@@ -1,0 +1,283 @@
+//! The review queue, usage history, quota notices and idle deadlines.
+
+use hosting::policy::{FreeTier, Policy};
+use hosting::quota::PassState;
+use hosting::review::PassChange;
+use hosting::status::QuotaNotice;
+use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::sweep::OverdueFilter;
+use store::{Store, SubscriptionChange};
+
+use super::hosting_helpers::{
+    account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target, remove_pass,
+};
+use super::model::{commit, insert_batch, version};
+use super::subscriptions::id;
+use super::{space, space_subscriptions};
+
+const DAY: u64 = 86_400;
+
+fn free_tier() -> Policy {
+    let tier = FreeTier {
+        account_bytes: 1,
+        space_writers: 1,
+        space_bytes: 1,
+        window_days: 1,
+        grace_days: 1,
+        keep_days: 1,
+        idle_days: None,
+    };
+    Policy {
+        free_tier: Some(tier),
+        ..Policy::paid()
+    }
+}
+
+/// Finishes the reviews that are due at `now`, and asserts that they are those of `expected`.
+async fn expect_due(store: &dyn Store, now: u64, expected: &[SubscriptionId]) {
+    let (mut found, mut expected) = (Vec::new(), expected.to_vec());
+    for review in store.due_reviews(now, 99).await.unwrap() {
+        store.finish_review(&review, None).await.unwrap();
+        found.push(review.id);
+    }
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+}
+
+async fn delete(store: &dyn Store, id: &SubscriptionId) -> u64 {
+    let revision = store.subscription(id).await.unwrap().unwrap().revision;
+    assert!(store.delete_subscription(id, revision, 0).await.unwrap());
+    revision
+}
+
+pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store: &dyn Store) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 1).await;
+    attach_and_lease(store, 3, 3).await;
+    space_subscriptions::subscribe(store, 7).await;
+    let totals = store.totals(&free_tier(), 9).await.unwrap();
+    assert_eq!(
+        (totals.due_reviews, totals.free_plan, totals.paid_plan),
+        (4, 3, 0)
+    );
+    let all = [id(1), id(2), id(3), SubscriptionId::Space(space(7))];
+    expect_due(store, 0, &all).await;
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    expect_due(store, 0, &all[..2]).await;
+    store.request_reviews_for_space(&space(7)).await.unwrap();
+    expect_due(store, 0, &all[..2]).await;
+    remove_pass(store, &lease, 1, 7, 0).await;
+    expect_due(store, 0, &all[..2]).await;
+    store.merge_into_ledger(&id(3), &[], true).await.unwrap();
+    expect_due(store, 0, &[id(3)]).await;
+    // The remaining subscription may have a smaller quota.
+    detach(store, 2, 0).await;
+    expect_due(store, 0, &all[..2]).await;
+    assert_eq!(store.deleted_revision(&id(3)).await.unwrap(), None);
+    let revision = delete(store, &id(3)).await;
+    assert_eq!(
+        store.deleted_revision(&id(3)).await.unwrap(),
+        Some(revision)
+    );
+    expect_due(store, 0, &[id(3)]).await;
+}
+
+pub(crate) async fn a_request_during_a_review_is_not_lost(store: &dyn Store) {
+    store.request_review(&id(1)).await.unwrap();
+    for next_at in [None, Some(50)] {
+        let review = store.due_reviews(0, 1).await.unwrap()[0];
+        store.request_review(&id(1)).await.unwrap();
+        store.finish_review(&review, next_at).await.unwrap();
+    }
+    let review = store.due_reviews(0, 1).await.unwrap()[0];
+    store.finish_review(&review, Some(50)).await.unwrap();
+    expect_due(store, 49, &[]).await;
+    expect_due(store, 50, &[id(1)]).await;
+    expect_due(store, u64::MAX, &[]).await;
+}
+
+pub(crate) async fn a_resized_space_requests_reviews_once(store: &dyn Store) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    attach_and_lease(store, 2, 2).await;
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    space_subscriptions::subscribe(store, 7).await;
+    let own = SubscriptionId::Space(space(7));
+    expect_due(store, 0, &[id(1), id(2), own]).await;
+    for (number, expected) in [(7, &[id(1), own][..]), (2, &[id(2)])] {
+        commit(store, &lease, space(number), insert_batch(vec![version(1)])).await;
+        expect_due(store, 0, &[]).await;
+        for expected in [expected, &[]] {
+            assert_eq!(store.request_reviews_for_resized(0).await.unwrap(), None);
+            expect_due(store, 0, expected).await;
+        }
+    }
+}
+
+pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlines(
+    store: &dyn Store,
+) {
+    for (number, idle_at) in [(1, None), (2, Some(10)), (3, Some(30))] {
+        attach_and_lease(store, number, number).await;
+        store
+            .record_usage(&id(number), 0, idle_at, 0)
+            .await
+            .unwrap();
+    }
+    let all = [id(1), id(2), id(3)];
+    expect_due(store, 0, &all).await;
+    let mut last = None;
+    for _ in 0..3 {
+        assert_eq!(store.reviewed_policy().await.unwrap(), None);
+        last = store
+            .request_all_reviews("new", Some(20), last.as_ref(), 2)
+            .await
+            .unwrap();
+    }
+    assert_eq!(last, None);
+    assert_eq!(store.reviewed_policy().await.unwrap().unwrap(), "new");
+    store.request_review(&id(3)).await.unwrap();
+    assert_eq!(store.due_reviews(9, 1).await.unwrap()[0].id, id(3));
+    expect_due(store, 9, &all).await;
+
+    let idle = async |now, after| store.idle_subscriptions(now, after, 9).await.unwrap();
+    let expected = [(20, id(2)), (30, id(3))];
+    assert_eq!(idle(29, None).await, expected[..1]);
+    assert_eq!(idle(30, Some(&expected[0])).await, expected[1..]);
+    for (id, expected) in all.iter().zip([None, Some(25), Some(30)]) {
+        store.postpone_idle_deadline(id, 25).await.unwrap();
+        assert_eq!(store.idle_deadline(id).await.unwrap(), expected);
+    }
+    store.record_usage(&id(2), 1, Some(99), 0).await.unwrap();
+    assert_eq!(store.idle_deadline(&id(2)).await.unwrap(), Some(25));
+    store.reset_reviews().await.unwrap();
+    assert_eq!(store.reviewed_policy().await.unwrap(), None);
+}
+
+pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &dyn Store) {
+    attach_and_lease(store, 1, 1).await;
+    for (now, bytes) in [(DAY, 5), (2 * DAY - 1, 6), (2 * DAY, 6), (3 * DAY + 1, 0)] {
+        store.record_usage(&id(1), bytes, None, now).await.unwrap();
+    }
+    let history = async || store.usage_history(&id(1)).await.unwrap();
+    store.prune_reviews(401 * DAY).await.unwrap();
+    assert_eq!(history().await, [(DAY, 6), (3 * DAY, 0)]);
+    store.prune_reviews(401 * DAY + 1).await.unwrap();
+    assert_eq!(history().await, [(3 * DAY, 0)]);
+    delete(store, &id(1)).await;
+    store.record_usage(&id(1), 0, None, 4 * DAY).await.unwrap();
+    assert_eq!(history().await, []);
+}
+
+pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &dyn Store) {
+    attach_and_lease(store, 1, 1).await;
+    let account = account_of(&space(1));
+    let notice = |since| QuotaNotice {
+        since,
+        until: since + 5,
+    };
+    let stored = async || store.usage(&space(1)).await.unwrap().notice;
+    for (since, clears_at) in [(1, 10), (2, 30), (3, 20)] {
+        store
+            .renew_quota_notice(&account, notice(since), clears_at)
+            .await
+            .unwrap();
+    }
+    assert_eq!(
+        store.totals(&free_tier(), 9).await.unwrap().quota_notices,
+        1
+    );
+    store.prune_reviews(29).await.unwrap();
+    assert_eq!(stored().await, Some(notice(1)));
+    store.prune_reviews(30).await.unwrap();
+    assert_eq!(stored().await, None);
+    store
+        .renew_quota_notice(&account, notice(4), 40)
+        .await
+        .unwrap();
+    store.reset_reviews().await.unwrap();
+    assert_eq!(stored().await, None);
+}
+
+pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &dyn Store) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    let (carry_space, passed) = (space(1), space(7));
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    let change = async |change| {
+        store
+            .change_passes(&carry_space, &[(passed, change)], 60)
+            .await
+            .unwrap();
+        let found = store.usage(&carry_space).await.unwrap().passed[0];
+        (found.state, found.bytes)
+    };
+    let withheld = |keep_until| (PassState::Withheld { keep_until }, 500);
+    let withhold = PassChange::Withhold {
+        bytes: 500,
+        keep_until: 50,
+    };
+    assert_eq!(change(withhold).await, withheld(Some(50)));
+    assert_eq!(hosted_numbers(store).await, [1]);
+    assert!(
+        !store
+            .begin_deleting_orphan(&lease, &passed, 99)
+            .await
+            .unwrap()
+    );
+    let backup = store.pending_metadata_backup(&passed).await.unwrap();
+    assert!(
+        backup.unwrap().is_referenced,
+        "a restore must find the space"
+    );
+    assert_eq!(change(PassChange::Release).await, withheld(None));
+    assert!(
+        store
+            .begin_deleting_orphan(&lease, &passed, 60)
+            .await
+            .unwrap()
+    );
+    while !store.delete_rows(&lease, &passed).await.unwrap() {}
+    store.finish_deleting(&lease, &passed).await.unwrap();
+    assert_eq!(change(PassChange::Release).await, withheld(None));
+    assert_eq!(change(PassChange::Resume).await, (PassState::Hosted, 0));
+    assert_eq!(hosted_numbers(store).await, [1, 7]);
+}
+
+pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &dyn Store) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    let until = async |id| store.usage(&id).await.unwrap().passed[0].self_funded_until;
+    assert_eq!(until(space(1)).await, 0);
+    space_subscriptions::subscribe(store, 7).await;
+    let own = store.subscription(&SubscriptionId::Space(space(7))).await;
+    let mut own = own.unwrap().unwrap();
+    let revision = own.revision;
+    assert!(own.extend_paid_until(4_000_000_000));
+    let change = SubscriptionChange::new(&own, Some(revision));
+    store.write_subscription(&change).await.unwrap();
+    assert_eq!(until(space(1)).await, own.unpaid_from());
+    assert_eq!(until(space_subscriptions::reference_id(7)).await, 0);
+}
+
+pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &dyn Store) {
+    let own = SubscriptionId::Space(space(7));
+    for (id, paid_until) in [(id(1), 0), (id(2), 5), (own, 0)] {
+        let subscription = Subscription {
+            paid_until,
+            ..Subscription::new(id, 1)
+        };
+        let change = SubscriptionChange::new(&subscription, None);
+        store.write_subscription(&change).await.unwrap();
+    }
+    for (policy, expected) in [
+        (Policy::paid(), &[id(1), own, id(2)][..]),
+        (free_tier(), &[own]),
+    ] {
+        let filter = OverdueFilter::at(&policy, 99 * DAY).unwrap();
+        let found = store.overdue_subscriptions(&filter, None, 9).await.unwrap();
+        assert_eq!(
+            found.iter().map(|each| each.id).collect::<Vec<_>>(),
+            expected
+        );
+    }
+}
