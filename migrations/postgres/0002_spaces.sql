@@ -21,6 +21,8 @@ CREATE TABLE spaces (
     revision               bigint NOT NULL,
     -- The revision at which that backup was last written or deleted.
     backup_revision        bigint NOT NULL DEFAULT 0,
+    -- When the row was created, in seconds since 1970.
+    created_at             bigint NOT NULL DEFAULT extract(epoch FROM now())::bigint,
     -- The last numbers allocated within the space.
     last_version           bigint NOT NULL DEFAULT 0,
     last_collection        integer NOT NULL DEFAULT 0,

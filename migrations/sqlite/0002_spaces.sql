@@ -15,6 +15,7 @@ CREATE TABLE spaces (
     file_bytes             INTEGER NOT NULL DEFAULT 0,
     reviewed_bytes         INTEGER NOT NULL DEFAULT 0,
     file_refs              INTEGER NOT NULL DEFAULT 0,
+    created_at             INTEGER NOT NULL DEFAULT (unixepoch()),
 
     -- The queues of the background jobs.
     unflushed_since        INTEGER,

@@ -63,7 +63,7 @@ impl VersionRow {
     }
 
     /// Whether it is in an access collection (02 §6.4).
-    pub(crate) fn is_access_change(&self) -> bool {
+    pub fn is_access_change(&self) -> bool {
         is_access_collection(&Text::from(self.collection.as_str()))
     }
 

@@ -11,6 +11,7 @@
 //! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
 //!   is hosted and how long it is retained afterwards.
 //! - [`review`] issues quota notices and withholds spaces once they end.
+//! - [`line`](mod@line) decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`sweep`] expires unpaid and idle subscriptions.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
@@ -25,6 +26,7 @@ pub mod constants;
 pub mod description;
 pub mod device;
 mod json_writer;
+pub mod line;
 pub mod migration;
 pub mod pass;
 pub mod quota;

@@ -19,7 +19,7 @@ use crate::connection::{Parser, Router, RouterHandle};
 use crate::database::{MonitorMiddleware, StoreMonitor};
 use crate::files::{Downloader, FileCache, UploadBudget, Uploader};
 use crate::flush_queue::FlushQueue;
-use crate::hosting::{Hosting, HostingContext, PassApplier};
+use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
 use crate::jobs::{JobSetup, Jobs, Pause, Queues};
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{AddressLimiter, CpuPool};
@@ -138,6 +138,7 @@ impl Worker {
             config.max_concurrent_commits,
             &metrics,
         );
+        let users = stores.hosting.as_ref().and_then(UserRecorder::new);
         let hosting = stores.hosting.map(|hosting| {
             Arc::new(HostingContext::new(
                 hosting,
@@ -180,6 +181,7 @@ impl Worker {
                 &metrics,
             )),
             upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
+            users: users.clone(),
         };
         let open_spaces = OpenSpaces::default();
         let source = BucketSource::new(
@@ -232,6 +234,7 @@ impl Worker {
             open_spaces,
             hosting,
             passes,
+            users,
         };
         let jobs = Jobs::start(setup, &config, &metrics).await;
         jobs.spawn_probe(monitor.clone(), stores.spaces);

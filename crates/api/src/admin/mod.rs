@@ -31,7 +31,7 @@ use error::AdminError;
 pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
-pub use spaces::{CarriedView, CarryRequest, ReferenceView, SpaceView};
+pub use spaces::{CarriedView, CarryRequest, LineView, ReferenceView, SpaceView};
 pub use subscription_views::{
     QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };

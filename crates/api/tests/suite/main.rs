@@ -5,6 +5,7 @@ mod admin_reference;
 mod attach;
 mod cluster;
 mod job_isolation;
+mod line;
 mod restore;
 mod space;
 

@@ -24,7 +24,7 @@ use super::attach::{DAY, secret, status};
 use super::{Host, NOW, assert_error, key, settings, text, vectors};
 
 /// One of the vectors' spaces.
-fn space(name: &str) -> Constitution {
+pub(super) fn space(name: &str) -> Constitution {
     let space = vectors()["spaces"][name]["space"].to_string();
     Constitution::check(json::from_slice(space.as_bytes(), MAX_MESSAGE_DEPTH).unwrap()).unwrap()
 }
@@ -35,24 +35,24 @@ fn space_key(name: &str) -> SpaceKey {
     SpaceKey::new(base64url::decode_exact(text(&key)).unwrap())
 }
 
-fn pass(space: &Constitution, key: Option<&SpaceKey>) -> Vec<u8> {
+pub(super) fn pass(space: &Constitution, key: Option<&SpaceKey>) -> Vec<u8> {
     let pass = String::from_utf8(pass_body(space, key).canonical()).unwrap();
     format!("{{\"pass\":{pass}}}").into_bytes()
 }
 
 impl Host {
-    async fn submit_pass(&self, space: &Constitution, body: &[u8]) -> HttpResponse {
+    pub(super) async fn submit_pass(&self, space: &Constitution, body: &[u8]) -> HttpResponse {
         let target = format!("/host/spaces/{}/pass", space.id());
         self.request("PUT", &target, None, body).await
     }
 
-    async fn space_status(&self, space: &Constitution) -> Value {
+    pub(super) async fn space_status(&self, space: &Constitution) -> Value {
         let target = format!("/host/spaces/{}", space.id());
         status(&self.request("GET", &target, None, b"").await)
     }
 
     /// Sets the end of the paid period, as an operator would.
-    async fn pay(&self, space: &Constitution, until: u64) {
+    pub(super) async fn pay(&self, space: &Constitution, until: u64) {
         let id = SubscriptionId::Space(space.id());
         let current = self.store.subscription(&id).await.unwrap();
         let replaces = current.as_ref().map(|current| current.revision);
@@ -64,7 +64,7 @@ impl Host {
         assert_eq!(written.unwrap(), WriteOutcome::Written);
     }
 
-    async fn is_hosted(&self, space: &Constitution) -> bool {
+    pub(super) async fn is_hosted(&self, space: &Constitution) -> bool {
         let references = self.store.references(&space.id()).await.unwrap();
         references.is_some_and(|references| references.is_hosted)
     }

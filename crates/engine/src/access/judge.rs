@@ -177,8 +177,13 @@ impl Judge {
     }
 
     /// Whether an account is currently a member, and therefore a reader.
-    pub(crate) fn is_member(&mut self, account: &Did) -> bool {
+    pub fn is_member(&mut self, account: &Did) -> bool {
         self.history.is_member(account)
+    }
+
+    /// Every account that the history names, and whether it is currently a member.
+    pub fn accounts(&mut self) -> Vec<(Text, bool)> {
+        self.history.accounts()
     }
 
     /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).

@@ -294,6 +294,12 @@ impl Engine {
                 .is_some()
     }
 
+    /// The judge, for membership queries. `None` while access changes are uncommitted or still
+    /// being replayed.
+    pub fn committed_access(&mut self) -> Option<&mut Judge> {
+        (self.judge.is_settled() && !self.judge.has_uncommitted()).then_some(&mut self.judge)
+    }
+
     /// Whether the refusal cache contains a version restored from the bucket.
     pub fn was_refused(&self, id: &ContentId) -> bool {
         self.ingest.was_refused(self.host, *id)

@@ -9,6 +9,7 @@ use api::hosting::SubscriptionService;
 use axum::Router;
 use bucket::Bucket;
 use clock::unix_seconds;
+use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use jobs::Runner;
 use minca_record::signing::SigningKey;
@@ -28,6 +29,7 @@ pub(super) struct Services {
     pub(super) bucket: Bucket,
     pub(super) key: SigningKey,
     pub(super) key_origin: KeyOrigin,
+    pub(super) secret: Arc<BucketSecret>,
     pub(super) control: Control,
     pub(super) addresses: Arc<AddressList>,
     /// `policy` and `subscriptions` are `None` if hosting is disabled.
@@ -89,7 +91,7 @@ impl Services {
                 Arc::clone(store),
                 Arc::clone(hosting),
                 bucket.clone(),
-                secret,
+                secret.clone(),
                 policy,
                 unix_seconds,
             )
@@ -105,6 +107,7 @@ impl Services {
             bucket,
             key,
             key_origin,
+            secret: Arc::new(secret),
             addresses,
             policy,
             subscriptions,

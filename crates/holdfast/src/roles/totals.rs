@@ -27,6 +27,7 @@ pub(super) struct TotalsMetrics {
     ledger_backlog: IntGaugeVec,
     spaces: IntGaugeVec,
     bytes: IntGaugeVec,
+    lines: IntGaugeVec,
 }
 
 impl TotalsMetrics {
@@ -67,6 +68,12 @@ impl TotalsMetrics {
                 "Logical size of all spaces by kind: records or files. Leader only.",
                 &[("kind", &[])],
             )?,
+            lines: registry.gauges(
+                "minca_host_free_line_spaces",
+                "Shared spaces over the free line by state: notice or stopped. Leader only, with a \
+                 free tier.",
+                &[("state", &[])],
+            )?,
         };
         metrics.clear();
         Ok(metrics)
@@ -81,6 +88,7 @@ impl TotalsMetrics {
             &self.ledger_backlog,
             &self.spaces,
             &self.bytes,
+            &self.lines,
         ] {
             gauges.reset();
         }
@@ -135,6 +143,8 @@ impl TotalsJob {
             set(&metrics.plans, &["free"], totals.free_plan);
             set(&metrics.plans, &["paid"], totals.paid_plan);
             set(&metrics.quota_notices, NO_LABELS, totals.quota_notices);
+            set(&metrics.lines, &["notice"], totals.over_line);
+            set(&metrics.lines, &["stopped"], totals.stopped_by_line);
         }
         set(&metrics.bytes, &["records"], totals.record_bytes);
         set(&metrics.bytes, &["files"], totals.file_bytes);

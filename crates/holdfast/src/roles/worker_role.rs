@@ -60,6 +60,7 @@ impl WorkerRole {
             hosting: services.policy.clone().map(|policy| worker::Hosting {
                 store: Arc::clone(services.database.hosting()),
                 policy,
+                secret: Arc::clone(&services.secret),
             }),
         };
         let (did, bucket) = (services.key.did(), services.bucket.clone());

@@ -23,6 +23,7 @@ pub const SUBSCRIPTIONS_PREFIX: &str = "host/subscriptions";
 
 /// The key that encrypts the host's documents in the bucket. It is derived from the host key's
 /// seed, so a restore needs no other secret. Zeroized on drop.
+#[derive(Clone)]
 pub struct BucketSecret(Zeroizing<[u8; 32]>);
 
 /// Why a bucket object is not a valid subscription document.

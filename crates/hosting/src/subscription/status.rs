@@ -1,6 +1,7 @@
 //! Builds, signs and verifies subscription status reports (08 §7).
 
 use minca_record::base64url;
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::signature::{Signature, parse_signature};
@@ -11,6 +12,7 @@ use super::policy::Policy;
 use super::{Plan, State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
+use crate::line::Reasons;
 use crate::quota::QuotaReport;
 
 /// A subscription's status, as reported by the host.
@@ -45,6 +47,88 @@ pub struct Status {
     pub fund: Option<Fund>,
     /// An account's plan, if the host has a free tier.
     pub plan: Option<Plan>,
+    /// The subscription's spaces that are over the free line, or stopped by it.
+    pub over: Vec<OverSpace>,
+    /// The usage of the space, in a space's status on a host with a free tier.
+    pub usage: Option<SpaceUsage>,
+}
+
+/// An entry of a status's `over` (08 §17). Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OverSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// When it went over the line.
+    pub since: u64,
+    /// When accounts' passes stop, or stopped, hosting it.
+    pub until: u64,
+    /// The limits that it exceeds.
+    pub reasons: Reasons,
+}
+
+impl OverSpace {
+    fn to_json(self) -> Value {
+        let reasons: Vec<Value> = self.reasons.names().map(Value::from).collect();
+        Value::from(Object::from([
+            ("space", Value::from(self.space.to_string())),
+            ("since", self.since.into()),
+            ("until", self.until.into()),
+            ("reasons", reasons.into()),
+        ]))
+    }
+
+    fn parse(entry: &Value) -> Option<OverSpace> {
+        let entry = entry.as_object()?;
+        let names = entry.get("reasons")?.as_array()?;
+        let has = |name| names.iter().any(|other| other.as_str() == Some(name));
+        let is_known = |name: &Value| matches!(name.as_str(), Some("writers" | "bytes"));
+        if names.is_empty() || !names.iter().all(is_known) {
+            return None;
+        }
+        Some(OverSpace {
+            space: ContentId::parse(entry.get("space")?.as_str()?).ok()?,
+            since: entry.get("since")?.as_u64()?,
+            until: entry.get("until")?.as_u64()?,
+            reasons: Reasons {
+                writers: has("writers"),
+                bytes: has("bytes"),
+            },
+        })
+    }
+}
+
+/// The `usage` member of a space's status (08 §17).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceUsage {
+    /// Distinct members that wrote within the window.
+    pub writers: u64,
+    /// Distinct sessions that connected within the window.
+    pub readers: u64,
+    /// The size of the space.
+    pub bytes: u64,
+    /// The length of the window.
+    pub window_days: u64,
+}
+
+impl SpaceUsage {
+    fn to_json(self) -> Object {
+        Object::from([
+            ("writers", self.writers),
+            ("readers", self.readers),
+            ("bytes", self.bytes),
+            ("windowDays", self.window_days),
+        ])
+    }
+
+    fn parse(usage: &Value) -> Option<SpaceUsage> {
+        let number = |name| usage.as_object()?.get(name)?.as_u64();
+        Some(SpaceUsage {
+            writers: number("writers")?,
+            readers: number("readers")?,
+            bytes: number("bytes")?,
+            window_days: number("windowDays")?,
+        })
+    }
 }
 
 /// The `full` member of a status (08 §17.1). Times are in Unix seconds.
@@ -95,7 +179,7 @@ impl Status {
     /// Builds the status of `id` at `now`, in Unix seconds. `subscription` is `None` if it does not
     /// exist.
     ///
-    /// `usage` is the latest measurement. The caller sets `full` and `read_key`.
+    /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over` and `usage`.
     pub fn new(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
@@ -119,6 +203,8 @@ impl Status {
             read_key: None,
             fund: None,
             plan: None,
+            over: Vec::new(),
+            usage: None,
         };
         let Some(subscription) = subscription else {
             return status;
@@ -174,6 +260,9 @@ impl Status {
             out.add("daily", fund.daily);
         }
         out.add_optional("plan", self.plan.map(Plan::as_str));
+        let over: Vec<Value> = self.over.iter().map(|entry| entry.to_json()).collect();
+        out.add_optional("over", (!over.is_empty()).then_some(over));
+        out.add_optional("usage", self.usage.map(SpaceUsage::to_json));
         out.finish()
     }
 
@@ -196,6 +285,7 @@ impl Status {
             .get("balance")
             .and_then(|balance| canonical_string(balance).parse().ok());
         let fund = |(balance, daily)| Fund { balance, daily };
+        let over = payload.get("over").and_then(Value::as_array);
         Some(Status {
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
@@ -211,6 +301,12 @@ impl Status {
             read_key: string("readKey").and_then(|key| Did::parse(key).ok()),
             fund: balance.zip(number("daily")).map(fund),
             plan: string("plan").and_then(Plan::parse),
+            over: over
+                .into_iter()
+                .flatten()
+                .filter_map(OverSpace::parse)
+                .collect(),
+            usage: payload.get("usage").and_then(SpaceUsage::parse),
         })
     }
 }

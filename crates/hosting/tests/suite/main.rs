@@ -7,6 +7,7 @@ mod calls;
 mod carry_spaces;
 mod description;
 mod documents;
+mod line;
 mod migration;
 mod parsers;
 mod quota;

@@ -160,8 +160,11 @@ fn status(mut example: Value) {
             *did = host.did().to_string().into();
         }
     }
+    if let Some(space) = example.pointer_mut("/over/0/space") {
+        *space = ContentId::of(b"space").to_string().into();
+    }
     let payload = example.to_string();
     let signature = host.sign(format!("{STATUS_LABEL}\n{payload}").as_bytes());
     let parsed = SignedStatus { payload, signature }.verify(&host.did(), &id);
-    assert_same(&parsed.unwrap().payload(), example, &["over", "bots"]);
+    assert_same(&parsed.unwrap().payload(), example, &["bots"]);
 }

@@ -6,8 +6,8 @@ use sqlx::{AssertSqlSafe, Row, SqlitePool};
 use super::{SqliteBackend, commit, read};
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
-    attachments, audit, backup, compaction, files, hosting_state, passes, prune, quota, references,
-    restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
+    attachments, audit, backup, compaction, files, hosting_state, line, passes, prune, quota,
+    references, restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -94,6 +94,10 @@ async fn statements_read_only_the_requested_rows() {
         files::SPACES_WITH_DROPPED_FILES,
         files::STORED_FILE,
         files::UPLOAD,
+        line::BY_CARRY_SPACE,
+        line::RECORD_USER,
+        line::REMOVE_WRITER,
+        line::STATUSES,
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
         prune::FIRST_RUN,

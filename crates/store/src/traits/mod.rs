@@ -6,6 +6,7 @@ mod cluster;
 mod files;
 mod host;
 mod ledger;
+mod line;
 mod reader;
 mod references;
 mod reviews;
@@ -26,6 +27,7 @@ pub use cluster::{ClusterStore, ControlStore};
 pub use files::FileStore;
 pub use host::{AuditStore, ClockStore, RateLimitStore, RecoveryStore};
 pub use ledger::LedgerStore;
+pub use line::LineStore;
 pub use reader::SpaceReader;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
 pub use reviews::ReviewStore;
@@ -71,6 +73,7 @@ pub trait Store:
 pub trait HostingStore:
     SubscriptionStore
     + LedgerStore
+    + LineStore
     + SpaceRefStore
     + PassStore
     + QuotaStore
@@ -90,7 +93,7 @@ pub trait MaintenanceStore: Send + Sync {
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
     /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
-    /// `track_pass_backlog` and `prune_rate_limits`.
+    /// `write_line`, `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 
     /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the

@@ -36,8 +36,8 @@ pub trait ReviewStore: Send + Sync {
     /// The policy for which reviews of all subscriptions were last requested.
     async fn reviewed_policy(&self) -> StoreResult<Option<String>>;
 
-    /// Clears the reviewed policy and all quota notices. After a rollback their dates, and the idle
-    /// deadlines, may be earlier than those that users were given.
+    /// Clears the reviewed policy, all quota notices and all lines. After a rollback their dates, and
+    /// the idle deadlines, may be earlier than those that users were given.
     async fn reset_reviews(&self) -> StoreResult<()>;
 
     /// At most `limit` reviews that are due at `now`: requested ones first, then by deadline.

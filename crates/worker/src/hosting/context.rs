@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::references::EndReason;
 use minca_record::content_id::ContentId;
@@ -17,6 +18,8 @@ pub struct Hosting {
     pub store: Arc<dyn HostingStore>,
     /// Requirements and quotas for carry spaces.
     pub policy: Policy,
+    /// The key for the hashes by which the free line counts writers and readers.
+    pub secret: Arc<BucketSecret>,
 }
 
 /// [`Hosting`] with outage tracking and the retention clock.

@@ -33,7 +33,7 @@ use tokio::time::{Duration, timeout};
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
-use crate::hosting::{HostingContext, PassApplier};
+use crate::hosting::{HostingContext, PassApplier, UserRecorder};
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
 use crate::space::OpenSpaces;
@@ -70,11 +70,12 @@ pub(crate) struct JobSetup {
     pub(crate) open_spaces: OpenSpaces,
     pub(crate) hosting: Option<Arc<HostingContext>>,
     pub(crate) passes: Option<Arc<PassApplier>>,
+    pub(crate) users: Option<Arc<UserRecorder>>,
 }
 
 /// The running jobs. Dropping this cancels them.
 pub(crate) struct Jobs {
-    /// The jobs that the final flush needs.
+    /// The jobs that run until the final flush has finished.
     backup: Runner,
     maintenance: Runner,
     flusher: Arc<Flusher>,
@@ -101,6 +102,7 @@ impl Jobs {
             open_spaces,
             hosting,
             passes,
+            users,
         } = setup;
         let outbox = Outbox {
             store: store.clone(),
@@ -133,6 +135,9 @@ impl Jobs {
             segments: segments.clone(),
         });
         flusher.spawn(&backup);
+        if let Some(users) = users {
+            users.spawn(&backup);
+        }
         let repairs = MetadataRepair::spawn(
             &backup,
             store.clone(),

@@ -18,7 +18,7 @@ use super::storage::SpaceStorage;
 use super::trace::WriteTrace;
 use crate::database::to_store_failure;
 use crate::files::{Downloader, UploadBudget, Uploader};
-use crate::hosting::may_change_passes;
+use crate::hosting::{UserRecorder, may_change_passes};
 use crate::scheduling::{AddressLimiter, Submitter};
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
@@ -32,6 +32,8 @@ pub(crate) struct EffectServices {
     pub(crate) downloader: Arc<Downloader>,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
+    /// `None` if the host has no free tier.
+    pub(crate) users: Option<Arc<UserRecorder>>,
 }
 
 /// An effect that the space's task must apply itself, in order.

@@ -25,6 +25,7 @@ use super::sockets::Sockets;
 use super::storage::{LoadedSpace, Rejection};
 use super::task::SpaceTask;
 use crate::config::WorkerConfig;
+use crate::hosting::UserTracker;
 use crate::memory::{MemoryShare, SpaceMemory};
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
@@ -162,7 +163,9 @@ impl SpaceOpener {
             engine.begin_restore();
         }
         let leases = self.leases.clone();
-        Ok(SpaceTask::new(
+        let recorder = self.services.users.clone();
+        let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
+        let task = SpaceTask::new(
             engine,
             guard,
             peers,
@@ -176,7 +179,8 @@ impl SpaceOpener {
             ),
             Activity::new(self.clock, config.idle_timeout, memory, !needs_restore),
             SpaceMetrics::new(Arc::clone(&self.metrics)),
-        ))
+        );
+        Ok(task.with_users(users))
     }
 
     fn count_open(&self, span: &Span, result: &str) {

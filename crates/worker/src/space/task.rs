@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use engine::rows::StoredVersion;
-use engine::{Engine, Event, Metric};
+use engine::{Effect, Engine, Event, Metric};
 use link::{ToFront, consume_budget_for};
 use minca_sync::close::Close;
 use tokio::sync::mpsc::Receiver;
@@ -19,6 +19,7 @@ use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
 use super::peers::{Peers, to_peer_id};
 use super::sockets::Admission;
+use crate::hosting::UserTracker;
 use crate::memory::Pressure;
 use crate::shards::ShardGuard;
 
@@ -53,6 +54,8 @@ pub(super) struct SpaceTask {
     bucket_reader: BucketReader,
     activity: Activity,
     peers: Peers,
+    /// `None` if the host has no free tier.
+    users: Option<UserTracker>,
     /// Dropped last, so that the space counts as open until it has released everything.
     metrics: SpaceMetrics,
 }
@@ -75,8 +78,15 @@ impl SpaceTask {
             bucket_reader,
             activity,
             peers,
+            users: None,
             metrics,
         })
+    }
+
+    /// Counts the space's writers and readers with `users`.
+    pub(super) fn with_users(mut self: Box<Self>, users: Option<UserTracker>) -> Box<SpaceTask> {
+        self.users = users;
+        self
     }
 
     /// Handles `joining`, then `inputs`, until the space is idle or must close.
@@ -181,8 +191,17 @@ impl SpaceTask {
     async fn handle(&mut self, event: Event) -> Flow {
         let _span = self.executor.trace().before(&event);
         let (clock, mut effects) = (self.activity.clock(), Vec::new());
+        if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
+            users.on_commit_finished(outcome.is_ok() && !self.bucket_reader.needs_restore());
+        }
         self.engine.handle(clock.now(), event, &mut effects);
+        if let Some(users) = &mut self.users {
+            users.check_membership(&mut self.engine);
+        }
         for effect in effects {
+            if let (Some(users), Effect::Commit { batch, .. }) = (&mut self.users, &effect) {
+                users.on_commit_started(batch);
+            }
             match self.executor.execute(effect, clock.now()) {
                 None => {}
                 Some(Action::Send(message)) => self.peers.send(message).await,
@@ -281,6 +300,9 @@ impl SpaceTask {
             self.handle(Event::PeerLeft { peer }).await;
         }
         self.peers.send(ToFront::Admitted { connection }).await;
+        if let Some(users) = &self.users {
+            users.on_admitted(&authenticated.did, authenticated.read_key.is_none());
+        }
         Some(Event::PeerJoined {
             peer: to_peer_id(connection),
             did: authenticated.did,

@@ -4,6 +4,7 @@
 
 mod backup;
 mod ledger;
+mod line;
 mod restore;
 
 use std::sync::Arc;

@@ -159,6 +159,21 @@ impl Render for SpaceView {
         if self.files_paused {
             out += "\n  File uploads are paused: every referencing subscription is at its quota.";
         }
+        if let Some(line) = &self.line {
+            let (writers, readers, size) = (line.writers, line.readers, HumanBytes(line.bytes));
+            let _ = write!(
+                out,
+                "\n  Writers: {writers}. Readers: {readers}. Size: {size}."
+            );
+            if let Some(until) = line.until {
+                let verb = if line.is_stopped { "stopped" } else { "stops" };
+                let (reasons, until) = (line.reasons.join(", "), format_time(until));
+                let _ = write!(
+                    out,
+                    "\n  Over the free line ({reasons}): hosting for accounts {verb} at {until}."
+                );
+            }
+        }
         if let Some(at) = self.delete_at {
             let _ = write!(
                 out,

@@ -283,6 +283,8 @@ mod tests {
             read_key: None,
             fund: None,
             plan: None,
+            over: Vec::new(),
+            usage: None,
         }
     }
 

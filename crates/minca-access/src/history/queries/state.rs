@@ -64,6 +64,18 @@ impl History {
         account.is_some_and(|account| view.is_member(account, work))
     }
 
+    /// Every account that the history names (03 §3.4), and whether it is currently a member.
+    pub fn accounts(&mut self) -> Vec<(Text, bool)> {
+        self.settle();
+        let named: Vec<_> = self.named.iter().map(|(account, ())| account).collect();
+        let (view, work) = self.current_view();
+        let describe = |account| {
+            let is_member = view.is_member(account, work);
+            (view.arena.names.resolve(account).clone(), is_member)
+        };
+        named.into_iter().map(describe).collect()
+    }
+
     /// A collection's definition as of `at(seen)` (03 §5.2 step 9): the change in force, or the
     /// rivals sorted by id if it is contested. Empty if there is none or `seen` is not placed.
     pub fn definition_candidates(

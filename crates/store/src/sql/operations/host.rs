@@ -35,7 +35,8 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 const TOTALS: &str = "SELECT s.*, u.*,
         (SELECT count(*) FROM quota_notices),
         (SELECT count(*) FROM reviews WHERE due_at <= $4),
-        (SELECT count(*) FROM ledger_entries WHERE NOT is_backed_up)
+        (SELECT count(*) FROM ledger_entries WHERE NOT is_backed_up),
+        l.*
     FROM (
         SELECT count(*) AS spaces, CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
             CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes
@@ -56,7 +57,11 @@ const TOTALS: &str = "SELECT s.*, u.*,
                 FROM subscriptions
             ) terms
         ) states
-    ) u";
+    ) u, (
+        SELECT count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_line,
+            count(*) FILTER (WHERE is_stopped) AS stopped
+        FROM space_lines
+    ) l";
 
 #[async_trait]
 impl Store for SqlStore {
@@ -148,6 +153,8 @@ impl FromRow for Totals {
             quota_notices: row.get(8)?,
             due_reviews: row.get(9)?,
             ledger_backlog: row.get(10)?,
+            over_line: row.get(11)?,
+            stopped_by_line: row.get(12)?,
         })
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod files;
 pub(crate) mod host;
 pub(crate) mod hosting_state;
 pub(crate) mod ledger;
+pub(crate) mod line;
 pub(crate) mod outbox;
 pub(crate) mod passes;
 pub(crate) mod prune;

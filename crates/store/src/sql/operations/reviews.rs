@@ -51,7 +51,7 @@ const REQUEST: &str = request!(
     UNION SELECT id FROM subscriptions WHERE carry_space = $2"
 );
 
-const REQUEST_FOR_SPACE: &str = request!(
+pub(super) const REQUEST_FOR_SPACE: &str = request!(
     "0",
     "SELECT DISTINCT u.id FROM passes p INNER JOIN subscriptions u ON u.carry_space = p.carry_space
     WHERE p.space = $1 AND p.key <> 'own'"
@@ -182,6 +182,7 @@ impl ReviewStore for SqlStore {
         self.run(Operation::new("reset_reviews", "maintenance"), async {
             let mut tx = self.begin_hosting().await?;
             tx.execute("DELETE FROM quota_notices", &[]).await?;
+            tx.execute("DELETE FROM space_lines", &[]).await?;
             let sql = "DELETE FROM host_properties WHERE name = 'reviewed_policy'";
             tx.execute_and_commit(sql, &[]).await.map(drop)
         })

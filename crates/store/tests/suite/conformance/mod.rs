@@ -13,6 +13,7 @@ pub(crate) mod files_model;
 pub(crate) mod hosting_helpers;
 pub(crate) mod leases;
 pub(crate) mod ledger_listing;
+pub(crate) mod line;
 pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
@@ -59,6 +60,10 @@ macro_rules! conformance_tests {
             cluster::cluster_changes_notify_but_renewals_and_commits_do_not,
             leases::writes_under_an_old_term_are_fenced,
             leases::writes_under_a_released_lease_are_fenced,
+            line::users_are_distinct_bounded_and_expire,
+            line::history_is_ignored_only_during_the_first_catch_up,
+            line::lines_round_trip_and_are_listed_with_shared_spaces,
+            line::a_restore_discards_lines,
             spaces::hosting_a_space_is_idempotent,
             spaces::a_changed_read_key_raises_the_revision,
             spaces::an_unhosted_space_keeps_its_versions,

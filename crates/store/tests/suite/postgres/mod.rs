@@ -9,6 +9,7 @@ mod cuts;
 mod failures;
 mod fencing;
 mod file_cuts;
+mod line_cuts;
 mod plans;
 mod processes;
 mod reference_cuts;

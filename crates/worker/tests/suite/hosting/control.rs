@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{DeletionKind, ObjectBackend};
+use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
@@ -57,6 +58,7 @@ impl Cluster {
             hosting: Some(Hosting {
                 store,
                 policy: Policy::free(None),
+                secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
             }),
         };
         let config = WorkerConfig {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bucket::ObjectBackend;
 use hosting::constants::PASSES;
+use hosting::document::BucketSecret;
 use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
@@ -77,6 +78,7 @@ impl Fixture {
         let hosting = has_hosting.then(|| Hosting {
             store: Arc::clone(&instrumented) as Arc<dyn HostingStore>,
             policy: Policy::free(None),
+            secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
         });
         let stores = Stores {
             spaces: instrumented,

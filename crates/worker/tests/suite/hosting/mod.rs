@@ -5,3 +5,4 @@ mod fixture;
 mod passes;
 mod prune;
 mod state;
+mod users;

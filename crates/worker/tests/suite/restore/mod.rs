@@ -1,6 +1,6 @@
 //! Restoring spaces from the bucket after database loss.
 
-mod fixture;
+pub(crate) mod fixture;
 mod peers;
 
 use std::path::PathBuf;

@@ -1,0 +1,221 @@
+//! The free line: the limits beyond which a shared space must pay for itself (08 §17).
+//!
+//! The leader periodically passes each affected space's [`Activity`] to [`evaluate`], and stores the
+//! resulting [`Line`]. Times are in Unix seconds.
+
+use minca_record::content_id::ContentId;
+
+use crate::constants::DAY;
+use crate::policy::FreeTier;
+use crate::status::OverSpace;
+
+/// For this long after a space is first hosted, versions dated before the window are not counted.
+pub const CATCH_UP_SECONDS: u64 = DAY;
+
+/// A space must be under the line for this long before its deadline to avoid the stop.
+const LOOK_BACK_SECONDS: u64 = 7 * DAY;
+
+/// The notice for a space that has used its grace.
+const SHORT_NOTICE_DAYS: u64 = 7;
+
+/// Usage must stay within this percentage of each limit for a whole window to clear a line.
+const CLEAR_PERCENT: u64 = 80;
+
+/// The number of the UTC day that contains `time`. Writers and readers are recorded by day.
+pub fn day_of(time: u64) -> u64 {
+    time / DAY
+}
+
+/// The first day of the window that ends with the day of `now`.
+pub fn first_day(tier: &FreeTier, now: u64) -> u64 {
+    (day_of(now) + 1).saturating_sub(tier.window_days)
+}
+
+/// A space's usage over the window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// Distinct current members with an accepted version.
+    pub writers: u64,
+    /// Distinct session DIDs. They are free to create, so they are only reported.
+    pub readers: u64,
+    /// The size of its versions and files.
+    pub bytes: u64,
+    /// Whether it is hosted, other than just as a carry space.
+    pub is_served: bool,
+    /// Whether the operator added it, which exempts it from the line.
+    pub is_exempt: bool,
+}
+
+impl Activity {
+    /// The limits that are exceeded when scaled to `percent`. A single writer exceeds none.
+    fn exceeded(&self, tier: &FreeTier, percent: u64) -> Option<Reasons> {
+        let exceeds = |value: u64, limit: u64| {
+            u128::from(value) * 100 > u128::from(limit) * u128::from(percent)
+        };
+        let writers = exceeds(self.writers, tier.space_writers);
+        let bytes = exceeds(self.bytes, tier.space_bytes);
+        (self.writers > 1 && (writers || bytes)).then_some(Reasons { writers, bytes })
+    }
+}
+
+/// The limits that a space exceeds. At least one is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reasons {
+    /// It has too many writers.
+    pub writers: bool,
+    /// It is too large.
+    pub bytes: bool,
+}
+
+impl Reasons {
+    /// The protocol's names of the exceeded limits.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        let names = [(self.writers, "writers"), (self.bytes, "bytes")];
+        let names = names.into_iter();
+        names.filter_map(|(is_set, name)| is_set.then_some(name))
+    }
+}
+
+/// The stage of a [`Line`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The deadline is pending.
+    Notice,
+    /// Accounts' passes no longer host the space.
+    Stopped,
+    /// The deadline has passed with the space under the line. Its next notice is short.
+    Spent,
+    /// The space was stopped and its retention has ended, so passes host it again and counting
+    /// restarts. For one window its next notice is short.
+    Forgotten,
+}
+
+/// The state of a space that is or recently was over the line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// The current stage.
+    pub stage: Stage,
+    /// When the notice was given.
+    pub since: u64,
+    /// The deadline that the notice states.
+    pub until: u64,
+    /// The limits exceeded when the space was last over the line.
+    pub reasons: Reasons,
+    /// Since when it has been under the line.
+    pub under_since: Option<u64>,
+    /// The start of the window after which the line clears.
+    pub clearing_since: Option<u64>,
+    /// Since when a stopped space has not been served.
+    pub unserved_since: Option<u64>,
+}
+
+impl Line {
+    /// Whether accounts' passes no longer host the space.
+    pub fn is_stopped(&self) -> bool {
+        self.stage == Stage::Stopped
+    }
+
+    /// The entry for a status's `over`; `None` if the space is back under the line and not stopped.
+    pub fn report(&self, space: ContentId) -> Option<OverSpace> {
+        (self.is_stopped() || self.under_since.is_none()).then_some(OverSpace {
+            space,
+            since: self.since,
+            until: self.until,
+            reasons: self.reasons,
+        })
+    }
+
+    fn notice(reasons: Reasons, days: u64, now: u64) -> Line {
+        Line {
+            stage: Stage::Notice,
+            since: now,
+            until: after_days(now, days),
+            reasons,
+            under_since: None,
+            clearing_since: None,
+            unserved_since: None,
+        }
+    }
+
+    /// Whether the space was under the line throughout the look-back period that ends at `end`.
+    fn was_under_before(&self, end: u64) -> bool {
+        let since = self.under_since;
+        since.is_some_and(|since| since.saturating_add(LOOK_BACK_SECONDS) <= end)
+    }
+}
+
+/// Returns a space's next line, or `None` if it needs none.
+///
+/// `now` dates new events. `trusted` is the retention clock, which may lag: it decides when hosting
+/// stops and when retention ends.
+pub fn evaluate(
+    line: Option<Line>,
+    activity: &Activity,
+    tier: &FreeTier,
+    now: u64,
+    trusted: u64,
+) -> Option<Line> {
+    if activity.is_exempt {
+        return None;
+    }
+    let over = activity.exceeded(tier, 100);
+    let new_notice = |days| {
+        let reasons = over.filter(|_| activity.is_served)?;
+        Some(Line::notice(reasons, days, now))
+    };
+    let Some(mut line) = line else {
+        return new_notice(tier.grace_days);
+    };
+    if line.is_stopped() && !activity.is_served {
+        return Some(retain(line, tier, now, trusted));
+    }
+    if line.stage == Stage::Notice && now >= line.until && line.was_under_before(line.until) {
+        line.stage = Stage::Spent;
+    }
+    if matches!(line.stage, Stage::Spent | Stage::Forgotten) {
+        if let Some(notice) = new_notice(tier.grace_days.min(SHORT_NOTICE_DAYS)) {
+            return Some(notice);
+        }
+    } else {
+        line.reasons = over.unwrap_or(line.reasons);
+        line.under_since = over.is_none().then(|| line.under_since.unwrap_or(now));
+        line.unserved_since = None;
+    }
+    if line.stage != Stage::Forgotten {
+        let is_low = activity.exceeded(tier, CLEAR_PERCENT).is_none();
+        line.clearing_since = is_low.then(|| line.clearing_since.unwrap_or(now));
+    }
+    let clears_at = |since| after_days(since, tier.window_days);
+    if line
+        .clearing_since
+        .map(clears_at)
+        .is_some_and(|at| at <= now)
+    {
+        return None;
+    }
+    match line.stage {
+        Stage::Notice if trusted >= line.until => {
+            (line.stage, line.under_since) = (Stage::Stopped, None);
+        }
+        // Its own subscription has served it, so its counts are real.
+        Stage::Stopped if line.was_under_before(now) => line.stage = Stage::Spent,
+        _ => {}
+    }
+    Some(line)
+}
+
+/// Advances a stopped space that is not served. It can receive no writes, so its counts are ignored.
+fn retain(mut line: Line, tier: &FreeTier, now: u64, trusted: u64) -> Line {
+    let since = *line.unserved_since.get_or_insert(now);
+    let is_forgotten = trusted >= after_days(since, tier.keep_days);
+    line.under_since = is_forgotten.then_some(now);
+    line.clearing_since = line.under_since;
+    if is_forgotten {
+        (line.stage, line.unserved_since) = (Stage::Forgotten, None);
+    }
+    line
+}
+
+fn after_days(time: u64, days: u64) -> u64 {
+    time.saturating_add(days.saturating_mul(DAY))
+}

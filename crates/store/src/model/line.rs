@@ -1,0 +1,40 @@
+//! The counts and state of the free line (08 §17).
+
+use hosting::line::{Activity, Line};
+use minca_record::content_id::ContentId;
+
+/// A change to the writers or readers of a space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UserEvent {
+    /// The space's id.
+    pub space: ContentId,
+    /// A keyed hash that identifies the account or session within the space.
+    pub hash: [u8; 16],
+    /// The kind of change.
+    pub action: UserAction,
+}
+
+/// The kinds of [`UserEvent`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserAction {
+    /// A session was admitted.
+    Read,
+    /// A member's version was committed.
+    Write,
+    /// A member's version that is dated before the window was committed. It is ignored during the
+    /// space's first catch-up.
+    WriteHistory,
+    /// The account is not a member, so it no longer counts as a writer.
+    Remove,
+}
+
+/// A space's usage and line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LineStatus {
+    /// The space's id.
+    pub space: ContentId,
+    /// Its usage; all zero for an unknown space.
+    pub activity: Activity,
+    /// Its line, if it is or recently was over the limits.
+    pub line: Option<Line>,
+}
