@@ -2,5 +2,6 @@
 
 pub mod admin;
 pub mod hosting;
+pub mod smtp;
 pub mod space_file;
 pub mod web;

@@ -48,6 +48,12 @@ pub(crate) const SPENT_PAYMENTS: &str = "host/wallet/spent";
 /// Exists while a reference host's bucket is being converted.
 pub(crate) const MIGRATION: &str = "host/migration";
 
+/// Encrypted reminder recipients, and the tombstones of removed ones.
+pub(crate) const RECIPIENTS: &str = "host/recipients";
+
+/// The reference host's reminder requests.
+pub(crate) const REFERENCE_REMINDERS: &str = "host/reminders";
+
 pub(crate) const DOCUMENT_SUFFIX: &str = ".json";
 
 /// The prefix of the host's private objects.

@@ -41,8 +41,8 @@ pub use error::{BackupError, BucketError};
 pub use files::{FILE_PART_BYTES, ListedFile, adopt_files, delete_dropped_files};
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{
-    LedgerBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata, back_up_subscription,
-    delete_subscription_backup, own_writers, store_writer,
+    LedgerBackup, RecipientBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata,
+    back_up_subscription, delete_subscription_backup, own_writers, store_writer,
 };
 pub use migration::{Migration, MigrationReport, ReferenceBilling};
 pub use scrub::{

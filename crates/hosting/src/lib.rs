@@ -14,6 +14,7 @@
 //! - [`line`](mod@line) decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`sweep`] expires unpaid and idle subscriptions.
+//! - [`reminder`] decides which email is due.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
 //!
@@ -30,6 +31,7 @@ pub mod line;
 pub mod migration;
 pub mod pass;
 pub mod quota;
+pub mod reminder;
 pub mod review;
 pub mod subscription;
 

@@ -3,8 +3,8 @@
 //! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
 //!   [`metered_bucket`].
-//! - Other processes: [`postgres_server`] and [`cluster`]. [`services`] checks that a test declares
-//!   the programs it needs.
+//! - Other processes: [`postgres_server`], [`smtp_server`] and [`cluster`]. [`services`] checks that
+//!   a test declares the programs it needs.
 //! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
 //! - Assertions: [`poll`].
@@ -25,5 +25,6 @@ pub mod s3_server;
 pub mod services;
 pub mod shapes;
 pub mod signer;
+pub mod smtp_server;
 pub mod tls_proxy;
 pub mod wan_proxy;

@@ -4,11 +4,14 @@ use billing::Entry;
 use instrumentation::Registry;
 use prometheus::IntCounterVec;
 
+use super::reminders::{MAIL_KINDS, MAIL_OUTCOMES};
+
 const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
 
 /// The billing metrics of one process. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct BillingMetrics {
+    mails: IntCounterVec,
     entries: IntCounterVec,
     cents: IntCounterVec,
 }
@@ -20,6 +23,11 @@ impl BillingMetrics {
     /// If they are already registered there.
     pub fn register(registry: &Registry) -> prometheus::Result<BillingMetrics> {
         Ok(BillingMetrics {
+            mails: registry.counters(
+                "minca_host_mails_total",
+                "Attempts to send a mail. Rejected means that the mailbox does not exist. A failed reminder is retried.",
+                &[("kind", MAIL_KINDS), ("outcome", MAIL_OUTCOMES)],
+            )?,
             entries: registry.counters(
                 "minca_host_ledger_entries_total",
                 "Ledger entries that moved money. A debit is a negative credit by the operator.",
@@ -31,6 +39,10 @@ impl BillingMetrics {
                 &[("kind", MONETARY_KINDS)],
             )?,
         })
+    }
+
+    pub(super) fn record_mail(&self, kind: &str, outcome: &str) {
+        self.mails.with_label_values(&[kind, outcome]).inc();
     }
 
     pub(super) fn record_entry(&self, entry: &Entry) {

@@ -8,6 +8,7 @@ mod handler;
 mod jobs;
 mod local_only;
 mod metrics;
+mod reminders;
 mod response;
 mod service;
 
@@ -17,7 +18,7 @@ use axum::Router;
 use axum::extract::{Extension, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use axum::routing::any;
+use axum::routing::{any, get};
 use front::AddressKey;
 use hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
@@ -28,6 +29,7 @@ use response::{json, with_route};
 pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
 pub use metrics::BillingMetrics;
+pub use reminders::Mailer;
 pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
 
 /// The host's public description and rate limits.
@@ -61,6 +63,11 @@ pub fn routes(
 ) -> Router {
     Router::new()
         .route(DESCRIPTION_PATH, any(describe))
+        .route(
+            reminders::CONFIRM_PATH,
+            get(reminder_page).post(reminder_page),
+        )
+        .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
         .route("/host", any(handle))
         .route("/host/{*call}", any(handle))
         .with_state(Arc::new(Handler::new(service, host_key, settings)))
@@ -68,6 +75,15 @@ pub fn routes(
 
 async fn describe(State(handler): State<Arc<Handler>>, method: Method) -> Response {
     with_route(handler.describe(&method), "description")
+}
+
+async fn reminder_page(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    method: Method,
+    uri: axum::http::Uri,
+) -> Response {
+    with_route(handler.reminder_page(client, &method, &uri).await, "host")
 }
 
 async fn handle(

@@ -6,6 +6,7 @@ mod attach;
 mod cluster;
 mod job_isolation;
 mod line;
+mod mail;
 mod restore;
 mod space;
 

@@ -4,6 +4,7 @@
 mod ledger;
 mod owner;
 mod purge;
+mod recipients;
 mod spaces;
 mod subscriptions;
 mod writers;
@@ -18,6 +19,7 @@ use crate::error::BucketError;
 use crate::keys;
 
 pub use ledger::LedgerBackup;
+pub use recipients::RecipientBackup;
 pub use spaces::{SpaceMetadata, back_up_metadata};
 pub(crate) use subscriptions::parse_document_id;
 pub use subscriptions::{SubscriptionBackup, back_up_subscription, delete_subscription_backup};

@@ -89,6 +89,9 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             report.line("configuration", check_configuration(&loaded))?;
             report.line("ports", check_ports(&loaded.config).await)?;
             check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
+            if let Ok(Some(smtp)) = loaded.config.smtp() {
+                report.line("mail", with_timeout(check_mail(smtp)).await)?;
+            }
             loaded
         }
         Err(error) => {
@@ -169,6 +172,7 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.hosting()?;
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
+    loaded.config.smtp()?;
     if loaded.config.admin_token_file.is_some() {
         access::token(&loaded.config)?;
     }
@@ -179,6 +183,13 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
             names.join(", ")
         )),
     })
+}
+
+async fn check_mail(smtp: api::smtp::SmtpClient) -> Result<Finding> {
+    smtp.connect().await?.close().await;
+    Ok(Finding::Ok(
+        "the SMTP server accepts the connection and the sender".to_owned(),
+    ))
 }
 
 async fn check_ports(config: &Config) -> Result<Finding> {

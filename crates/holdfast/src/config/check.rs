@@ -12,7 +12,7 @@ use super::settings::Config;
 use super::units::{format_duration, format_size};
 use super::{file, keys};
 
-const SECRETS: [&str; 2] = ["store.url", "bucket.secret"];
+const SECRETS: [&str; 3] = ["store.url", "bucket.secret", "mail.url"];
 
 impl LoadedConfig {
     /// Formats the settings as a TOML file that loads to the same configuration, with each value's

@@ -15,6 +15,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Hosting", &["hosting."]),
     ("Billing", &["billing."]),
     ("Free tier", &["free-tier."]),
+    ("Email reminders", &["mail."]),
     ("Cluster", &["link.", "lease-ttl"]),
     ("Admin API", &["admin-"]),
     ("Monitoring", &["metrics-listen", "log.", "tracing."]),

@@ -148,6 +148,9 @@ fn check(key: &str, text: &str, source: Source) -> Result<(), &'static str> {
             "other users could read the password; use HOLDFAST_STORE_URL, `store.url-file` or a \
              Postgres password file"
         }
+        "mail.url" if is_exposed && text.contains('@') => {
+            "other users could read the password; use HOLDFAST_MAIL_URL or `mail.url-file`"
+        }
         "bucket.secret" if is_exposed => {
             "other users could read the secret; use HOLDFAST_BUCKET_SECRET or `bucket.secret-file`"
         }

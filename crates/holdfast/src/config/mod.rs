@@ -33,6 +33,7 @@ pub use settings::cluster::{ClusterConfigError, LinkConfig, Role};
 pub use settings::files::FilesConfig;
 pub use settings::hosting::{HostingConfig, HostingConfigError};
 pub use settings::limits::LimitsConfig;
+pub use settings::mail::{MailConfig, MailConfigError};
 pub use settings::store::{StoreConfig, StoreConfigError};
 pub use settings::sync::SyncConfig;
 pub use settings::tls::{TlsConfig, TlsConfigError};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use worker::StartError;
 
 use crate::admin::access::TokenError;
-use crate::config::{ClusterConfigError, HostingConfigError, TlsConfigError};
+use crate::config::{ClusterConfigError, HostingConfigError, MailConfigError, TlsConfigError};
 use crate::storage::{StorageError, is_store_outage};
 
 /// Why a host did not start.
@@ -17,6 +17,9 @@ pub enum HostError {
     /// The hosting settings are invalid.
     #[error(transparent)]
     Hosting(#[from] HostingConfigError),
+    /// The mail settings are invalid.
+    #[error(transparent)]
+    Mail(#[from] MailConfigError),
     /// A port cannot be bound.
     #[error(
         "cannot listen on {address} (see `listen`, `metrics-listen`, `admin-listen` and `link.listen`): {source}"

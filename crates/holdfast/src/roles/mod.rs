@@ -62,6 +62,7 @@ impl Host {
     pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
         config.check_cluster()?;
         config.hosting()?;
+        config.smtp()?;
         let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
         // Bind this port first, so that health probes are answered however long start-up takes.
         let port = MetricsPort::bind(config).await?;
@@ -110,9 +111,9 @@ impl Host {
         let link_port = LinkPort::bind(config, process.link()).await?;
 
         operator.set_unready("waiting for the bucket");
-        let policy = config.hosting()?;
+        let (policy, smtp) = (config.hosting()?, config.smtp()?);
         let services = Box::pin(Services::start(
-            config, &process, database, policy, &metrics,
+            config, &process, database, policy, smtp, &metrics,
         ))
         .await?;
         let token = access::token(config)?;

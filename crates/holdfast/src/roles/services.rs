@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::admin::{AddressList, Admin, AdminToken};
-use api::hosting::SubscriptionService;
+use api::hosting::{Mailer, SubscriptionService};
+use api::smtp::SmtpClient;
 use axum::Router;
 use bucket::Bucket;
 use clock::unix_seconds;
@@ -65,6 +66,7 @@ impl Services {
         process: &ProcessState,
         database: Database,
         mut policy: Option<Policy>,
+        smtp: Option<SmtpClient>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
         let bucket = open_bucket(config).await?;
@@ -96,6 +98,8 @@ impl Services {
                 unix_seconds,
             )
             .with_review_interval(config.hosting.review_interval);
+            let service =
+                service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));
             Arc::new(service.with_metrics(metrics.billing.clone()))
         });
         let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);

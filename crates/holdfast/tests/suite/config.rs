@@ -387,3 +387,15 @@ fn misspelled_variables_are_refused_and_kubernetes_service_links_are_ignored() {
         assert!(load(name).unwrap().unknown_variables.is_empty(), "{name}");
     }
 }
+
+#[test]
+fn an_smtp_login_is_accepted_only_from_the_environment() {
+    let url = "smtps://host:s3cret@mail.example";
+    let error = load_all(&["--mail-url", url], &[]).unwrap_err().to_string();
+    assert!(
+        error.contains("HOLDFAST_MAIL_URL") && !error.contains("s3cret"),
+        "{error}"
+    );
+    let loaded = load_all(&[], &[("HOLDFAST_MAIL_URL", url)]).unwrap();
+    assert!(!loaded.to_toml().contains("s3cret"));
+}

@@ -180,9 +180,7 @@ impl Subscription {
 
     /// The state at `now`, in Unix seconds.
     pub fn state(&self, policy: &Policy, now: u64) -> State {
-        let was_free = self.created_at < policy.charges_since;
-        let free_until = if was_free { policy.charges_since } else { 0 };
-        let paid_until = self.paid_until.max(free_until);
+        let paid_until = self.granted_until(policy);
         let is_free = policy.is_free || policy.free_tier_for(&self.id).is_some();
         let balance = self.ledger.balance();
         if is_free || paid_until >= now || balance.depleted_at() > now {
@@ -193,6 +191,13 @@ impl Subscription {
             return State::Grace;
         }
         State::Lapsed
+    }
+
+    /// The operator's date, or the end of free hosting if that is later.
+    pub(crate) fn granted_until(&self, policy: &Policy) -> u64 {
+        let was_free = self.created_at < policy.charges_since;
+        let free_until = if was_free { policy.charges_since } else { 0 };
+        self.paid_until.max(free_until)
     }
 
     /// A status's `paidUntil`: the later of the operator's date and the balance's estimate.

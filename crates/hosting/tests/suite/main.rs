@@ -11,6 +11,7 @@ mod line;
 mod migration;
 mod parsers;
 mod quota;
+mod reminders;
 mod retention;
 mod self_funded;
 mod subscriptions;

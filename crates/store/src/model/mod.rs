@@ -10,6 +10,7 @@ mod lease;
 mod line;
 mod notification;
 mod rate_limit;
+mod recipient;
 mod recovery;
 mod reference;
 mod space;
@@ -29,6 +30,7 @@ pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use line::{LineStatus, UserAction, UserEvent};
 pub use notification::{Listener, Topic};
 pub use rate_limit::RateLimit;
+pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
 pub use recovery::{RollbackDetector, Watermark};
 pub use reference::{
     ChangedPass, HostingState, PassTarget, SpaceReferences, SuspensionTarget,

@@ -7,7 +7,7 @@ use super::{SqliteBackend, commit, read};
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
     attachments, audit, backup, compaction, files, hosting_state, line, passes, prune, quota,
-    references, restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
+    recipients, references, restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -114,6 +114,11 @@ async fn statements_read_only_the_requested_rows() {
         read::RUNS,
         read::UNFLUSHED,
         read::VERSIONS,
+        recipients::BY_SUBSCRIPTION,
+        recipients::NOTICES,
+        recipients::PAGE,
+        recipients::REMOVE,
+        recipients::SUBSCRIPTIONS,
         references::ARE_REFERENCES_CURRENT,
         references::HOSTING_STATES,
         references::IS_RESTORE_COMPLETE,

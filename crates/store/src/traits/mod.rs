@@ -8,6 +8,7 @@ mod host;
 mod ledger;
 mod line;
 mod reader;
+mod recipients;
 mod references;
 mod reviews;
 mod spaces;
@@ -29,6 +30,7 @@ pub use host::{AuditStore, ClockStore, RateLimitStore, RecoveryStore};
 pub use ledger::LedgerStore;
 pub use line::LineStore;
 pub use reader::SpaceReader;
+pub use recipients::RecipientStore;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
 pub use reviews::ReviewStore;
 pub use spaces::{SpaceStore, VersionStore};
@@ -80,6 +82,7 @@ pub trait HostingStore:
     + ReviewStore
     + SuspensionStore
     + RateLimitStore
+    + RecipientStore
     + MaintenanceStore
 {
 }

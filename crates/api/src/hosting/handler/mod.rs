@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::Response;
 use front::AddressKey;
 use hosting::call::{Call, RouteError};
@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use super::Settings;
 use super::SubscriptionService;
+use super::reminders;
 use super::response::{ApiError, public_json};
 use limits::RateLimits;
 use self_funded::is_space_request;
@@ -39,6 +40,7 @@ pub(super) struct Handler {
     key: SigningKey,
     /// The host description, as JSON.
     description: String,
+    host_name: String,
     signatures: Semaphore,
 }
 
@@ -55,7 +57,7 @@ impl Handler {
             is_free: service.policy.is_free,
             price: non_empty(&settings.price),
             terms: non_empty(&settings.terms),
-            sends_reminders: false,
+            sends_reminders: service.mailer.is_some(),
             fund: service.policy.pricing.map(|pricing| FundOffer {
                 pricing,
                 has_checkout: false,
@@ -66,6 +68,7 @@ impl Handler {
         };
         Handler {
             description: description.to_json(),
+            host_name: settings.name.clone(),
             limits: RateLimits::new(Arc::clone(&service), settings),
             service,
             key,
@@ -79,6 +82,19 @@ impl Handler {
             return ApiError::from(RouteError::MethodNotAllowed).into_response();
         }
         public_json(self.description.clone())
+    }
+
+    /// Serves the page behind a link in a mail.
+    pub(super) async fn reminder_page(
+        &self,
+        client: AddressKey,
+        method: &Method,
+        uri: &Uri,
+    ) -> Response {
+        match self.limits.charge_request(client) {
+            Ok(()) => reminders::serve_page(&self.service, &self.host_name, method, uri).await,
+            Err(error) => error.into_response(),
+        }
     }
 
     /// Handles a request and returns a signed status.
@@ -119,7 +135,7 @@ impl Handler {
     ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::parse(parts.method.as_str(), parts.uri.path())?;
-        if matches!(call, Call::Pay | Call::Remind) {
+        if call == Call::Pay {
             return Err(payments_unsupported());
         }
         let body = read_body(body, MAX_BODY_BYTES).await?;
@@ -145,10 +161,21 @@ impl Handler {
         match call {
             Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
-            Call::Status | Call::Pay | Call::Remind => return self.status(id).await,
+            Call::Remind => return self.remind(id, client, &body).await,
+            Call::Status | Call::Pay => return self.status(id).await,
         }
         self.propagate(&id).await?;
         self.status(id).await
+    }
+
+    async fn remind(
+        &self,
+        id: SubscriptionId,
+        client: AddressKey,
+        body: &[u8],
+    ) -> Result<String, ApiError> {
+        Box::pin(reminders::request(&self.service, id, client, body)).await?;
+        Ok("{}".to_owned())
     }
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {

@@ -43,7 +43,11 @@ impl Handler {
                 let body = read_body(body, MAX_PASS_BYTES).await?;
                 self.submit_pass(space, &body, client).await?;
             }
-            SpaceCall::Pay | SpaceCall::Remind => return Err(payments_unsupported()),
+            SpaceCall::Remind => {
+                let body = read_body(body, super::MAX_BODY_BYTES).await?;
+                return self.remind(id, client, &body).await;
+            }
+            SpaceCall::Pay => return Err(payments_unsupported()),
         }
         self.status(id).await
     }

@@ -115,6 +115,7 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
             |service| async move { service.heartbeat().await },
         );
     }
+    super::reminders::spawn_delivery(runner, &service);
 
     let mut changes = service.cluster.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);

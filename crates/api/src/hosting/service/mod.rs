@@ -22,7 +22,7 @@ use store::{
 };
 use tokio::time::timeout;
 
-use super::BillingMetrics;
+use super::{BillingMetrics, Mailer};
 
 pub use restore::{RestoreError, RestoreReport, restore};
 
@@ -45,6 +45,7 @@ pub struct SubscriptionService {
     pub(super) store: Arc<dyn HostingStore>,
     pub(super) control: Control,
     pub(super) bucket: Bucket,
+    pub(super) mailer: Option<Arc<Mailer>>,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: Policy,
     pub(super) clock: fn() -> u64,
@@ -72,6 +73,7 @@ impl SubscriptionService {
             store,
             bucket,
             policy,
+            mailer: None,
             clock,
             metrics: None,
         }
@@ -100,6 +102,15 @@ impl SubscriptionService {
         SubscriptionService {
             store: self.store.fenced(leader),
             ..self.clone()
+        }
+    }
+
+    /// Offers email reminders, unless `mailer` is `None`.
+    #[must_use]
+    pub fn with_mailer(self, mailer: Option<Mailer>) -> SubscriptionService {
+        SubscriptionService {
+            mailer: mailer.map(Arc::new),
+            ..self
         }
     }
 

@@ -12,6 +12,7 @@ use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::{MAX_ATTEMPTS, PAGE_SIZE};
+use crate::hosting::reminders::restore_recipients;
 
 /// Ledgers that a restore merges concurrently.
 const CONCURRENT_LEDGERS: usize = 4;
@@ -96,6 +97,7 @@ pub async fn restore(
         report.unreadable += merged.unreadable;
     }
     store.reset_reviews().await?;
+    report.unreadable += restore_recipients(store, bucket, secret).await?;
     Ok(report)
 }
 

@@ -6,6 +6,7 @@ pub(super) mod cluster;
 pub(super) mod files;
 pub(super) mod hosting;
 pub(super) mod limits;
+pub(super) mod mail;
 pub(super) mod store;
 pub(super) mod sync;
 pub(super) mod tls;
@@ -26,6 +27,7 @@ use self::cluster::{LinkConfig, Role};
 use self::files::FilesConfig;
 use self::hosting::HostingConfig;
 use self::limits::LimitsConfig;
+use self::mail::MailConfig;
 use self::store::StoreConfig;
 use self::sync::SyncConfig;
 use super::units;
@@ -211,6 +213,10 @@ pub struct Config {
     /// The table `[free-tier]`.
     #[command(flatten)]
     pub free_tier: FreeTierConfig,
+
+    /// The table `[mail]`.
+    #[command(flatten)]
+    pub mail: MailConfig,
 }
 
 /// Trusted reverse proxies.

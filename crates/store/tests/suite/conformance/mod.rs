@@ -22,6 +22,7 @@ pub(crate) mod prune;
 pub(crate) mod quota;
 pub(crate) mod random;
 pub(crate) mod reads;
+pub(crate) mod recipients;
 pub(crate) mod reference_recovery;
 pub(crate) mod references;
 pub(crate) mod references_model;
@@ -64,6 +65,9 @@ macro_rules! conformance_tests {
             line::history_is_ignored_only_during_the_first_catch_up,
             line::lines_round_trip_and_are_listed_with_shared_spaces,
             line::a_restore_discards_lines,
+            recipients::a_recipient_is_listed_with_its_accounts_quota_notice,
+            recipients::concurrent_recipients_respect_the_limits,
+            recipients::a_recipient_is_claimed_updated_restored_and_removed,
             spaces::hosting_a_space_is_idempotent,
             spaces::a_changed_read_key_raises_the_revision,
             spaces::an_unhosted_space_keeps_its_versions,

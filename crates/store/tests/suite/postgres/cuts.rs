@@ -47,6 +47,7 @@ const CLEAR_TABLES: &str = "DO $$
         DELETE FROM subscriptions;
         DELETE FROM accepted_requests;
         DELETE FROM rate_limits;
+        DELETE FROM recipients;
         DELETE FROM audit_log;
         DELETE FROM carry_spaces;
         DELETE FROM changed_passes;

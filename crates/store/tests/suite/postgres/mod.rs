@@ -12,6 +12,7 @@ mod file_cuts;
 mod line_cuts;
 mod plans;
 mod processes;
+mod recipient_cuts;
 mod reference_cuts;
 mod reference_races;
 mod shards;

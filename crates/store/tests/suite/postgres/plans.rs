@@ -31,6 +31,7 @@ use crate::conformance::hosting_helpers::{
     remove_pass,
 };
 use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
+use crate::conformance::recipients;
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
 use testkit::postgres_server::Server;
@@ -327,6 +328,16 @@ async fn exercise_subscriptions(store: &dyn SubscriptionStore, from: u32, count:
     }
 }
 
+/// Runs every statement on reminder recipients.
+async fn exercise_recipients(store: &dyn Store) {
+    recipients::a_recipient_is_claimed_updated_restored_and_removed(store).await;
+    store
+        .restore_recipient(&recipients::recipient(2))
+        .await
+        .unwrap();
+    store.recipients(None, 3).await.unwrap();
+}
+
 /// Runs every statement on the audit log `count` times.
 async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
     for number in 0..count {
@@ -517,6 +528,7 @@ async fn every_data_table_is_accessed_by_index() {
     exercise_spaces(&*store, space_id, &lease, 0, 1_500).await;
     exercise_files(&*store, space_id, &lease, 5_000, 20).await;
     exercise_subscriptions(&*store, 0, 20).await;
+    exercise_recipients(&*store).await;
     exercise_audit_log(&*store, 20).await;
     exercise_hosting(&*store, 6_000, 20).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
@@ -535,7 +547,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 33);
+    assert_eq!(searched.len(), 34);
     for row in searched {
         let table: String = row.get(0);
         let (seq_scans, index_scans): (i64, i64) = (row.get(1), row.get(2));
@@ -554,7 +566,7 @@ fn migration_scans(table: &str) -> i64 {
         "spaces" => 14,
         "subscriptions" => 5,
         "files" | "outbox" => 4,
-        "versions" | "carry_spaces" | "passes" => 3,
+        "versions" | "carry_spaces" | "passes" | "recipients" => 3,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,

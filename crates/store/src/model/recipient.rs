@@ -1,0 +1,54 @@
+//! The rows of addresses that receive reminders.
+
+use hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+/// One confirmed address of one subscription. The store never sees the address itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecipientRow {
+    /// The hash of the confirmation token.
+    pub id: ContentId,
+    /// The hash of the unsubscribe token. Rows with the same subscription and address share it.
+    pub unsubscribe_key: ContentId,
+    /// The subscription, which need not exist.
+    pub subscription: SubscriptionId,
+    /// A pseudonym of the client that made the request.
+    pub source: String,
+    /// Incremented by every change to `sealed`.
+    pub revision: u64,
+    /// Whether the bucket has this revision.
+    pub is_backed_up: bool,
+    /// The encrypted document. `None` if the recipient was removed.
+    pub sealed: Option<Vec<u8>>,
+}
+
+/// A recipient, with the rows that determine whether a mail is due.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ListedRecipient {
+    /// The recipient.
+    pub row: RecipientRow,
+    /// Its subscription, if that exists.
+    pub subscription: Option<Subscription>,
+    /// The date of the account's quota notice. The account may have been within its quota since.
+    pub notice_until: Option<u64>,
+}
+
+/// How many addresses a subscription may have.
+#[derive(Clone, Copy, Debug)]
+pub struct RecipientLimits {
+    /// In total.
+    pub total: u64,
+    /// With the same [`RecipientRow::source`].
+    pub per_source: u64,
+}
+
+/// The result of adding a recipient.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Enrollment {
+    /// The address is on the list under this id, perhaps from an earlier confirmation.
+    Listed(ContentId),
+    /// A limit is reached.
+    Full,
+    /// The recipient with this id was removed.
+    Removed,
+}

@@ -1,0 +1,238 @@
+//! [`RecipientStore`]: the addresses that receive reminders.
+
+use std::collections::HashMap;
+
+use async_trait::async_trait;
+use hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+use super::subscription_row::select_subscriptions;
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::param::{Params, ToParam, id_cursor};
+use crate::sql::row::{FromRow, Row};
+use crate::traits::RecipientStore;
+
+/// Selects the columns that [`RecipientRow::from_row`] decodes.
+macro_rules! select_recipients {
+    (where $filter:literal) => {
+        concat!(
+            "SELECT id, unsubscribe_key, subscription, source, revision, is_backed_up, sealed
+            FROM recipients WHERE ",
+            $filter
+        )
+    };
+}
+
+pub(crate) const BY_SUBSCRIPTION: &str = select_recipients!(where "subscription = $1");
+
+pub(crate) const PAGE: &str = select_recipients!(where "id > $1 ORDER BY id LIMIT $2");
+
+/// The subscriptions of the recipients in a range of ids.
+pub(crate) const SUBSCRIPTIONS: &str = select_subscriptions!(where
+    "id IN (SELECT subscription FROM recipients WHERE recipients.id > $1 AND recipients.id <= $2)"
+);
+
+/// The quota notices of the recipients in a range of ids.
+pub(crate) const NOTICES: &str = "SELECT s.id, n.until FROM recipients r
+    INNER JOIN subscriptions s ON s.id = r.subscription
+    INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
+    INNER JOIN quota_notices n ON n.account = c.account
+    WHERE r.id > $1 AND r.id <= $2";
+
+/// Serializes additions to one list. The subscription may have no row to lock.
+const LOCK_LIST: Sql = Sql::PerDatabase {
+    postgres: "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))",
+    sqlite: "SELECT $1",
+};
+
+const UPSERT: &str = "INSERT INTO recipients
+        (id, unsubscribe_key, subscription, source, revision, is_backed_up, sealed)
+    VALUES ($1, $2, $3, $4, $5, $6, $7)
+    ON CONFLICT (id) DO UPDATE SET revision = $5, is_backed_up = $6, sealed = $7
+    WHERE recipients.revision < $5 AND recipients.sealed IS NOT NULL";
+
+/// A claim further ahead than a day was made under a wrong clock.
+const CLAIM: &str = "UPDATE recipients SET claimed_until = extract(epoch FROM now())::bigint + $3
+    WHERE id = $1 AND revision = $2
+        AND claimed_until - extract(epoch FROM now())::bigint NOT BETWEEN 1 AND 86400";
+
+const UPDATE: &str = "UPDATE recipients
+    SET sealed = $3, revision = revision + 1, is_backed_up = false, claimed_until = 0
+    WHERE id = $1 AND revision = $2";
+
+pub(crate) const REMOVE: &str = "UPDATE recipients
+    SET sealed = NULL, revision = revision + 1, is_backed_up = false
+    WHERE (id = $1 OR unsubscribe_key = $1) AND sealed IS NOT NULL RETURNING id";
+
+#[async_trait]
+impl RecipientStore for SqlStore {
+    async fn add_recipient(
+        &self,
+        row: &RecipientRow,
+        limits: RecipientLimits,
+    ) -> StoreResult<Enrollment> {
+        self.run(operation("add_recipient"), async {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            tx.execute(LOCK_LIST, &[&row.subscription]).await?;
+            let list = tx.fetch_all(BY_SUBSCRIPTION, &[&row.subscription]).await?;
+            if let Some(outcome) = find_conflict(row, list, limits) {
+                tx.roll_back().await?;
+                return Ok(outcome);
+            }
+            tx.execute_and_commit(UPSERT, &columns(row)).await?;
+            Ok(Enrollment::Listed(row.id))
+        })
+        .await
+    }
+
+    async fn restore_recipient(&self, row: &RecipientRow) -> StoreResult<()> {
+        let op = operation("restore_recipient");
+        self.run(op, self.write(UPSERT, &columns(row)))
+            .await
+            .map(drop)
+    }
+
+    async fn recipient(&self, id: &ContentId) -> StoreResult<Option<RecipientRow>> {
+        let sql = select_recipients!(where "id = $1");
+        self.run(operation("recipient"), self.read_optional(sql, &[id]))
+            .await
+    }
+
+    async fn recipients(
+        &self,
+        after: Option<&ContentId>,
+        limit: usize,
+    ) -> StoreResult<Vec<ListedRecipient>> {
+        self.run(operation("recipients"), async {
+            let after = id_cursor(after);
+            let page: Vec<RecipientRow> = self.read_all(PAGE, &[&after, &limit]).await?;
+            let Some(last) = page.last() else {
+                return Ok(Vec::new());
+            };
+            let found: Vec<Subscription> =
+                self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
+            let by_id: HashMap<_, _> = found.into_iter().map(|found| (found.id, found)).collect();
+            let notices = self.read_all(NOTICES, &[&after, &last.id]).await?;
+            let notices: HashMap<SubscriptionId, u64> = notices.into_iter().collect();
+            let join = |row: RecipientRow| ListedRecipient {
+                subscription: by_id.get(&row.subscription).cloned(),
+                notice_until: notices.get(&row.subscription).copied(),
+                row,
+            };
+            Ok(page.into_iter().map(join).collect())
+        })
+        .await
+    }
+
+    async fn claim_recipient(
+        &self,
+        id: &ContentId,
+        revision: u64,
+        seconds: u64,
+    ) -> StoreResult<bool> {
+        let params: Params = &[id, &revision, &seconds];
+        Ok(self
+            .run(operation("claim_recipient"), self.write(CLAIM, params))
+            .await?
+            == 1)
+    }
+
+    async fn release_recipient(&self, id: &ContentId, revision: u64) -> StoreResult<()> {
+        let op = operation("release_recipient");
+        let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
+        self.run(op, self.write(sql, &[id, &revision]))
+            .await
+            .map(drop)
+    }
+
+    async fn update_recipient(
+        &self,
+        id: &ContentId,
+        revision: u64,
+        sealed: &[u8],
+    ) -> StoreResult<()> {
+        let op = operation("update_recipient");
+        self.run(op, self.write(UPDATE, &[id, &revision, &Some(sealed)]))
+            .await
+            .map(drop)
+    }
+
+    async fn remove_recipients(&self, key: &ContentId) -> StoreResult<Vec<ContentId>> {
+        let op = operation("remove_recipients");
+        self.run(op, self.write_returning(REMOVE, &[key])).await
+    }
+
+    async fn mark_recipient_backed_up(&self, id: &ContentId, revision: u64) -> StoreResult<()> {
+        self.run(operation("mark_recipient_backed_up"), async {
+            // At most one of the two statements matches.
+            for sql in [
+                "UPDATE recipients SET is_backed_up = true
+                    WHERE id = $1 AND revision = $2 AND sealed IS NOT NULL",
+                "DELETE FROM recipients WHERE id = $1 AND revision = $2 AND sealed IS NULL",
+            ] {
+                self.write(sql, &[id, &revision]).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}
+
+/// The reason not to insert `new` into its subscription's `list`, if there is one.
+fn find_conflict(
+    new: &RecipientRow,
+    mut list: Vec<RecipientRow>,
+    limits: RecipientLimits,
+) -> Option<Enrollment> {
+    if list
+        .iter()
+        .any(|row| row.id == new.id && row.sealed.is_none())
+    {
+        return Some(Enrollment::Removed);
+    }
+    list.retain(|row| row.sealed.is_some());
+    if let Some(row) = list
+        .iter()
+        .find(|row| row.unsubscribe_key == new.unsubscribe_key)
+    {
+        return Some(Enrollment::Listed(row.id));
+    }
+    let from_source = list.iter().filter(|row| row.source == new.source).count();
+    let is_full = list.len() as u64 >= limits.total || from_source as u64 >= limits.per_source;
+    is_full.then_some(Enrollment::Full)
+}
+
+fn columns(row: &RecipientRow) -> [&dyn ToParam; 7] {
+    [
+        &row.id,
+        &row.unsubscribe_key,
+        &row.subscription,
+        &row.source,
+        &row.revision,
+        &row.is_backed_up,
+        &row.sealed,
+    ]
+}
+
+impl FromRow for RecipientRow {
+    fn from_row(row: Row) -> StoreResult<RecipientRow> {
+        Ok(RecipientRow {
+            id: row.get(0)?,
+            unsubscribe_key: row.get(1)?,
+            subscription: row.get(2)?,
+            source: row.get(3)?,
+            revision: row.get(4)?,
+            is_backed_up: row.get(5)?,
+            sealed: row.get(6)?,
+        })
+    }
+}

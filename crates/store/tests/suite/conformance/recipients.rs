@@ -1,0 +1,115 @@
+//! The addresses that receive reminders.
+
+use futures::future::join_all;
+use hosting::status::QuotaNotice;
+use minca_record::content_id::ContentId;
+use store::{Enrollment, RecipientLimits, RecipientRow, Store};
+
+use super::hosting_helpers::{account_of, attach};
+use super::space;
+use super::subscriptions::{at_revision, id, write};
+
+pub(crate) const LIMITS: RecipientLimits = RecipientLimits {
+    total: 3,
+    per_source: 2,
+};
+
+pub(crate) fn recipient(number: u8) -> RecipientRow {
+    RecipientRow {
+        id: ContentId::from_digest([number; 32]),
+        unsubscribe_key: ContentId::of(&[number]),
+        subscription: id(1),
+        source: "first".into(),
+        revision: 0,
+        is_backed_up: false,
+        sealed: Some(vec![number]),
+    }
+}
+
+pub(crate) async fn concurrent_recipients_respect_the_limits(store: &dyn Store) {
+    let add = async |row: RecipientRow| store.add_recipient(&row, LIMITS).await.unwrap();
+    for (numbers, source, expected) in [(1..9, "first", 2), (11..19, "second", 1)] {
+        let rows = numbers.map(|number| RecipientRow {
+            source: source.into(),
+            ..recipient(number)
+        });
+        let mut outcomes = join_all(rows.map(&add)).await;
+        outcomes.retain(|outcome| *outcome != Enrollment::Full);
+        assert_eq!(outcomes.len(), expected);
+    }
+    let other = RecipientRow {
+        subscription: id(2),
+        ..recipient(30)
+    };
+    assert_eq!(add(other.clone()).await, Enrollment::Listed(other.id));
+
+    let subscription = at_revision(1, 1);
+    write(store, &subscription, None, None).await.unwrap();
+    let page = store.recipients(None, 3).await.unwrap();
+    assert!(
+        page.iter()
+            .all(|listed| listed.subscription.as_ref() == Some(&subscription))
+    );
+    let rest = store.recipients(Some(&page[2].row.id), 3).await.unwrap();
+    assert!(matches!(&rest[..], [only] if only.row == other && only.subscription.is_none()));
+    let same_address = RecipientRow {
+        id: recipient(40).id,
+        ..page[0].row.clone()
+    };
+    assert_eq!(add(same_address).await, Enrollment::Listed(page[0].row.id));
+}
+
+pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &dyn Store) {
+    let row = recipient(1);
+    let id = &row.id;
+    let read = async || {
+        let row = store.recipient(id).await.unwrap()?;
+        Some((row.revision, row.is_backed_up, row.sealed))
+    };
+    let claim =
+        async |revision, seconds| store.claim_recipient(id, revision, seconds).await.unwrap();
+    let restore = async |revision| {
+        let backup = RecipientRow {
+            revision,
+            is_backed_up: true,
+            ..row.clone()
+        };
+        store.restore_recipient(&backup).await.unwrap();
+    };
+    store.add_recipient(&row, LIMITS).await.unwrap();
+    assert!(claim(0, 0).await && claim(0, 3_600).await && !claim(0, 3_600).await);
+    store.release_recipient(id, 0).await.unwrap();
+    assert!(claim(0, 3_600).await);
+    for sealed in [[2], [3]] {
+        store.update_recipient(id, 0, &sealed).await.unwrap();
+    }
+    assert!(!claim(0, 3_600).await && claim(1, 3_600).await);
+    store.mark_recipient_backed_up(id, 0).await.unwrap();
+    restore(1).await;
+    assert_eq!(read().await, Some((1, false, Some(vec![2]))));
+    store.mark_recipient_backed_up(id, 1).await.unwrap();
+    assert_eq!(read().await, Some((1, true, Some(vec![2]))));
+    restore(5).await;
+    assert_eq!(read().await, Some((5, true, Some(vec![1]))));
+
+    let removed = store.remove_recipients(&row.unsubscribe_key).await;
+    assert_eq!(removed.unwrap(), [*id]);
+    store.update_recipient(id, 5, &[4]).await.unwrap();
+    store.mark_recipient_backed_up(id, 5).await.unwrap();
+    restore(9).await;
+    let added = store.add_recipient(&row, LIMITS).await;
+    assert_eq!(added.unwrap(), Enrollment::Removed);
+    assert_eq!(read().await, Some((6, false, None)));
+    store.mark_recipient_backed_up(id, 6).await.unwrap();
+    assert_eq!(read().await, None);
+}
+
+pub(crate) async fn a_recipient_is_listed_with_its_accounts_quota_notice(store: &dyn Store) {
+    attach(store, 1, 1, 0).await;
+    store.restore_recipient(&recipient(1)).await.unwrap();
+    let listed = async || store.recipients(None, 9).await.unwrap()[0].notice_until;
+    assert_eq!(listed().await, None);
+    let (account, notice) = (account_of(&space(1)), QuotaNotice { since: 1, until: 5 });
+    store.renew_quota_notice(&account, notice, 9).await.unwrap();
+    assert_eq!(listed().await, Some(5));
+}
