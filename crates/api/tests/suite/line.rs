@@ -8,7 +8,9 @@ use billing::Money;
 use hosting::policy::{FreeTier, Policy, Pricing};
 use minca_record::constitution::Constitution;
 use serde_json::{Value, json};
-use store::{ChangedPass, Holder, NewSpace, PassTarget, RetentionClock, UserAction, UserEvent};
+use store::{
+    ChangedPass, Holder, NewSpace, PassTarget, RetentionClock, SqlStore, UserAction, UserEvent,
+};
 
 use super::attach::{DAY, SignedCall, attach_body, status};
 use super::space::{pass, space};
@@ -31,6 +33,15 @@ fn policy() -> Policy {
         }),
         ..Policy::paid()
     }
+}
+
+/// Starts without leadership. The retention clock then starts at the first subscription's creation,
+/// not at the database's real time.
+async fn start(clock: fn() -> u64) -> Host {
+    let folder = Arc::new(tempfile::tempdir().unwrap());
+    let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+    let store = Arc::new(store.unwrap());
+    Host::start_follower(store, folder, &settings(), policy(), clock).await
 }
 
 /// Attaches the vectors' account and, in place of a worker, applies its pass for `club` and records
@@ -67,9 +78,7 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
 async fn a_space_over_the_line_is_stopped_after_its_notice_until_it_pays() {
     static CLOCK: AtomicU64 = AtomicU64::new(NOW);
     let clock = || CLOCK.load(Relaxed);
-    let host = Host::start_with(&settings(), policy(), clock).await;
-    testkit::eventually!(host.metrics.runs("free_line", "ok") > 0);
-    host.jobs.stop().await;
+    let host = start(clock).await;
     let (club, subscriber) = (space("public"), key("subscription"));
     let review = async || {
         host.service.review_lines().await.unwrap();
@@ -112,14 +121,12 @@ async fn a_space_over_the_line_is_stopped_after_its_notice_until_it_pays() {
 
 #[tokio::test]
 async fn a_host_that_ends_its_free_tier_deletes_its_counts_and_lines() {
-    let (host, club) = (
-        Host::start_with(&settings(), policy(), || NOW).await,
-        space("public"),
-    );
-    host.jobs.stop().await;
+    let (host, club) = (start(|| NOW).await, space("public"));
     host_shared_space(&host, &club).await;
-    host.service.review_lines().await.unwrap();
+    host.become_leader().await;
+    testkit::eventually!(host.metrics.runs("free_line", "ok") > 0);
     assert!(host.space_status(&club).await["over"].is_array());
+    host.jobs.stop().await;
 
     let (store, folder) = (Arc::clone(&host.store), Arc::clone(&host.folder));
     let paid = Host::start_follower(store, folder, &settings(), Policy::paid(), || NOW).await;
