@@ -33,6 +33,10 @@ CREATE TABLE subscriptions (
 -- Covers the sweep's query.
 CREATE INDEX subscriptions_to_sweep ON subscriptions (paid_until, id)
     INCLUDE (created_at, invoice_at, lapses_at, carry_space);
+-- Covers the search for unpaid subscriptions, by kind (account or space) and end of the paid period.
+CREATE INDEX subscriptions_by_end
+    ON subscriptions (substr(id, 1, 1), greatest(paid_until, depleted_at))
+    INCLUDE (id, paid_until, created_at, depleted_at, lapses_at);
 CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)

@@ -20,6 +20,8 @@ CREATE TABLE subscriptions (
 -- Covers the sweep's query.
 CREATE INDEX subscriptions_to_sweep
     ON subscriptions (paid_until, id, created_at, invoice_at, lapses_at, carry_space);
+CREATE INDEX subscriptions_by_end ON subscriptions
+    (substr(id, 1, 1), max(paid_until, depleted_at), paid_until, created_at, depleted_at, lapses_at);
 CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)

@@ -7,7 +7,8 @@ use super::{SqliteBackend, commit, read};
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
     attachments, audit, backup, compaction, files, hosting_state, line, passes, prune, quota,
-    recipients, references, restore, reviews, scrub, spaces, subscriptions, suspensions, versions,
+    recipients, references, restore, reviews, scrub, search, spaces, subscriptions, suspensions,
+    versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -137,6 +138,8 @@ async fn statements_read_only_the_requested_rows() {
         scrub::COUNTERS,
         scrub::DELETE_QUARANTINED,
         scrub::REQUEUE,
+        search::ALL_OR_ACTIVE,
+        search::RELATED,
         spaces::PAGE,
         spaces::TO_DELETE,
         subscriptions::BY_CARRY_SPACE,
@@ -229,4 +232,13 @@ async fn the_sweep_reads_only_a_covering_index() {
         matches!(&steps[..], [step] if step.contains(expected)),
         "{steps:?}"
     );
+}
+
+#[tokio::test]
+async fn the_search_for_unpaid_subscriptions_reads_only_their_index_entries() {
+    let folder = tempfile::tempdir().unwrap();
+    let backend = SqliteBackend::open(folder.path()).await.unwrap();
+    let steps = plan(&backend.writer, search::UNPAID).await;
+    let expected = "COVERING INDEX subscriptions_by_end (<expr>=? AND <expr><?)";
+    assert!(steps[0].contains(expected), "{steps:?}");
 }

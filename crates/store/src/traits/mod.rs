@@ -11,6 +11,7 @@ mod reader;
 mod recipients;
 mod references;
 mod reviews;
+mod search;
 mod spaces;
 mod subscriptions;
 
@@ -33,6 +34,7 @@ pub use reader::SpaceReader;
 pub use recipients::RecipientStore;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
 pub use reviews::ReviewStore;
+pub use search::{SearchStore, SubscriptionMatch, SubscriptionSearch};
 pub use spaces::{SpaceStore, VersionStore};
 pub use subscriptions::SubscriptionStore;
 
@@ -81,6 +83,7 @@ pub trait HostingStore:
     + QuotaStore
     + ReviewStore
     + SuspensionStore
+    + SearchStore
     + RateLimitStore
     + RecipientStore
     + MaintenanceStore

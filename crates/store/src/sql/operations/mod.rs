@@ -27,6 +27,7 @@ pub(crate) mod references;
 pub(crate) mod restore;
 pub(crate) mod reviews;
 pub(crate) mod scrub;
+pub(crate) mod search;
 pub(crate) mod spaces;
 pub(crate) mod subscription_row;
 pub(crate) mod subscriptions;

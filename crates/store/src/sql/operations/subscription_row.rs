@@ -9,13 +9,14 @@ use crate::error::{StoreResult, corrupt};
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
+use crate::traits::SubscriptionMatch;
 
-/// Selects the columns that [`Subscription::from_row`] decodes.
+/// Selects the columns that [`SubscriptionMatch::from_row`] decodes.
 macro_rules! select_subscriptions {
     (where $filter:literal) => {
         concat!(
             "SELECT id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
-                (SELECT state FROM balances WHERE balances.id = subscriptions.id)
+                (SELECT state FROM balances WHERE balances.id = subscriptions.id), bytes
             FROM subscriptions WHERE ",
             $filter
         )
@@ -109,6 +110,15 @@ impl FromRow for Subscription {
             pass: details.pass.as_deref().map(parse_json).transpose()?,
             invoice,
             unknown: unknown.collect::<StoreResult<_>>()?,
+        })
+    }
+}
+
+impl FromRow for SubscriptionMatch {
+    fn from_row(row: Row) -> StoreResult<SubscriptionMatch> {
+        Ok(SubscriptionMatch {
+            bytes: row.get(9)?,
+            subscription: Subscription::from_row(row)?,
         })
     }
 }

@@ -29,6 +29,7 @@ pub(crate) mod references_model;
 pub(crate) mod restore;
 pub(crate) mod reviews;
 pub(crate) mod scrub;
+pub(crate) mod search;
 pub(crate) mod segments;
 pub(crate) mod snapshot_reader;
 pub(crate) mod space_subscriptions;
@@ -167,6 +168,8 @@ macro_rules! conformance_tests {
             restore::restored_versions_are_not_flushed_until_the_restore_completes,
             restore::versions_from_the_bucket_are_flushed_normally_outside_a_restore,
             restore::a_restore_keeps_the_read_key_and_requires_a_current_lease,
+            search::the_state_filter_agrees_with_the_rules,
+            search::a_search_matches_id_prefixes_accounts_and_spaces,
             segments::versions_are_unflushed_until_their_segment_is_recorded,
             segments::a_version_filled_during_its_flush_is_flushed_again,
             segments::a_dropped_body_needs_no_new_segment,

@@ -564,7 +564,7 @@ async fn every_data_table_is_accessed_by_index() {
 fn migration_scans(table: &str) -> i64 {
     match table {
         "spaces" => 14,
-        "subscriptions" => 5,
+        "subscriptions" => 6,
         "files" | "outbox" => 4,
         "versions" | "carry_spaces" | "passes" | "recipients" => 3,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,

@@ -1,0 +1,42 @@
+//! The operator's search for subscriptions.
+
+use async_trait::async_trait;
+use hosting::policy::Policy;
+use hosting::subscription::{State, Subscription, SubscriptionId};
+
+use crate::error::StoreResult;
+
+/// The criteria of a search, and the position of a page in its results.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SubscriptionSearch<'a> {
+    /// A whole DID matches that subscription, or those of that account. A whole space id matches
+    /// the subscriptions that reference the space. Other text matches the start of an id, with or
+    /// without `did:key:` or `space:`.
+    pub text: &'a str,
+    /// `None` matches every state.
+    pub state: Option<State>,
+    /// The last id of the previous page.
+    pub after: Option<SubscriptionId>,
+}
+
+/// A search result.
+#[derive(Clone, Debug)]
+pub struct SubscriptionMatch {
+    /// The subscription.
+    pub subscription: Subscription,
+    /// The size of its spaces at its last review.
+    pub bytes: u64,
+}
+
+/// Searches subscriptions by index.
+#[async_trait]
+pub trait SearchStore: Send + Sync {
+    /// At most `limit` matches, ordered by id. `now` is in seconds since 1970.
+    async fn search_subscriptions(
+        &self,
+        search: &SubscriptionSearch<'_>,
+        policy: &Policy,
+        now: u64,
+        limit: usize,
+    ) -> StoreResult<Vec<SubscriptionMatch>>;
+}
