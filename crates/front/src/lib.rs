@@ -23,6 +23,7 @@ pub use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 pub use crate::front::{Front, FrontHandle};
 pub use crate::http::listener::tcp;
 pub use crate::http::proxy::{ProxyRange, ProxyRangeError, TrustedProxy};
+pub use crate::http::server::upgrade_required;
 pub use crate::http::tls::{Tls, TlsError};
 pub use crate::limits::address::AddressKey;
 pub use crate::limits::rate::Rate;

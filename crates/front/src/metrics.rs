@@ -149,7 +149,7 @@ impl FrontMetrics {
             http_requests: registry.counters(
                 "minca_host_http_requests_total",
                 "HTTP requests on the public port, including upgrades. The routes are peer, host, \
-                 description, health, preflight and other.",
+                 description, page, health, preflight and other.",
                 &[("route", &["host"]), ("code", &["200", "500", "503"])],
             )?,
             http_duration: registry.latencies(

@@ -61,6 +61,13 @@ pub struct WorkerConfig {
 }
 
 impl WorkerConfig {
+    /// The maximum healthy age of an unflushed commit. It can wait once in a shard's previous owner
+    /// and once in the next, and the flush itself may take a minute.
+    pub fn max_flush_lag(&self) -> Duration {
+        let wait = self.flush_after.saturating_mul(2);
+        wait.saturating_add(Duration::from_secs(60))
+    }
+
     pub(crate) fn flush_policy(&self) -> FlushPolicy {
         FlushPolicy {
             max_age: self.flush_after,

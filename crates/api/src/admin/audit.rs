@@ -53,7 +53,7 @@ impl From<AuditEntry> for AuditView {
 pub(super) struct AuditQuery {
     /// The last entry id of the previous page.
     #[serde(default)]
-    before: Option<u64>,
+    pub(super) before: Option<u64>,
 }
 
 /// Lists up to 500 audit entries, newest first.

@@ -1,22 +1,27 @@
 //! The admin API, served on its own port by every process.
 //!
 //! Every request needs the admin token, which keeps out web pages and other local users. Requests
-//! that change state are recorded in the [audit log](store::AuditStore).
+//! that change state are recorded in the [audit log](store::AuditStore). The operator console, on
+//! the same port, offers the common operations to a browser.
 
 mod addresses;
 mod audit;
 mod audit_writer;
 mod bucket;
 mod cluster;
+mod console;
 mod error;
+mod ledger;
 mod openapi;
 mod spaces;
 mod subscription_views;
 mod subscriptions;
 mod suspensions;
 mod token;
+mod usage_export;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
@@ -31,6 +36,7 @@ use error::AdminError;
 pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
+pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
 pub use spaces::{CarriedView, CarryRequest, LineView, ReferenceView, SpaceView};
 pub use subscription_views::{
     QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
@@ -61,6 +67,10 @@ pub struct Admin {
     pub clock: fn() -> u64,
     /// The worker registry and the leases.
     pub store: Arc<dyn Store>,
+    /// The host's display name.
+    pub host_name: String,
+    /// The console reports the backup as late when a change has waited longer than this.
+    pub max_backup_lag: Duration,
 }
 
 impl Admin {
@@ -74,14 +84,17 @@ impl Admin {
     }
 }
 
-/// The routes below `/admin`.
+/// The API below `/admin`, and the console below `/console`.
 pub fn routes(admin: Admin, token: AdminToken) -> Router {
     let (router, document) = router_and_document();
+    let admin = Arc::new(admin);
+    let console = console::routes(Arc::clone(&admin), token.clone());
     router
         .layer(Extension(Arc::new(document)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .route_layer(middleware::from_fn_with_state(token, token::require_token))
-        .with_state(Arc::new(admin))
+        .with_state(admin)
+        .merge(console)
 }
 
 /// The OpenAPI document that `/admin/openapi.json` serves.
@@ -104,6 +117,9 @@ fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
             subscriptions::reset_quota
         ))
         .routes(routes!(subscriptions::set_paid_until))
+        .routes(routes!(ledger::get_ledger))
+        .routes(routes!(ledger::add_credit))
+        .routes(routes!(usage_export::export_usage))
         .routes(routes!(suspensions::list_suspensions))
         .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
         .routes(routes!(subscriptions::sweep))

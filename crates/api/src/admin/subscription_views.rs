@@ -14,8 +14,15 @@ pub struct SubscriptionView {
     pub id: String,
     /// `active`, `grace` or `lapsed`.
     pub state: String,
-    /// The end of the paid period, in seconds since 1970; 0 before any payment.
+    /// `free` or `paid`; null unless the free tier applies.
+    pub plan: Option<String>,
+    /// The later of the date that the operator set and the date when the balance runs out, in
+    /// seconds since 1970; 0 before any payment.
     pub paid_until: u64,
+    /// The balance in millionths of a dollar, negative if overdrawn; null on a host without prices.
+    pub balance: Option<i64>,
+    /// The cost of one day in millionths of a dollar; null on a host without prices.
+    pub daily_rate: Option<i64>,
     /// The creation time, in seconds since 1970.
     pub created_at: u64,
     /// The storage quota in bytes; null if unlimited.
@@ -31,10 +38,16 @@ pub struct SubscriptionView {
 impl SubscriptionView {
     pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
         let carry = subscription.carry.as_ref();
+        let balance = policy.pricing.map(|_| subscription.ledger.balance());
         SubscriptionView {
             id: subscription.id.to_string(),
             state: subscription.state(policy, now).as_str().to_owned(),
-            paid_until: subscription.paid_until,
+            plan: subscription
+                .plan(policy, now)
+                .map(|plan| plan.as_str().to_owned()),
+            paid_until: subscription.effective_paid_until(now),
+            balance: balance.map(|balance| balance.amount(now).micros()),
+            daily_rate: balance.map(|balance| balance.daily_rate().micros()),
             created_at: subscription.created_at,
             quota: subscription.quota(policy, now),
             has_custom_quota: subscription.quota.is_some(),
@@ -42,6 +55,13 @@ impl SubscriptionView {
             carry_space: carry.map(|carry| carry.space.to_string()),
         }
     }
+}
+
+/// A row of the console's list and of the usage export.
+pub(super) struct SubscriptionRow {
+    pub(super) view: SubscriptionView,
+    /// The size at the last review.
+    pub(super) bytes: u64,
 }
 
 /// A subscription and its storage usage.

@@ -8,12 +8,17 @@ use hosting::policy::Policy;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{SubscriptionChange, SuspensionTarget, WriteOutcome, quota_usage};
+use store::{
+    SubscriptionChange, SubscriptionMatch, SubscriptionSearch, SuspensionTarget, WriteOutcome,
+    quota_usage,
+};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
-use super::subscription_views::{SubscriptionDetails, SubscriptionView, UsageView};
+use super::subscription_views::{
+    SubscriptionDetails, SubscriptionRow, SubscriptionView, UsageView,
+};
 use super::{Admin, PAGE_SIZE};
 use crate::hosting::SweepReport;
 
@@ -52,19 +57,12 @@ pub(super) async fn list_subscriptions(
     State(admin): State<Arc<Admin>>,
     Query(query): Query<ListSubscriptionsQuery>,
 ) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
-    let policy = admin.service()?.policy();
-    let after = query.after.as_deref().map(parse_id).transpose()?;
-    let subscriptions = admin
-        .hosting
-        .subscriptions(after.as_ref(), PAGE_SIZE)
-        .await?;
-    let now = (admin.clock)();
-    let subscriptions = subscriptions.iter();
-    Ok(Json(
-        subscriptions
-            .map(|subscription| SubscriptionView::new(subscription, policy, now))
-            .collect(),
-    ))
+    let search = SubscriptionSearch {
+        after: query.after.as_deref().map(parse_id).transpose()?,
+        ..SubscriptionSearch::default()
+    };
+    let rows = admin.search(&search, PAGE_SIZE).await?;
+    Ok(Json(rows.into_iter().map(|row| row.view).collect()))
 }
 
 /// Returns a subscription and its storage usage.
@@ -77,14 +75,7 @@ pub(super) async fn get_subscription(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionDetails>, AdminError> {
-    let policy = admin.service()?.policy();
-    let found = admin.require_subscription(&parse_id(&id)?).await?;
-    let usage = admin.usage(&found, policy).await?;
-    let subscription = SubscriptionView::new(&found, policy, (admin.clock)());
-    Ok(Json(SubscriptionDetails {
-        subscription,
-        usage,
-    }))
+    admin.details(&parse_id(&id)?).await.map(Json)
 }
 
 /// Sets a subscription's storage quota.
@@ -158,7 +149,38 @@ enum IfMissing {
 }
 
 impl Admin {
-    async fn require_subscription(&self, id: &SubscriptionId) -> Result<Subscription, AdminError> {
+    pub(super) async fn search(
+        &self,
+        search: &SubscriptionSearch<'_>,
+        limit: usize,
+    ) -> Result<Vec<SubscriptionRow>, AdminError> {
+        let (policy, now) = (self.service()?.policy(), (self.clock)());
+        let found = self
+            .hosting
+            .search_subscriptions(search, policy, now, limit);
+        let row = |found: &SubscriptionMatch| SubscriptionRow {
+            view: SubscriptionView::new(&found.subscription, policy, now),
+            bytes: found.bytes,
+        };
+        Ok(found.await?.iter().map(row).collect())
+    }
+
+    pub(super) async fn details(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<SubscriptionDetails, AdminError> {
+        let policy = self.service()?.policy();
+        let found = self.require_subscription(id).await?;
+        Ok(SubscriptionDetails {
+            usage: self.usage(&found, policy).await?,
+            subscription: SubscriptionView::new(&found, policy, (self.clock)()),
+        })
+    }
+
+    pub(super) async fn require_subscription(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Subscription, AdminError> {
         let found = self.hosting.subscription(id).await?;
         found.ok_or_else(|| AdminError::not_found("subscription not found"))
     }
@@ -248,7 +270,7 @@ impl Admin {
 }
 
 /// Parses a subscription id. The `space:` prefix is optional.
-fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
+pub(super) fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
     let space = super::spaces::parse_space(text).map(SubscriptionId::Space);
     space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
 }

@@ -102,7 +102,7 @@ pub(super) async fn lift_suspension(
 }
 
 impl Admin {
-    async fn set_suspended(
+    pub(super) async fn set_suspended(
         self: Arc<Self>,
         target: &str,
         is_suspended: bool,

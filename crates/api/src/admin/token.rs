@@ -1,6 +1,7 @@
 //! Bearer authentication of the admin API.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -19,6 +20,16 @@ impl AdminToken {
     }
 
     /// Compares in constant time.
+    pub(super) fn equals(&self, presented: &str) -> bool {
+        verify_slices_are_equal(presented.as_bytes(), self.0.as_bytes()).is_ok()
+    }
+
+    /// A MAC of `message` that every process of the host can compute.
+    pub(super) fn sign(&self, message: &str) -> hmac::Tag {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.0.as_bytes());
+        hmac::sign(&key, message.as_bytes())
+    }
+
     fn matches(&self, headers: &HeaderMap) -> bool {
         let presented = headers
             .get(header::AUTHORIZATION)
@@ -26,7 +37,7 @@ impl AdminToken {
         let presented = presented
             .and_then(|value| value.strip_prefix("Bearer "))
             .unwrap_or_default();
-        verify_slices_are_equal(presented.as_bytes(), self.0.as_bytes()).is_ok()
+        self.equals(presented)
     }
 }
 

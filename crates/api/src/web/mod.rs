@@ -1,8 +1,16 @@
 //! Server-rendered pages. Templates are in `crates/api/templates/` and are compiled into the binary.
 
+mod format;
+mod public;
+
 use askama::Template;
+use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+
+pub(crate) use format::{FormatMoney, FormatNumber};
+pub use public::{Site, public_routes};
 
 /// Allows only the host's own stylesheet and forms.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; \
@@ -37,4 +45,24 @@ pub fn page(status: StatusCode, template: &impl Template) -> Response {
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }
+}
+
+/// The stylesheet and the icon that every page links to.
+pub(crate) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    let asset = |content_type: &'static str, body: &'static str| {
+        let headers = [
+            (header::CONTENT_TYPE, content_type),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::CACHE_CONTROL, "public, max-age=300"),
+        ];
+        get(move || std::future::ready((headers.clone(), body)))
+    };
+    let stylesheet = include_str!("../../assets/style.css");
+    let icon = include_str!("../../assets/icon.svg");
+    Router::new()
+        .route(
+            "/assets/style.css",
+            asset("text/css; charset=utf-8", stylesheet),
+        )
+        .route("/assets/icon.svg", asset("image/svg+xml", icon))
 }

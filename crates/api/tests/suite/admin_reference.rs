@@ -53,9 +53,9 @@ fn render(document: &Value) -> String {
 
 fn route(method: &str, path: &str, operation: &Value) -> String {
     let body = |message: &Value| {
-        message
-            .pointer("/content/application~1json/schema")
-            .map(type_name)
+        let json = message.pointer("/content/application~1json/schema");
+        let csv = message.pointer("/content/text~1csv");
+        json.map(type_name).or(csv.map(|_| "CSV".to_owned()))
     };
     let parameters = operation["parameters"].as_array().into_iter().flatten();
     let mut request: Vec<String> = parameters

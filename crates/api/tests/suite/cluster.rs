@@ -53,6 +53,8 @@ impl Cluster {
             addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
             service: Some(Arc::clone(&host.service)),
             clock: now,
+            host_name: "Example".to_owned(),
+            max_backup_lag: Duration::MAX,
             store,
         };
         let routes = api::admin::routes(admin, AdminToken::new("token".to_owned()));

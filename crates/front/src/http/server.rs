@@ -102,7 +102,8 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response<Body> {
     response
 }
 
-async fn upgrade_required() -> Response<Body> {
+/// The response to a plain request that matches no route: 426, naming the WebSocket endpoint.
+pub async fn upgrade_required() -> Response<Body> {
     let mut response = Response::new(Body::from(
         "This endpoint requires a WebSocket connection to /peer.\n",
     ));

@@ -1,12 +1,12 @@
 //! The command line's client for the admin API.
 
 use std::error::Error;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use reqwest::{Method, StatusCode, header};
+use reqwest::{Method, Response, StatusCode, header};
 use serde::de::DeserializeOwned;
 
 use super::access::{self, ADDRESS_FILE, TOKEN_FILE, TokenError, local_address};
@@ -17,6 +17,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Changes such as a flush wait for the bucket.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
+/// An export grows with the number of subscriptions.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Why an admin API call failed.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +116,35 @@ impl AdminClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, CallError> {
+        let timeout = if method.is_safe() {
+            QUERY_TIMEOUT
+        } else {
+            CHANGE_TIMEOUT
+        };
+        read_body(self.request(method, path, body, timeout).await?).await
+    }
+
+    /// Sends a GET request and streams the response body, of any size, to `out`.
+    ///
+    /// # Errors
+    /// [`CallError`]. Part of the body may have been written.
+    pub async fn download(&self, path: &str, mut out: impl Write) -> Result<(), CallError> {
+        let request = self.request(Method::GET, path, Vec::new(), DOWNLOAD_TIMEOUT);
+        let mut response = request.await?;
+        while let Some(chunk) = response.chunk().await.map_err(request_failed)? {
+            out.write_all(&chunk).map_err(request_failed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the response if its status is a success.
+    async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, CallError> {
         let (url, token) = self.url_and_token()?;
         // HTTP_PROXY must never receive the token.
         let client = outbound::client_builder(&[])
@@ -123,34 +154,27 @@ impl AdminClient {
             .connect_timeout(CONNECT_TIMEOUT)
             .build()
             .map_err(request_failed)?;
-        let timeout = if method.is_safe() {
-            QUERY_TIMEOUT
-        } else {
-            CHANGE_TIMEOUT
-        };
         let request = client
             .request(method, format!("{}{path}", url.trim_end_matches('/')))
             .bearer_auth(token)
             .header(header::CONTENT_TYPE, "application/json")
             .timeout(timeout)
             .body(body);
-        let mut response = request
+        let response = request
             .send()
             .await
             .map_err(|error| match error.is_connect() {
                 true => self.not_listening(format!("{url}: {}", outbound::describe(&error))),
                 false => request_failed(error),
             })?;
-        let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
-        let too_long =
-            || CallError::Failed(format!("the response exceeds {MAX_RESPONSE_BYTES} bytes"));
-        let body = body.map_err(request_failed)?.ok_or_else(too_long)?;
         match response.status() {
-            status if status.is_success() => Ok(body),
+            status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(url)),
             status => Err(CallError::Refused(
                 status,
-                String::from_utf8_lossy(&body).trim().to_owned(),
+                String::from_utf8_lossy(&read_body(response).await?)
+                    .trim()
+                    .to_owned(),
             )),
         }
     }
@@ -190,6 +214,12 @@ impl AdminClient {
             _ => CallError::Failed(format!("{cause}; check --admin-url")),
         }
     }
+}
+
+async fn read_body(mut response: Response) -> Result<Vec<u8>, CallError> {
+    let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
+    let too_long = || CallError::Failed(format!("the response exceeds {MAX_RESPONSE_BYTES} bytes"));
+    body.map_err(request_failed)?.ok_or_else(too_long)
 }
 
 /// A missing file counts as empty.

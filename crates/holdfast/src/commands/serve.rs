@@ -101,6 +101,8 @@ fn banner(host: &Host, config: &Config) -> String {
         );
     }
     text += &format!("Admin API on http://{}\n", host.admin_address());
+    let console = local_address(host.admin_address());
+    text += &format!("Console on http://{console}/console\n");
     text += &format!("Metrics on http://{}/metrics\n", host.metrics_address());
     if host.has_front() {
         text += &format!("{}\n", hosting_notice(config, host.address()));

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use api::web::{Site, public_routes};
+use axum::Router;
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, Tls};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,10 +39,18 @@ impl FrontRole {
                 false => routes,
             }
         });
+        let pages = services.policy.clone().map(|policy| {
+            public_routes(Site {
+                settings: config.hosting.api(),
+                policy,
+                has_checkout: false,
+                has_tls: tls.is_some(),
+            })
+        });
         let front = Front::start(
             vec![front::tcp(listener)],
             FrontConfig {
-                extra_routes,
+                extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
                 tls,
                 suspended: services.addresses.front(),
                 ..config.front()

@@ -119,7 +119,7 @@ impl Services {
         })
     }
 
-    pub(super) fn admin_routes(&self, token: AdminToken) -> Router {
+    pub(super) fn admin_routes(&self, config: &Config, token: AdminToken) -> Router {
         let admin = Admin {
             store: Arc::clone(self.database.store()),
             control: self.control.clone(),
@@ -128,6 +128,8 @@ impl Services {
             addresses: Arc::clone(&self.addresses),
             service: self.subscriptions.clone(),
             clock: unix_seconds,
+            host_name: config.hosting.name.clone(),
+            max_backup_lag: config.worker().max_flush_lag(),
         };
         api::admin::routes(admin, token)
     }

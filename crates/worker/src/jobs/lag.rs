@@ -20,17 +20,11 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// Caps the cost of counting missing files.
 const MAX_FILES: usize = 10_000;
 
-/// Time allowed for a due flush to complete.
-const FLUSH_MARGIN: Duration = Duration::from_secs(60);
-
-/// The maximum healthy lag. Inherited work can wait twice: once in the previous owner and once
-/// here. A dropped body must be gone within a day (08 §14.4), twice the default compaction delay.
+/// The maximum healthy lag. A dropped body must be gone within a day (08 §14.4), twice the default
+/// compaction delay.
 fn bounds(config: &WorkerConfig) -> BackupLag {
     BackupLag {
-        flush: config
-            .flush_after
-            .saturating_mul(2)
-            .saturating_add(FLUSH_MARGIN),
+        flush: config.max_flush_lag(),
         compaction: config.compact_after.saturating_mul(2),
         ..BackupLag::default()
     }

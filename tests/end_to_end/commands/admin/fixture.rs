@@ -29,7 +29,16 @@ pub struct SubscribedHost {
 }
 
 pub async fn subscribed_host() -> SubscribedHost {
-    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
+    start(&["--hosting-enabled=true"]).await
+}
+
+/// Like [`subscribed_host`], with prepaid balances.
+pub async fn priced_host() -> SubscribedHost {
+    start(&["--hosting-enabled=true", "--billing-price-per-gb=0.10"]).await
+}
+
+async fn start(flags: &[&str]) -> SubscribedHost {
+    let mut kit = Kit::start_with(flags).await;
     kit.stop().await;
     let [carry_space, hosted, waiting] = [(); 3].map(|()| new_space());
     let store = SqlStore::open_sqlite(&kit.config().data).await.unwrap();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use store::NewSpace;
 
 use crate::support::{Kit, Operator, http_get};
-use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, subscribed_host};
+use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, priced_host, subscribed_host};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
@@ -173,5 +173,29 @@ async fn a_suspended_address_is_rejected_until_it_is_resumed() {
     operator.run(&["resume", "127.0.0.1"]).await.unwrap();
     assert_eq!(health(&kit).await, 200);
     assert_eq!(operator.run_json(&["suspended"]).await, [Value::Null; 0]);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_credits_a_subscription_and_exports_its_usage() {
+    let SubscribedHost { kit, .. } = priced_host().await;
+    let operator = Operator::new(&kit);
+    for _ in 0..2 {
+        let credit = ["credit", SUBSCRIPTION, "20", "--key", "invoice-1"];
+        let output = operator.run(&credit).await.unwrap();
+        assert!(output.contains("balance $20, $0 a day"), "{output}");
+    }
+    let deduct = ["credit", SUBSCRIPTION, "-7.50", "--note", "a refund"];
+    operator.run(&deduct).await.unwrap();
+    let ledger = operator.run(&["ledger", SUBSCRIPTION]).await.unwrap();
+    let newest = ledger.lines().nth(2).unwrap().split_whitespace();
+    let newest: Vec<&str> = newest.skip(3).take(4).collect();
+    assert_eq!(newest, ["credit", "$0", "-$7.50", "$12.50"], "{ledger}");
+    let csv = operator.run(&["usage"]).await.unwrap();
+    let row = csv.lines().nth(1).unwrap();
+    assert!(
+        row.starts_with(SUBSCRIPTION) && row.contains(",12.50,"),
+        "{csv}"
+    );
     kit.finish().await;
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use store::NewSpace;
 use testkit::raw_client::{HttpResponse, http};
 
-use super::fixture::{SUBSCRIPTION, SubscribedHost, subscribed_host};
+use super::fixture::{SUBSCRIPTION, SubscribedHost, priced_host};
 use super::schema::matches_schema;
 use crate::support::{Kit, WAIT, new_account_with_space};
 
@@ -26,14 +26,18 @@ fn example_arguments(
         "remove_space" | "suspend" | "lift_suspension" => (id, Value::Null),
         "get_cluster" | "drain_worker" | "undrain_worker" => (worker.to_owned(), Value::Null),
         "get_space" => (hosted.space.to_string(), Value::Null),
-        "get_subscription" | "reset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
+        "get_subscription" | "get_ledger" | "reset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
+        "add_credit" => (
+            SUBSCRIPTION.to_owned(),
+            json!({ "amount": "5", "key": "one" }),
+        ),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (
             SUBSCRIPTION.to_owned(),
             json!({ "paid_until": 4_000_000_000_u64 }),
         ),
         "list_spaces" | "flush" | "pause_bucket" | "resume_bucket" | "list_subscriptions"
-        | "list_suspensions" | "sweep" | "list_audit_entries" | "get_openapi" => {
+        | "list_suspensions" | "sweep" | "list_audit_entries" | "get_openapi" | "export_usage" => {
             (String::new(), Value::Null)
         }
         _ => panic!("add example arguments for {operation}"),
@@ -85,7 +89,7 @@ fn assert_documented(document: &Value, operation: &Value, response: &HttpRespons
 async fn every_operation_matches_the_openapi_document_and_mutations_are_audited() {
     let SubscribedHost {
         mut kit, hosted, ..
-    } = subscribed_host().await;
+    } = priced_host().await;
     let token = std::fs::read_to_string(kit.config().data.join("admin.token")).unwrap();
     let (_, space) = new_account_with_space(Visibility::Private);
     kit.register_secret(space.id().to_string());

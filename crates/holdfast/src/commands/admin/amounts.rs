@@ -1,7 +1,8 @@
-//! Parses and formats the sizes and dates used by `holdfast admin`.
+//! Parses and formats the sizes, dates and dollar amounts used by `holdfast admin`.
 
 use std::str::FromStr;
 
+use billing::Money;
 use chrono::{DateTime, NaiveDate, NaiveTime};
 use minca_record::json::MAX_SAFE_INTEGER;
 use unit_prefix::{NumberPrefix, Prefix};
@@ -66,6 +67,11 @@ pub(super) fn parse_timestamp(text: &str) -> Result<u64, &'static str> {
         "expected a date such as 2027-03-31 or a time such as 2027-03-31T12:00:00Z, not before \
          1970",
     )
+}
+
+/// Formats millionths of a dollar exactly: `$5`, `-$0.038`.
+pub(super) fn format_dollars(micros: i64) -> String {
+    format!("${}", Money::from_micros(micros)).replace("$-", "-$")
 }
 
 /// Formats Unix seconds as a UTC date.

@@ -1,10 +1,11 @@
 //! `holdfast admin`: manages the subscriptions and workers of a running host.
 
 mod amounts;
+mod billing;
 mod cluster;
 mod render;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use api::admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
     SubscriptionView, SuspendedView, WorkerView,
@@ -81,6 +82,17 @@ enum AdminCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
+    /// Add dollars to a subscription's balance, or deduct them
+    Credit(billing::CreditArgs),
+    /// Show the entries that explain a subscription's balance, newest first
+    Ledger {
+        /// The subscription's DID, or the id of a space that pays for itself
+        id: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Print every subscription's usage and balance as CSV
+    Usage(ConfigArgs),
     /// Suspend an account, a space or an IP address; its data is kept
     Suspend {
         /// An account or subscription DID, a space id or an IP address
@@ -153,6 +165,20 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         AdminCommand::PaidUntil { id, paid_until, .. } => {
             let (path, paid_until) = (subscription(id) + "/paid-until", *paid_until);
             runner.update(&path, PaidUntilRequest { paid_until }).await
+        }
+        AdminCommand::Credit(args) => runner.print(&billing::credit(&runner.client, args).await?),
+        AdminCommand::Ledger { id, .. } => {
+            runner.print(&billing::ledger(&runner.client, id).await?)
+        }
+        AdminCommand::Usage(_) => {
+            ensure!(
+                !args.json,
+                "the usage export is CSV; for JSON, use `admin subscriptions --json`"
+            );
+            Ok(runner
+                .client
+                .download("/admin/usage.csv", std::io::stdout())
+                .await?)
         }
         AdminCommand::Suspend { target, .. } => {
             let path = suspension(target);

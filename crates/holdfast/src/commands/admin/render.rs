@@ -12,7 +12,7 @@ use indicatif::HumanBytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::amounts::{format_date, format_time};
+use super::amounts::{format_date, format_dollars, format_time};
 
 /// A response of the admin API that a command prints.
 pub(super) trait Render: Serialize + DeserializeOwned {
@@ -23,7 +23,15 @@ pub(super) trait Render: Serialize + DeserializeOwned {
 impl Render for SubscriptionView {
     fn render(&self) -> String {
         let (paid, quota) = (format_paid_until(self), format_quota(self.quota));
-        format!("{}  {}, {paid}  {quota}", self.id, self.state)
+        let mut out = format!("{}  {}, {paid}", self.id, self.state);
+        if let Some(plan) = &self.plan {
+            let _ = write!(out, "  {plan} plan");
+        }
+        if let (Some(balance), Some(rate)) = (self.balance, self.daily_rate) {
+            let (balance, rate) = (format_dollars(balance), format_dollars(rate));
+            let _ = write!(out, "  balance {balance}, {rate} a day");
+        }
+        format!("{out}  {quota}")
     }
 }
 

@@ -1,0 +1,138 @@
+//! The operator console: pages on the admin port that call the admin API's operations.
+//!
+//! Its session cookie is checked only here. Browsers send a cookie to every port of a host name,
+//! so it must never authorize the JSON API.
+
+mod audit;
+mod overview;
+mod plot;
+mod session;
+mod subscription;
+mod subscriptions;
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::body::to_bytes;
+use axum::extract::{DefaultBodyLimit, FromRef, Request};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::{Redirect, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+
+use super::error::AdminError;
+use super::{Admin, AdminToken, usage_export};
+use crate::web::{assets, page};
+use overview::TotalsCache;
+
+/// Rows per page.
+const PAGE_ROWS: usize = 50;
+
+const MAX_FORM_BYTES: usize = 16 << 10;
+
+/// The state behind the console's routes.
+#[derive(Clone)]
+struct Console {
+    admin: Arc<Admin>,
+    token: AdminToken,
+    totals: TotalsCache,
+}
+
+impl FromRef<Console> for Arc<Admin> {
+    fn from_ref(console: &Console) -> Arc<Admin> {
+        Arc::clone(&console.admin)
+    }
+}
+
+/// The values that every page needs after login. It is a request extension.
+#[derive(Clone)]
+struct Layout {
+    host_name: String,
+    /// The session's CSRF token, which every form includes.
+    csrf: String,
+}
+
+#[derive(Template)]
+#[template(path = "console/error.html")]
+struct ErrorPage<'a> {
+    layout: Layout,
+    status: StatusCode,
+    message: &'a str,
+}
+
+/// The routes below `/console`, their assets, and a redirect from `/`.
+pub(super) fn routes(admin: Arc<Admin>, token: AdminToken) -> Router {
+    let console = Console {
+        admin,
+        token,
+        totals: TotalsCache::default(),
+    };
+    let to_console = get(async || Redirect::to("/console"));
+    Router::new()
+        .route("/console", get(overview::show))
+        .route("/console/subscriptions", get(subscriptions::show))
+        .route(
+            "/console/subscriptions/{id}",
+            get(subscription::show).post(subscription::submit),
+        )
+        .route("/console/audit", get(audit::show))
+        .route("/console/usage.csv", get(usage_export::export_usage))
+        .route("/console/logout", post(session::log_out))
+        .route_layer(from_fn(render_errors))
+        .route_layer(from_fn_with_state(
+            console.clone(),
+            session::require_session,
+        ))
+        .route(
+            "/console/login",
+            get(session::show_login).post(session::log_in),
+        )
+        .route("/console/", to_console.clone())
+        .route("/", to_console)
+        .merge(assets())
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
+        .with_state(console)
+}
+
+/// Middleware that turns the plain-text errors of operations and extractors into pages.
+async fn render_errors(
+    Extension(layout): Extension<Layout>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let response = next.run(request).await;
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain")) {
+        return response;
+    }
+    let status = response.status();
+    let body = to_bytes(response.into_body(), MAX_FORM_BYTES).await;
+    error_page(
+        layout,
+        status,
+        &String::from_utf8_lossy(&body.unwrap_or_default()),
+    )
+}
+
+fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
+    let error = ErrorPage {
+        layout,
+        status,
+        message,
+    };
+    page(status, &error)
+}
+
+/// Cuts `rows`, which were read with one extra, to a page. Returns the last row if more follow.
+fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
+    let has_more = rows.len() > PAGE_ROWS;
+    rows.truncate(PAGE_ROWS);
+    rows.last().filter(|_| has_more)
+}
+
+/// 64 random bits in hex.
+fn random_id() -> Result<String, AdminError> {
+    let number = getrandom::u64().map_err(AdminError::unavailable)?;
+    Ok(format!("{number:016x}"))
+}
