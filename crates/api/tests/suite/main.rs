@@ -9,6 +9,7 @@ mod line;
 mod mail;
 mod restore;
 mod space;
+mod web;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,0 +1,268 @@
+//! The console's login, CSRF protection and pages.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use reqwest::RequestBuilder;
+
+use super::{AdminPort, HOSTILE, Reply, TOKEN, did, priced, serve_admin};
+use crate::NOW;
+
+/// A logged-in browser.
+struct Session<'a> {
+    port: &'a AdminPort,
+    cookie: String,
+    csrf: String,
+}
+
+impl AdminPort {
+    async fn submit_token(&self, query: &str, token: &str) -> Reply {
+        let request = self.post(&format!("/console/login{query}"));
+        Reply::to(
+            request
+                .header("origin", &self.origin)
+                .form(&[("token", token)]),
+        )
+        .await
+    }
+
+    async fn log_in(&self) -> Session<'_> {
+        let reply = self.submit_token("", TOKEN).await;
+        let cookie = reply.header("set-cookie").split(';').next().unwrap();
+        let mut session = Session {
+            port: self,
+            cookie: format!("other=é; {cookie}"),
+            csrf: String::new(),
+        };
+        session.csrf = session
+            .get("/console")
+            .await
+            .after("name=\"csrf\" value=\"")[0]
+            .to_owned();
+        session
+    }
+}
+
+impl Session<'_> {
+    async fn get(&self, path: &str) -> Reply {
+        Reply::to(self.port.get(path).header("cookie", &self.cookie)).await
+    }
+
+    /// A form without the browser's headers.
+    fn form(&self, path: &str, csrf: &str, fields: &[(&str, &str)]) -> RequestBuilder {
+        let request = self.port.post(path).header("cookie", &self.cookie);
+        request.form(&[fields, &[("csrf", csrf)]].concat())
+    }
+
+    async fn submit(&self, path: &str, fields: &[(&str, &str)]) -> Reply {
+        let request = self.form(path, &self.csrf, fields);
+        Reply::to(request.header("sec-fetch-site", "same-origin")).await
+    }
+}
+
+#[tokio::test]
+async fn every_page_needs_a_login_with_the_admin_token() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    let details = format!("/subscriptions/{id}");
+    for path in ["", "/subscriptions", &details, "/audit", "/usage.csv"] {
+        let reply = Reply::to(port.get(&format!("/console{path}"))).await;
+        assert_eq!(reply.status, 303, "{path}");
+        assert!(reply.header("location").starts_with("/console/login"));
+    }
+    for token in ["", "wrong", &TOKEN[1..]] {
+        let refused = port.submit_token("", token).await;
+        refused.assert_page(403, &["Login failed"]);
+        assert_eq!(refused.header("set-cookie"), "");
+    }
+    let foreign = port
+        .post("/console/login")
+        .header("origin", "http://evil.example");
+    assert_eq!(
+        Reply::to(foreign.form(&[("token", TOKEN)])).await.status,
+        403
+    );
+    for (query, target) in [
+        (
+            "?next=%2Fconsole%2Faudit%3Fbefore%3D3",
+            "/console/audit?before=3",
+        ),
+        ("?next=//evil.example/console/", "/console"),
+        ("?next=/console/%0A", "/console"),
+    ] {
+        let accepted = port.submit_token(query, TOKEN).await;
+        assert_eq!(accepted.header("location"), target);
+        let cookie = accepted.header("set-cookie");
+        assert!(cookie.ends_with("; HttpOnly; SameSite=Strict") && !cookie.contains(TOKEN));
+    }
+}
+
+#[tokio::test]
+async fn a_session_works_on_any_process_until_it_expires_but_never_in_the_api() {
+    static CLOCK: AtomicU64 = AtomicU64::new(NOW);
+    let clock = || CLOCK.load(Ordering::Relaxed);
+    let port = AdminPort::start(priced(), clock).await;
+    let session = port.log_in().await;
+    let status = async |origin: &str, cookie: &str| {
+        let request = port.client.get(format!("{origin}/console"));
+        Reply::to(request.header("cookie", cookie)).await.status
+    };
+    let peer = serve_admin(&port.host, "Peer", TOKEN, clock).await;
+    assert_eq!(status(&peer, &session.cookie).await, 200);
+    let stranger = serve_admin(&port.host, "Stranger", "another token", clock).await;
+    assert_eq!(status(&stranger, &session.cookie).await, 303);
+    let extended = session.cookie.replace("console=1", "console=2");
+    assert_eq!(status(&peer, &extended).await, 303);
+    assert_eq!(session.get("/admin/cluster").await.status, 401);
+
+    let logout = session.submit("/console/logout", &[]).await;
+    assert!(
+        logout
+            .header("set-cookie")
+            .starts_with("holdfast_console=; Path=/console; Max-Age=0;")
+    );
+    CLOCK.fetch_add(8 * 60 * 60, Ordering::Relaxed);
+    assert_eq!(status(&peer, &session.cookie).await, 303);
+}
+
+#[tokio::test]
+async fn a_form_needs_its_sessions_token_and_the_same_origin() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
+    let (session, other) = (port.log_in().await, port.log_in().await);
+    let suspend = |csrf: &str, (name, value): (&str, &str)| {
+        Reply::to(
+            session
+                .form(&path, csrf, &[("action", "suspend")])
+                .header(name, value),
+        )
+    };
+    let own_origin = ("origin", port.origin.as_str());
+    for (csrf, header) in [
+        ("", own_origin),
+        (&other.csrf, own_origin),
+        (&session.csrf, ("origin", "http://127.0.0.1:1")),
+        (&session.csrf, ("origin", "null")),
+        (&session.csrf, ("sec-fetch-site", "same-site")),
+        (&session.csrf, ("accept", "text/html")),
+    ] {
+        suspend(csrf, header)
+            .await
+            .assert_page(403, &["nothing changed"]);
+    }
+    assert_eq!(port.api("audit").await.text, "[]");
+    assert_eq!(suspend(&session.csrf, own_origin).await.status, 303);
+    assert_eq!(
+        port.api("suspensions").await.json()[0]["id"],
+        did(254).to_string()
+    );
+}
+
+#[tokio::test]
+async fn forms_are_idempotent_audited_and_escaped() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
+    let session = port.log_in().await;
+    let page = session.get(&path).await;
+    let key = page.after("name=\"key\" value=\"")[0];
+    let credit = |amount| {
+        [
+            ("action", "credit"),
+            ("amount", amount),
+            ("key", key),
+            ("note", HOSTILE),
+        ]
+    };
+    let invalid = session.submit(&path, &credit("five")).await;
+    invalid.assert_page(422, &["invalid amount", "value=\"five\""]);
+    for _ in 0..2 {
+        let done = session.submit(&path, &credit("5")).await;
+        let page = session.get(done.header("location")).await;
+        page.assert_page(200, &["The credit is in the ledger", "<dd>$5.00</dd>"]);
+        assert_ne!(page.after("name=\"key\" value=\"")[0], key);
+    }
+    for (action, button) in [
+        ("suspend", "Lift suspension"),
+        ("resume", "Suspend account"),
+    ] {
+        session.submit(&path, &[("action", action)]).await;
+        session.get(&path).await.assert_page(200, &[button]);
+    }
+    let audit = port.api("audit").await.json();
+    let operations = audit
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|entry| &entry["operation"]);
+    assert_eq!(
+        Vec::from_iter(operations),
+        ["resume", "suspend", "credit", "credit"]
+    );
+    let detail = format!("5 (key {key}) &#60;script&#62;");
+    session
+        .get("/console/audit")
+        .await
+        .assert_page(200, &[&detail]);
+    let search = session
+        .get("/console/subscriptions?q=%22%3E%3Cscript%3E")
+        .await;
+    search.assert_page(200, &["No subscriptions found"]);
+    let unknown = session
+        .get(&format!("/console/subscriptions/{}", did(2)))
+        .await;
+    unknown.assert_page(404, &["subscription not found"]);
+    session
+        .get("/console/audit?before=x")
+        .await
+        .assert_page(400, &[]);
+}
+
+#[tokio::test]
+async fn subscriptions_are_searched_filtered_and_paginated() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let mut ids = Vec::new();
+    for number in 1..=53 {
+        ids.push(port.subscribe(number, NOW).await.to_string());
+    }
+    let paid = ids.remove(0);
+    ids.sort();
+    port.credit(&paid, "5", "one").await.json();
+    let session = port.log_in().await;
+    let list = async |query: &str| session.get(&format!("/console/subscriptions{query}")).await;
+    let link = "href=\"/console/subscriptions/";
+    for query in [
+        "?state=active",
+        &format!("?q={}", &paid[..24]),
+        &format!("?q=+{}", did(254)),
+    ] {
+        assert_eq!(list(query).await.after(link), [&paid], "{query}");
+    }
+    let first = list("?q=did&state=lapsed").await;
+    let second = list(&first.after("rel=\"next\" href=\"")[0].replace("&amp;", "&")).await;
+    assert_eq!([first.after(link), second.after(link)].concat(), ids);
+    assert!(!second.text.contains("rel=\"next\""));
+    let export = session.get("/console/usage.csv").await;
+    assert_eq!(export.text, port.api("usage.csv").await.text);
+}
+
+#[tokio::test]
+async fn the_overview_reports_problems_and_caches_its_totals() {
+    static CLOCK: AtomicU64 = AtomicU64::new(NOW);
+    let port = AdminPort::start(priced(), || CLOCK.load(Ordering::Relaxed)).await;
+    port.subscribe(1, NOW).await;
+    let session = port.log_in().await;
+    let has_lapsed = async |count: u8| {
+        let expected = format!("Lapsed</a></dt><dd>{count}</dd>");
+        session.get("/console").await.text.contains(&expected)
+    };
+    testkit::eventually!(has_lapsed(1).await);
+    port.subscribe(2, NOW).await;
+    assert!(has_lapsed(1).await);
+    CLOCK.fetch_add(60, Ordering::Relaxed);
+    testkit::eventually!(has_lapsed(2).await);
+    let problems = [
+        "Shards without a worker",
+        "No worker is running",
+        "Changes are waiting",
+    ];
+    session.get("/console").await.assert_page(200, &problems);
+}
