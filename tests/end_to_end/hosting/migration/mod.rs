@@ -114,7 +114,10 @@ async fn migrate(server: Option<S3Server>) {
     host.kit.restart().await;
     assert_records(&host).await;
     assert_balances(&host).await;
-    host.kit.finish().await;
+    // The retention clock restarts at the newest subscription, which is over a year old.
+    for warning in host.kit.finish_with_warnings().await {
+        assert!(warning.contains("retention_clock"), "{warning}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
