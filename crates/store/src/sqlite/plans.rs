@@ -6,9 +6,9 @@ use sqlx::{AssertSqlSafe, Row, SqlitePool};
 use super::{SqliteBackend, commit, read};
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
-    attachments, audit, backup, compaction, files, hosting_state, line, passes, prune, quota,
-    recipients, references, restore, reviews, scrub, search, spaces, subscriptions, suspensions,
-    versions,
+    attachments, audit, backup, compaction, files, hosting_state, ledger, line, passes, prune,
+    quota, recipients, references, restore, reviews, scrub, search, spaces, subscriptions,
+    suspensions, versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -95,6 +95,10 @@ async fn statements_read_only_the_requested_rows() {
         files::SPACES_WITH_DROPPED_FILES,
         files::STORED_FILE,
         files::UPLOAD,
+        ledger::ENTRIES,
+        ledger::ENTRIES_TO_BACK_UP,
+        ledger::HAS_KEY,
+        ledger::LEDGERS_TO_BACK_UP,
         line::BY_CARRY_SPACE,
         line::RECORD_USER,
         line::REMOVE_WRITER,

@@ -22,7 +22,8 @@ const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
 const INSERT_ENTRY: &str = "INSERT INTO ledger_entries (id, key, entry, is_backed_up)
     VALUES ($1, $2, $3, $4) ON CONFLICT (id, key) DO NOTHING";
 
-const HAS_KEY: &str = "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
+pub(crate) const HAS_KEY: &str =
+    "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
 
 pub(crate) const ENTRIES: &str = "SELECT entry FROM ledger_entries WHERE id = $1";
 

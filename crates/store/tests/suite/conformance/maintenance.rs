@@ -7,6 +7,7 @@ use store::{
 };
 
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
+use super::ledger::TERMS;
 use super::model::{commit, insert_batch};
 use super::subscriptions::{at_revision, id};
 use super::{AN_HOUR, holder, space};
@@ -42,6 +43,11 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Store) {
                 .map(drop),
             leader.record_usage(&id(1), 1, None, NOW).await,
             leader.prune_reviews(NOW).await,
+            leader
+                .append_to_ledger(&id(3), TERMS, &[], NOW)
+                .await
+                .map(drop),
+            leader.merge_into_ledger(&id(3), &[], true).await.map(drop),
             leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),

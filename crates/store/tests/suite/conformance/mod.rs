@@ -12,6 +12,7 @@ pub(crate) mod files;
 pub(crate) mod files_model;
 pub(crate) mod hosting_helpers;
 pub(crate) mod leases;
+pub(crate) mod ledger;
 pub(crate) mod ledger_listing;
 pub(crate) mod line;
 pub(crate) mod maintenance;
@@ -114,6 +115,13 @@ macro_rules! conformance_tests {
             files::files_are_deleted_with_their_space,
             files::an_unknown_space_has_no_files,
             files::random_file_operations_match_the_model,
+            ledger::a_posting_is_appended_once_and_creates_its_subscription,
+            ledger::concurrent_duplicates_are_credited_once,
+            ledger::a_payment_survives_a_concurrent_sweep,
+            ledger::a_debt_and_its_payments_outlive_the_subscription,
+            ledger::merging_inserts_missing_entries_at_their_own_times,
+            ledger::entries_are_pending_until_they_are_backed_up,
+            ledger::totals_and_the_sweep_follow_balances,
             maintenance::every_write_of_a_stale_leader_is_fenced,
             maintenance::pending_passes_delay_deletions_for_an_hour,
             maintenance::a_rate_limit_is_atomic_refills_and_expires,

@@ -45,6 +45,8 @@ const CLEAR_TABLES: &str = "DO $$
         END LOOP;
         DELETE FROM host_properties;
         DELETE FROM subscriptions;
+        DELETE FROM ledger_entries;
+        DELETE FROM balances;
         DELETE FROM accepted_requests;
         DELETE FROM rate_limits;
         DELETE FROM recipients;

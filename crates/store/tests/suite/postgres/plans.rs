@@ -30,6 +30,7 @@ use crate::conformance::hosting_helpers::{
     account_of, add_pass, apply_pass, attach_and_lease, changed_pass, pass_target, pass_version,
     remove_pass,
 };
+use crate::conformance::ledger::pay;
 use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
 use crate::conformance::recipients;
 use crate::conformance::subscriptions::{at_revision, id, request, write};
@@ -338,6 +339,20 @@ async fn exercise_recipients(store: &dyn Store) {
     store.recipients(None, 3).await.unwrap();
 }
 
+/// Runs every statement on ledgers, using `count` of them starting at number `from`.
+async fn exercise_ledgers(store: &dyn Store, from: u32, count: u32) {
+    for number in from..from + count {
+        let id = id(number);
+        let entries = pay(store, number, "card:1", 500, 1).await.unwrap();
+        store.merge_into_ledger(&id, &entries, true).await.unwrap();
+        store.ledgers_to_back_up(Some(&id), 3).await.unwrap();
+        for entry in store.ledger_entries_to_back_up(&id).await.unwrap() {
+            let marked = store.mark_ledger_entry_backed_up(&id, &entry.key);
+            marked.await.unwrap();
+        }
+    }
+}
+
 /// Runs every statement on the audit log `count` times.
 async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
     for number in 0..count {
@@ -529,6 +544,7 @@ async fn every_data_table_is_accessed_by_index() {
     exercise_files(&*store, space_id, &lease, 5_000, 20).await;
     exercise_subscriptions(&*store, 0, 20).await;
     exercise_recipients(&*store).await;
+    exercise_ledgers(&*store, 100, 20).await;
     exercise_audit_log(&*store, 20).await;
     exercise_hosting(&*store, 6_000, 20).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
@@ -568,6 +584,7 @@ fn migration_scans(table: &str) -> i64 {
         "files" | "outbox" => 4,
         "versions" | "carry_spaces" | "passes" | "recipients" => 3,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
+        "ledger_entries" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,
     }
@@ -595,6 +612,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
         exercise_files(&*store, space_id, &lease, 500 + round * 100, TOUCHED).await;
     }
     exercise_subscriptions(&*store, 0, 2_000).await;
+    exercise_ledgers(&*store, 7_000, 200).await;
     exercise_hosting(&*store, 5_000, TOUCHED as u32).await;
     // Add background data: one carry space with passes for 200 spaces.
     let lease_of_many = attach_and_lease(&*store, 6_000, 6_000).await;
@@ -616,6 +634,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     exercise_spaces(&*store, space_id, &lease, 10_000, TOUCHED).await;
     exercise_files(&*store, space_id, &lease, 11_000, TOUCHED).await;
     exercise_subscriptions(&*store, 3_000, TOUCHED as u32).await;
+    exercise_ledgers(&*store, 8_000, TOUCHED as u32).await;
     exercise_hosting(&*store, 5_500, TOUCHED as u32).await;
     for passed in 6_100..6_100 + TOUCHED as u32 {
         add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;

@@ -1,8 +1,9 @@
-//! Connection cuts (see `cuts`) during subscription, request and rate limit writes.
+//! Connection cuts (see `cuts`) during subscription, ledger, request and rate limit writes.
 
 use store::{RateLimit, WriteOutcome};
 
 use super::cuts::CutHarness;
+use crate::conformance::ledger::{balance, pay};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 
 #[tokio::test]
@@ -95,6 +96,18 @@ async fn rate_limit_and_backlog_writes_are_atomic_when_cut() {
             async |_| (),
             async |store, ()| store.track_pass_backlog(Some(5)).await.map(drop),
             async |store, ()| assert_eq!(store.track_pass_backlog(Some(9)).await.unwrap(), Some(5)),
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_payment_is_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            async |_| (),
+            async |store, ()| pay(store, 1, "card:1", 500, 1).await.map(drop),
+            async |store, ()| assert_eq!(balance(store, 1, 1).await, 500),
         )
         .await;
 }

@@ -1,0 +1,186 @@
+//! Ledgers, their balances and their interaction with the sweep.
+
+use billing::{Entry, Event, LedgerState, Money, Posting, Terms};
+use futures::future::join_all;
+use hosting::policy::{FreeTier, Policy};
+use hosting::sweep::OverdueFilter;
+use store::{Store, StoreResult};
+
+use super::subscriptions::{at_revision, id, write};
+
+const DAY: u64 = 24 * 60 * 60;
+const NOW: u64 = 1_790_000_000;
+
+/// One cent a day, with ten days of grace.
+pub(crate) const TERMS: Terms = Terms {
+    bytes: 1,
+    monthly_rate: Money::from_cents(30),
+    grace_seconds: 10 * DAY,
+};
+
+fn payment(key: &str, cents: i64) -> Posting {
+    Posting {
+        key: key.to_owned(),
+        event: Event::Payment(Money::from_cents(cents)),
+    }
+}
+
+/// Posts a payment to subscription number `number`.
+pub(crate) async fn pay(
+    store: &dyn Store,
+    number: u32,
+    key: &str,
+    cents: i64,
+    now: u64,
+) -> StoreResult<Vec<Entry>> {
+    let postings = [payment(key, cents)];
+    store
+        .append_to_ledger(&id(number), TERMS, &postings, now)
+        .await
+}
+
+/// The balance in cents. Also checks that the stored state is the fold of the stored entries.
+pub(crate) async fn balance(store: &dyn Store, number: u32, now: u64) -> i64 {
+    let subscription = store.subscription(&id(number)).await.unwrap().unwrap();
+    let entries = store.ledger_entries(&id(number)).await.unwrap();
+    assert_eq!(subscription.ledger, LedgerState::fold(entries));
+    subscription.ledger.balance().amount(now).cents()
+}
+
+async fn revision(store: &dyn Store, number: u32) -> u64 {
+    let subscription = store.subscription(&id(number)).await.unwrap();
+    subscription.unwrap().revision
+}
+
+pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(store: &dyn Store) {
+    let append = async |postings: &[Posting], now| {
+        let entries = store.append_to_ledger(&id(1), TERMS, postings, now).await;
+        Vec::from_iter(entries.unwrap().iter().map(|entry| entry.event.kind()))
+    };
+    assert_eq!(append(&[], NOW).await, ["usage"]);
+    assert_eq!(store.subscription(&id(1)).await.unwrap(), None);
+    let (first, second) = (payment("a", 100), payment("b", 20));
+    let repeated = [first.clone(), first.clone()];
+    assert_eq!(append(&repeated, NOW).await, ["payment"]);
+    let created = revision(store, 1).await;
+    assert_eq!(append(&[payment("a", 999)], NOW + DAY).await, [""; 0]);
+    assert_eq!(revision(store, 1).await, created);
+    assert_eq!(append(&[first, second], NOW + DAY).await, ["payment"]);
+    assert_eq!(revision(store, 1).await, created + 1);
+    assert_eq!(balance(store, 1, NOW + 5 * DAY).await, 115);
+    // Keys are unique only within a ledger.
+    pay(store, 2, "a", 7, NOW).await.unwrap();
+    assert_eq!(balance(store, 2, NOW).await, 7);
+}
+
+pub(crate) async fn concurrent_duplicates_are_credited_once(store: &dyn Store) {
+    let keys = ["a", "b", "c"].iter().cycle().take(18);
+    let appended = join_all(keys.map(|key| pay(store, 1, key, 100, NOW))).await;
+    let entries = appended.into_iter().flat_map(Result::unwrap);
+    assert_eq!(entries.count(), 4, "the terms and three payments");
+    assert_eq!(balance(store, 1, NOW).await, 300);
+}
+
+pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &dyn Store) {
+    for number in 1..=20 {
+        let unpaid = at_revision(number, NOW + 5);
+        write(store, &unpaid, None, None).await.unwrap();
+        let sweep = store.delete_subscription(&unpaid.id, unpaid.revision, 0);
+        let payment = pay(store, number, "a", 100, NOW);
+        match number {
+            1 => assert!(payment.await.is_ok() && !sweep.await.unwrap()),
+            2 => assert!(sweep.await.unwrap() && payment.await.is_ok()),
+            _ if number % 2 == 0 => drop(tokio::try_join!(sweep, payment).unwrap()),
+            _ => drop(tokio::try_join!(payment, sweep).unwrap()),
+        }
+        assert_eq!(balance(store, number, NOW).await, 100);
+        // Otherwise the sweep's tombstone would supersede the new backup.
+        assert!(revision(store, number).await > unpaid.revision);
+    }
+    assert_eq!(store.subscription_backups_to_delete(1).await.unwrap(), []);
+}
+
+pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &dyn Store) {
+    pay(store, 1, "a", 20, NOW).await.unwrap();
+    let (later, revision) = (NOW + 100 * DAY, revision(store, 1).await);
+    let deleted = store.delete_subscription(&id(1), revision, 0).await;
+    assert!(deleted.unwrap());
+    assert_eq!(pay(store, 1, "a", 20, later).await.unwrap(), []);
+    assert_eq!(store.subscription(&id(1)).await.unwrap(), None);
+    pay(store, 1, "b", 50, later).await.unwrap();
+    assert_eq!(balance(store, 1, later).await, 40);
+}
+
+pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &dyn Store) {
+    let mut backup = pay(store, 1, "a", 100, NOW).await.unwrap();
+    backup.extend(pay(store, 1, "b", 50, NOW + DAY).await.unwrap());
+    pay(store, 2, "b", 50, NOW + 5 * DAY).await.unwrap();
+    for inserted in [2, 0] {
+        let merged = store.merge_into_ledger(&id(2), &backup, true).await;
+        assert_eq!(merged.unwrap(), inserted);
+        assert_eq!(balance(store, 2, NOW + 10 * DAY).await, 140);
+    }
+    let totals = store.totals(&Policy::paid(), NOW + 149 * DAY).await;
+    assert_eq!(totals.unwrap().active, 2);
+    let pending = store.ledger_entries_to_back_up(&id(2)).await.unwrap();
+    assert_eq!(pending.len(), 2, "only its own terms and payment");
+}
+
+pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &dyn Store) {
+    for number in 0..3 {
+        pay(store, number, "a", 100, NOW).await.unwrap();
+    }
+    let mut ids = [0, 1, 2].map(id);
+    ids.sort_by_key(ToString::to_string);
+    let ledgers = async |after, limit| store.ledgers_to_back_up(after, limit).await.unwrap();
+    assert_eq!(ledgers(None, 2).await, ids[..2]);
+    assert_eq!(ledgers(Some(&ids[1]), 2).await, ids[2..]);
+    for remaining in [2, 1] {
+        assert_eq!(ledgers(None, 9).await, ids);
+        let pending = store.ledger_entries_to_back_up(&ids[0]).await.unwrap();
+        assert_eq!(pending.len(), remaining);
+        let marked = store.mark_ledger_entry_backed_up(&ids[0], &pending[0].key);
+        marked.await.unwrap();
+    }
+    assert_eq!(ledgers(None, 9).await, ids[1..]);
+    let pending = store.ledger_entries_to_back_up(&ids[1]).await.unwrap();
+    assert_eq!(pending.len(), 2);
+}
+
+pub(crate) async fn totals_and_the_sweep_follow_balances(store: &dyn Store) {
+    // An account whose grace ends on day 30, and a space whose grace ends on day 50.
+    pay(store, 0, "a", 20, NOW).await.unwrap();
+    pay(store, 1, "a", 40, NOW).await.unwrap();
+    let totals = async |policy: &Policy, now| {
+        let totals = store.totals(policy, now).await.unwrap();
+        [totals.active, totals.grace, totals.lapsed]
+    };
+    let policy = Policy::paid();
+    for (now, expected) in [
+        (NOW + 20 * DAY - 1, [2, 0, 0]),
+        (NOW + 20 * DAY, [1, 1, 0]),
+        (NOW + 30 * DAY - 1, [1, 1, 0]),
+        (NOW + 30 * DAY, [1, 0, 1]),
+        (NOW + 40 * DAY, [0, 1, 1]),
+        (NOW + 50 * DAY, [0, 0, 2]),
+    ] {
+        assert_eq!(totals(&policy, now).await, expected);
+        let filter = OverdueFilter::at(&policy, now).unwrap();
+        let overdue = store.overdue_subscriptions(&filter, None, 9).await.unwrap();
+        assert_eq!(overdue.len() as u64, expected[2]);
+    }
+    let free_tier = Some(FreeTier {
+        account_bytes: 1,
+        space_writers: 1,
+        space_bytes: 1,
+        window_days: 1,
+        grace_days: 1,
+        keep_days: 1,
+        idle_days: None,
+    });
+    let policy = Policy {
+        free_tier,
+        ..policy
+    };
+    assert_eq!(totals(&policy, NOW + 50 * DAY).await, [1, 0, 1]);
+}
