@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod hosting;
+pub mod payments;
 pub mod smtp;
 pub mod space_file;
 pub mod web;

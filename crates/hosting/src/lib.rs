@@ -13,6 +13,7 @@
 //! - [`review`] issues quota notices and withholds spaces once they end.
 //! - [`line`](mod@line) decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
+//! - [`payment`] validates a request to pay into a balance.
 //! - [`sweep`] expires unpaid and idle subscriptions.
 //! - [`reminder`] decides which email is due.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
@@ -30,6 +31,7 @@ mod json_writer;
 pub mod line;
 pub mod migration;
 pub mod pass;
+pub mod payment;
 pub mod quota;
 pub mod reminder;
 pub mod review;

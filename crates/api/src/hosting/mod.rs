@@ -1,8 +1,6 @@
 //! The hosting API on the public port (08 §3, §5 to §9), and the jobs that maintain subscriptions.
 //!
 //! Both the request `handler` and the leader's `jobs` build on the [`SubscriptionService`].
-//!
-//! The payment and reminder endpoints are not implemented and return 404.
 
 mod handler;
 mod jobs;
@@ -23,8 +21,9 @@ use front::AddressKey;
 use hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 
+use crate::payments::PaymentProvider;
 use handler::Handler;
-use response::{json, with_route};
+use response::{ApiError, json, with_route};
 
 pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
@@ -43,6 +42,8 @@ pub struct Settings {
     pub price: String,
     /// The URL of the terms of service; empty to omit it.
     pub terms: String,
+    /// The provider that takes payments. Requires `url` and the policy's prices.
+    pub payments: Option<Arc<dyn PaymentProvider>>,
     /// All requests, per address and process.
     pub requests_per_minute: u32,
     /// Failed requests and unsigned writes, per address and process.
@@ -68,6 +69,7 @@ pub fn routes(
             get(reminder_page).post(reminder_page),
         )
         .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
+        .route("/host/billing/webhook", any(receive_webhook))
         .route("/host", any(handle))
         .route("/host/{*call}", any(handle))
         .with_state(Arc::new(Handler::new(service, host_key, settings)))
@@ -91,8 +93,20 @@ async fn handle(
     Extension(client): Extension<AddressKey>,
     request: Request,
 ) -> Response {
-    let response = match handler.handle(client, request).await {
-        Ok(status) => json(StatusCode::OK, status),
+    respond(handler.handle(client, request).await)
+}
+
+async fn receive_webhook(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    request: Request,
+) -> Response {
+    respond(handler.receive_webhook(client, request).await)
+}
+
+fn respond(result: Result<String, ApiError>) -> Response {
+    let response = match result {
+        Ok(body) => json(StatusCode::OK, body),
         Err(error) => error.into_response(),
     };
     with_route(response, "host")

@@ -9,6 +9,7 @@ use axum::response::Response;
 use front::RouteLabel;
 use hosting::attach::AttachError;
 use hosting::call::RouteError;
+use hosting::payment::PayError;
 use hosting::self_funded::SubmitPassError;
 use store::{ControlError, StoreError};
 
@@ -81,6 +82,12 @@ impl From<AttachError> for ApiError {
 
 impl From<SubmitPassError> for ApiError {
     fn from(error: SubmitPassError) -> ApiError {
+        ApiError::with_code(error.http_status(), error)
+    }
+}
+
+impl From<PayError> for ApiError {
+    fn from(error: PayError) -> ApiError {
         ApiError::with_code(error.http_status(), error)
     }
 }

@@ -56,6 +56,7 @@ fn settings() -> Settings {
         name: "Example \"hosting\"".to_owned(),
         price: "$4 a month".to_owned(),
         terms: "https://host.example/terms".to_owned(),
+        payments: None,
         requests_per_minute: 60,
         failures_per_minute: 120,
         bad_signatures_per_minute: 20,

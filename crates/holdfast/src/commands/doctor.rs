@@ -170,6 +170,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
 
 fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.hosting()?;
+    loaded.config.payments()?;
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
     loaded.config.smtp()?;

@@ -12,7 +12,13 @@ use super::settings::Config;
 use super::units::{format_duration, format_size};
 use super::{file, keys};
 
-const SECRETS: [&str; 3] = ["store.url", "bucket.secret", "mail.url"];
+const SECRETS: &[&str] = &[
+    "store.url",
+    "bucket.secret",
+    "mail.url",
+    "stripe.secret-key",
+    "stripe.webhook-secret",
+];
 
 impl LoadedConfig {
     /// Formats the settings as a TOML file that loads to the same configuration, with each value's

@@ -13,7 +13,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Database", &["store."]),
     ("Bucket", &["bucket."]),
     ("Hosting", &["hosting."]),
-    ("Billing", &["billing."]),
+    ("Billing", &["billing.", "stripe."]),
     ("Free tier", &["free-tier."]),
     ("Email reminders", &["mail."]),
     ("Cluster", &["link.", "lease-ttl"]),

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use worker::StartError;
 
 use crate::admin::access::TokenError;
-use crate::config::{ClusterConfigError, HostingConfigError, MailConfigError, TlsConfigError};
+use crate::config::{
+    ClusterConfigError, HostingConfigError, MailConfigError, StripeConfigError, TlsConfigError,
+};
 use crate::storage::{StorageError, is_store_outage};
 
 /// Why a host did not start.
@@ -20,6 +22,9 @@ pub enum HostError {
     /// The mail settings are invalid.
     #[error(transparent)]
     Mail(#[from] MailConfigError),
+    /// The Stripe settings are invalid.
+    #[error(transparent)]
+    Stripe(#[from] StripeConfigError),
     /// A port cannot be bound.
     #[error(
         "cannot listen on {address} (see `listen`, `metrics-listen`, `admin-listen` and `link.listen`): {source}"

@@ -23,6 +23,7 @@ pub(super) struct FrontRole {
 impl FrontRole {
     pub(super) async fn start(
         config: &Config,
+        api: &api::hosting::Settings,
         services: &Services,
         listener: TcpListener,
         tls: Option<Tls>,
@@ -33,7 +34,7 @@ impl FrontRole {
         let lease = config.lease_ttl;
         let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
         let extra_routes = services.subscriptions.clone().map(|service| {
-            let routes = api::hosting::routes(service, services.key.clone(), &config.hosting.api());
+            let routes = api::hosting::routes(service, services.key.clone(), api);
             match config.hosting.is_free_for_all() {
                 true => api::hosting::local_only(routes),
                 false => routes,

@@ -96,6 +96,10 @@ impl Host {
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port).await?;
         let tls = config.tls()?;
+        let api = api::hosting::Settings {
+            payments: config.payments()?,
+            ..config.hosting.api()
+        };
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
@@ -139,7 +143,10 @@ impl Host {
                     .as_ref()
                     .map(|worker| worker.local_link(process.link()));
                 let connector = Connector::new(credentials, process.holder(), local);
-                Some(FrontRole::start(config, &services, listener, tls, connector, metrics).await)
+                Some(
+                    FrontRole::start(config, &api, &services, listener, tls, connector, metrics)
+                        .await,
+                )
             }
             None => None,
         };

@@ -21,7 +21,7 @@ pub enum ReplayLookup {
 /// How to handle a signed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayAction {
-    /// The request is read-only, so it is answered however often it is repeated.
+    /// Repeating the request is harmless, so it is answered every time.
     Respond,
     /// Execute the request and store its replay key in the same transaction.
     Execute {
@@ -38,9 +38,9 @@ impl ReplayAction {
     /// Decides how to handle a request with a valid signature.
     pub fn decide(call: Call, request: &SignedRequest, lookup: ReplayLookup) -> ReplayAction {
         let is_idempotent = match call {
-            Call::Status => return ReplayAction::Respond,
+            Call::Status | Call::Pay => return ReplayAction::Respond,
             Call::Attach | Call::Detach => true,
-            Call::Pay | Call::Remind => false,
+            Call::Remind => false,
         };
         match lookup {
             ReplayLookup::New => ReplayAction::Execute {

@@ -24,6 +24,10 @@ const MAX_KEYS: usize = 100_000;
 /// Detach requests for unknown subscriptions, over all addresses. Each writes a replay record.
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
+/// Checkout pages per address, and over all addresses. The payment provider limits the host's calls.
+const CHECKOUTS_PER_MINUTE: u32 = 20;
+const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
+
 /// All limits. A method fails with 429 if its limit is exceeded.
 pub(super) struct RateLimits {
     service: Arc<SubscriptionService>,
@@ -31,6 +35,8 @@ pub(super) struct RateLimits {
     failures: Mutex<LocalRateLimit<AddressKey>>,
     bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
     unknown_detaches: Mutex<LocalRateLimit<()>>,
+    checkouts: Mutex<LocalRateLimit<AddressKey>>,
+    total_checkouts: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
     creations: RateLimit,
 }
@@ -43,6 +49,8 @@ impl RateLimits {
             failures: per_minute(settings.failures_per_minute),
             bad_signatures: per_minute(settings.bad_signatures_per_minute),
             unknown_detaches: per_minute(UNKNOWN_DETACHES_PER_MINUTE),
+            checkouts: per_minute(CHECKOUTS_PER_MINUTE),
+            total_checkouts: per_minute(TOTAL_CHECKOUTS_PER_MINUTE),
             changes: RateLimit::per_hour(settings.carry_calls_per_hour),
             creations: RateLimit::per_day(settings.new_subscriptions_per_day),
         }
@@ -56,6 +64,14 @@ impl RateLimits {
     pub(super) fn charge_unknown_detach(&self) -> Result<(), ApiError> {
         let result = self.unknown_detaches.lock().try_acquire((), Instant::now());
         result.map_err(ApiError::too_many_requests)
+    }
+
+    pub(super) fn charge_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
+        let now = Instant::now();
+        let result = self.checkouts.lock().try_acquire(client, now);
+        result
+            .and_then(|()| self.total_checkouts.lock().try_acquire((), now))
+            .map_err(ApiError::too_many_requests)
     }
 
     pub(super) fn record_failure(&self, client: AddressKey) {

@@ -2,6 +2,7 @@
 
 mod attach;
 mod limits;
+mod payments;
 mod self_funded;
 
 use std::sync::Arc;
@@ -37,10 +38,10 @@ const MAX_CONCURRENT_SIGNATURES: usize = 2;
 pub(super) struct Handler {
     service: Arc<SubscriptionService>,
     limits: RateLimits,
+    settings: Settings,
     key: SigningKey,
     /// The host description, as JSON.
     description: String,
-    host_name: String,
     signatures: Semaphore,
 }
 
@@ -51,6 +52,7 @@ impl Handler {
         settings: &Settings,
     ) -> Handler {
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let provider = settings.payments.as_ref();
         let description = Description {
             did: key.did(),
             name: settings.name.clone(),
@@ -60,17 +62,17 @@ impl Handler {
             sends_reminders: service.mailer.is_some(),
             fund: service.policy.pricing.map(|pricing| FundOffer {
                 pricing,
-                has_checkout: false,
-                is_recurring: false,
-                manage_url: None,
+                has_checkout: provider.is_some(),
+                is_recurring: provider.is_some(),
+                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
             }),
             limits: service.policy.free_tier,
         };
         Handler {
             description: description.to_json(),
-            host_name: settings.name.clone(),
             limits: RateLimits::new(Arc::clone(&service), settings),
             service,
+            settings: settings.clone(),
             key,
             signatures: Semaphore::new(MAX_CONCURRENT_SIGNATURES),
         }
@@ -92,12 +94,12 @@ impl Handler {
         uri: &Uri,
     ) -> Response {
         match self.limits.charge_request(client) {
-            Ok(()) => reminders::serve_page(&self.service, &self.host_name, method, uri).await,
+            Ok(()) => reminders::serve_page(&self.service, &self.settings.name, method, uri).await,
             Err(error) => error.into_response(),
         }
     }
 
-    /// Handles a request and returns a signed status.
+    /// Handles a request and returns the JSON of its response.
     ///
     /// An address that fails too often gets 429, except for valid status reads: every device polls,
     /// and many share an address.
@@ -135,9 +137,6 @@ impl Handler {
     ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::parse(parts.method.as_str(), parts.uri.path())?;
-        if call == Call::Pay {
-            return Err(payments_unsupported());
-        }
         let body = read_body(body, MAX_BODY_BYTES).await?;
         let authorization = parts.headers.get(header::AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
@@ -161,8 +160,9 @@ impl Handler {
         match call {
             Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
+            Call::Pay => return self.pay(id, &body, client).await,
             Call::Remind => return self.remind(id, client, &body).await,
-            Call::Status | Call::Pay => return self.status(id).await,
+            Call::Status => return self.status(id).await,
         }
         self.propagate(&id).await?;
         self.status(id).await
@@ -278,14 +278,6 @@ impl Handler {
         let result = tokio::task::spawn_blocking(move || work(&handler)).await;
         result.map_err(|_| ApiError::unavailable())
     }
-}
-
-/// The response of the payment and reminder endpoints (08 §18 to §20).
-fn payments_unsupported() -> ApiError {
-    ApiError::new(
-        StatusCode::NOT_FOUND,
-        "this host does not support payments or reminders",
-    )
 }
 
 /// Buffers a body of at most `max_bytes`.

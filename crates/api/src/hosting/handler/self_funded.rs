@@ -15,7 +15,7 @@ use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
-use super::{Handler, payments_unsupported, read_body};
+use super::{Handler, MAX_BODY_BYTES, read_body};
 use crate::hosting::response::ApiError;
 use crate::hosting::service::MAX_ATTEMPTS;
 
@@ -28,7 +28,7 @@ pub(super) fn is_space_request(request: &Request) -> bool {
 }
 
 impl Handler {
-    /// Handles a request for a space's own subscription and returns a signed status.
+    /// Handles a request for a space's own subscription.
     pub(super) async fn handle_space(
         self: &Arc<Self>,
         client: AddressKey,
@@ -43,11 +43,14 @@ impl Handler {
                 let body = read_body(body, MAX_PASS_BYTES).await?;
                 self.submit_pass(space, &body, client).await?;
             }
+            SpaceCall::Pay => {
+                let body = read_body(body, MAX_BODY_BYTES).await?;
+                return self.pay(id, &body, client).await;
+            }
             SpaceCall::Remind => {
-                let body = read_body(body, super::MAX_BODY_BYTES).await?;
+                let body = read_body(body, MAX_BODY_BYTES).await?;
                 return self.remind(id, client, &body).await;
             }
-            SpaceCall::Pay => return Err(payments_unsupported()),
         }
         self.status(id).await
     }

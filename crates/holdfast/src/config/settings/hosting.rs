@@ -182,13 +182,14 @@ pub struct HostingConfig {
 }
 
 impl HostingConfig {
-    /// The settings of the hosting API.
+    /// The settings of the hosting API, apart from [`Config::payments`].
     pub fn api(&self) -> api::hosting::Settings {
         api::hosting::Settings {
             name: self.name.clone(),
             url: self.url.clone().unwrap_or_default(),
             price: self.price.clone(),
             terms: self.terms.clone(),
+            payments: None,
             requests_per_minute: self.requests_per_minute,
             failures_per_minute: self.failures_per_minute,
             bad_signatures_per_minute: self.bad_signatures_per_minute,
@@ -204,7 +205,7 @@ impl HostingConfig {
 }
 
 /// Parses an origin, and removes a trailing slash.
-fn origin(text: &str) -> Result<String, &'static str> {
+pub(super) fn origin(text: &str) -> Result<String, &'static str> {
     let is_valid = text.parse::<Uri>().is_ok_and(|uri| {
         let is_local = matches!(uri.host(), Some("localhost" | "127.0.0.1"));
         (uri.scheme_str() == Some("https") || (uri.scheme_str() == Some("http") && is_local))

@@ -8,6 +8,7 @@ pub(super) mod hosting;
 pub(super) mod limits;
 pub(super) mod mail;
 pub(super) mod store;
+pub(super) mod stripe;
 pub(super) mod sync;
 pub(super) mod tls;
 pub(super) mod tracing;
@@ -29,6 +30,7 @@ use self::hosting::HostingConfig;
 use self::limits::LimitsConfig;
 use self::mail::MailConfig;
 use self::store::StoreConfig;
+use self::stripe::StripeConfig;
 use self::sync::SyncConfig;
 use super::units;
 
@@ -209,6 +211,10 @@ pub struct Config {
     /// The table `[billing]`.
     #[command(flatten)]
     pub billing: BillingConfig,
+
+    /// The table `[stripe]`.
+    #[command(flatten)]
+    pub stripe: StripeConfig,
 
     /// The table `[free-tier]`.
     #[command(flatten)]

@@ -1,0 +1,180 @@
+//! The table `[stripe]`: the account that takes payments.
+
+use std::sync::Arc;
+
+use api::payments::{PaymentProvider, Stripe, StripeSettings};
+use serde::Serialize;
+
+use super::Config;
+use super::hosting::origin;
+use crate::config::secret::{SecretError, SecretString, read_secret};
+
+/// Payments through Stripe Checkout.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct StripeConfig {
+    /// Stripe API key, which enables payments. A restricted key must be able to write Checkout
+    /// Sessions and read Invoices. Accepted only as HOLDFAST_STRIPE_SECRET_KEY [default: none]
+    #[arg(
+        id = "stripe.secret-key",
+        long = "stripe-secret-key",
+        value_name = "SECRET"
+    )]
+    secret_key: Option<SecretString>,
+
+    /// File with the API key, read at start-up. Replaces `stripe.secret-key` [default: none]
+    #[arg(
+        id = "stripe.secret-key-file",
+        long = "stripe-secret-key-file",
+        value_name = "FILE"
+    )]
+    secret_key_file: Option<String>,
+
+    /// Signing secret of the webhook endpoint /host/billing/webhook. Accepted only as
+    /// HOLDFAST_STRIPE_WEBHOOK_SECRET [default: none]
+    #[arg(
+        id = "stripe.webhook-secret",
+        long = "stripe-webhook-secret",
+        value_name = "SECRET"
+    )]
+    webhook_secret: Option<SecretString>,
+
+    /// File with the signing secret, read at start-up. Replaces `stripe.webhook-secret`
+    /// [default: none]
+    #[arg(
+        id = "stripe.webhook-secret-file",
+        long = "stripe-webhook-secret-file",
+        value_name = "FILE"
+    )]
+    webhook_secret_file: Option<String>,
+
+    /// Login page of Stripe's customer portal, which apps link to for cancelling a monthly payment
+    /// [default: none]
+    #[arg(
+        id = "stripe.manage-url",
+        long = "stripe-manage-url",
+        value_name = "URL",
+        value_parser = https_url
+    )]
+    manage_url: Option<String>,
+
+    /// Address of Stripe's API
+    #[arg(
+        id = "stripe.api-url",
+        long = "stripe-api-url",
+        value_name = "URL",
+        default_value = "https://api.stripe.com",
+        value_parser = origin
+    )]
+    api_url: String,
+}
+
+/// The Stripe settings are invalid. Messages never quote a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum StripeConfigError {
+    /// A secret cannot be read.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    /// This setting is missing.
+    #[error("payments through Stripe require `{0}`: set it, or remove the Stripe secrets")]
+    Missing(&'static str),
+    /// Stripe would refuse the smallest payment.
+    #[error(
+        "`billing.min-payment` is below Stripe's minimum: set it to at least {}",
+        Stripe::MIN_PAYMENT
+    )]
+    MinPayment,
+    /// The HTTP client cannot be created.
+    #[error("cannot create the client for Stripe: {0}")]
+    Client(std::io::Error),
+}
+
+impl Config {
+    /// The payment provider; `None` if neither Stripe secret is set.
+    ///
+    /// # Errors
+    /// A secret is unreadable, or a setting that payments depend on is missing or unsuitable.
+    pub fn payments(&self) -> Result<Option<Arc<dyn PaymentProvider>>, StripeConfigError> {
+        use StripeConfigError::{Client, MinPayment, Missing};
+        let (stripe, key, webhook) = (&self.stripe, "stripe.secret-key", "stripe.webhook-secret");
+        let secret_key = read_secret(key, &stripe.secret_key, &stripe.secret_key_file)?;
+        let webhook_secret =
+            read_secret(webhook, &stripe.webhook_secret, &stripe.webhook_secret_file)?;
+        if secret_key.is_none() && webhook_secret.is_none() {
+            return Ok(None);
+        }
+        let settings = StripeSettings {
+            api_url: stripe.api_url.clone(),
+            secret_key: secret_key.ok_or(Missing(key))?,
+            webhook_secret: webhook_secret.ok_or(Missing(webhook))?,
+            manage_url: stripe.manage_url.clone(),
+        };
+        self.hosting.url.as_ref().ok_or(Missing("hosting.url"))?;
+        let pricing = self.billing.pricing();
+        if pricing.ok_or(Missing("billing.price-per-gb"))?.min_payment < Stripe::MIN_PAYMENT {
+            return Err(MinPayment);
+        }
+        Ok(Some(Arc::new(Stripe::new(settings).map_err(Client)?)))
+    }
+}
+
+fn https_url(text: &str) -> Result<String, &'static str> {
+    match reqwest::Url::parse(text) {
+        Ok(url) if url.scheme() == "https" => Ok(url.into()),
+        _ => Err("expected an https address, such as https://billing.stripe.com/p/login/abc"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn payments(change: impl Fn(&mut Config)) -> Result<bool, String> {
+        let mut config = Config::default();
+        config.hosting.url = Some("https://host.example".into());
+        config.billing.price_per_gb = Some("0.10".into());
+        config.stripe.secret_key = Some("sk_hidden".to_owned().into());
+        config.stripe.webhook_secret = Some("whsec_hidden".to_owned().into());
+        change(&mut config);
+        let provider = config.payments();
+        assert!(!format!("{config:?} {provider:?}").contains("_hidden"));
+        let is_enabled = provider.map(|provider| provider.is_some());
+        is_enabled.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn payments_need_both_secrets_an_address_and_a_price_that_stripe_accepts() {
+        assert!(Config::default().payments().unwrap().is_none());
+        let at_minimum = payments(|config| config.billing.min_payment = "0.50".into());
+        assert_eq!(at_minimum, Ok(true));
+        let fails = |expected: &str, change: fn(&mut Config)| {
+            let error = payments(change).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        };
+        fails("`stripe.secret-key`", |it| it.stripe.secret_key = None);
+        fails("`stripe.webhook-secret`", |it| {
+            it.stripe.webhook_secret = None;
+        });
+        fails("`hosting.url`", |it| it.hosting.url = None);
+        fails("`billing.price-per-gb`", |it| {
+            it.billing.price_per_gb = None;
+        });
+        fails("at least 0.50", |it| it.billing.min_payment = "0.49".into());
+        fails("both set", |it| {
+            it.stripe.secret_key_file = Some("a".into())
+        });
+    }
+
+    #[test]
+    fn a_secret_file_must_not_be_empty() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let use_file = |config: &mut Config| {
+            config.stripe.webhook_secret = None;
+            config.stripe.webhook_secret_file = file.path().to_str().map(str::to_owned);
+        };
+        std::fs::write(&file, "\n").unwrap();
+        assert!(payments(use_file).unwrap_err().contains("is empty"));
+        std::fs::write(&file, "whsec_hidden\n").unwrap();
+        assert_eq!(payments(use_file), Ok(true));
+    }
+}
