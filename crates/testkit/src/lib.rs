@@ -5,6 +5,7 @@
 //!   [`metered_bucket`].
 //! - Other processes: [`postgres_server`], [`smtp_server`] and [`cluster`]. [`services`] checks that
 //!   a test declares the programs it needs.
+//! - Payments: [`stripe_server`].
 //! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
 //! - Assertions: [`poll`].
@@ -26,5 +27,6 @@ pub mod services;
 pub mod shapes;
 pub mod signer;
 pub mod smtp_server;
+pub mod stripe_server;
 pub mod tls_proxy;
 pub mod wan_proxy;

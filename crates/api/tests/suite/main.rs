@@ -7,6 +7,7 @@ mod cluster;
 mod job_isolation;
 mod line;
 mod mail;
+mod payments;
 mod restore;
 mod space;
 mod web;

@@ -1,0 +1,347 @@
+//! An in-process stand-in for the parts of Stripe that the host uses.
+//!
+//! A test plays the payer, and gets the resulting events. It then delivers them as webhooks, in any
+//! order and as often as it likes. The `api` crate's tests check this server with Stripe's own SDK.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use aws_lc_rs::hmac;
+use axum::extract::{Form, State};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::raw_client::{HttpResponse, http};
+
+/// The only API key that the server accepts.
+pub const SECRET_KEY: &str = "sk_test_local";
+/// The secret with which [`deliver`] signs.
+pub const WEBHOOK_SECRET: &str = "whsec_test";
+/// The host's webhook endpoint.
+pub const WEBHOOK_PATH: &str = "/host/billing/webhook";
+
+/// The form or query parameters of a request.
+pub type Params = BTreeMap<String, String>;
+
+/// A running server. Dropping it closes the port.
+pub struct StripeServer {
+    address: SocketAddr,
+    account: Arc<Mutex<Account>>,
+    task: JoinHandle<()>,
+}
+
+/// An API request that the server received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiRequest {
+    pub path: String,
+    /// The `Stripe-Version` header.
+    pub version: Option<String>,
+    pub params: Params,
+}
+
+/// A successful charge.
+#[derive(Clone, Debug)]
+pub struct Payment {
+    /// The id of the session, or of the invoice for a monthly payment.
+    pub id: String,
+    pub intent: String,
+    pub cents: i64,
+    /// The events that report it, oldest first.
+    pub events: Vec<Value>,
+}
+
+#[derive(Default)]
+struct Account {
+    last_id: u64,
+    /// Each session with the parameters that created it, by the URL of its page.
+    sessions: HashMap<String, (Value, Params)>,
+    /// The paid session or invoice, by payment intent.
+    paid: HashMap<String, Value>,
+    requests: Vec<ApiRequest>,
+    failure: Option<StatusCode>,
+}
+
+impl StripeServer {
+    pub async fn start() -> StripeServer {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let account = Arc::default();
+        let routes = Router::new().fallback(serve);
+        let routes = routes.with_state(Arc::clone(&account));
+        let task = tokio::spawn(async { axum::serve(listener, routes).await.unwrap() });
+        StripeServer {
+            address,
+            account,
+            task,
+        }
+    }
+
+    /// The API's origin.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Removes and returns the requests received so far.
+    pub fn take_requests(&self) -> Vec<ApiRequest> {
+        std::mem::take(&mut self.account().requests)
+    }
+
+    /// Answers every request with this HTTP status, until it is reset with `None`.
+    pub fn fail_with(&self, status: Option<u16>) {
+        self.account().failure = status.map(|status| StatusCode::from_u16(status).unwrap());
+    }
+
+    /// Creates a session as another client of the account would, and returns the URL of its page.
+    pub fn create_session(&self, cents: i64, is_monthly: bool, metadata: (&str, &str)) -> String {
+        let (mode, prefix) = match is_monthly {
+            true => ("subscription", "subscription_data[metadata]"),
+            false => ("payment", "metadata"),
+        };
+        let params = [
+            ("mode", mode),
+            ("line_items[0][quantity]", "1"),
+            ("line_items[0][price_data][currency]", "usd"),
+            ("line_items[0][price_data][unit_amount]", &cents.to_string()),
+            (&format!("{prefix}[{}]", metadata.0), metadata.1),
+        ];
+        let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let session = self.account().create_session(params.into()).unwrap();
+        text(&session["url"])
+    }
+
+    /// Pays on the page at the URL `checkout`.
+    pub fn complete(&self, checkout: &str) -> Payment {
+        let mut account = self.account();
+        let mut session = account.sessions[checkout].0.clone();
+        (session["status"], session["payment_status"]) = (json!("complete"), json!("paid"));
+        let completed = "checkout.session.completed";
+        if session["mode"] == "payment" {
+            return account.charge(completed, session);
+        }
+        let mut payment = account.pay_invoice(checkout);
+        payment.events.push(account.event(completed, session));
+        payment
+    }
+
+    /// Pays once with a delayed method, such as a bank debit. Only the last event reports money.
+    pub fn complete_delayed(&self, checkout: &str) -> Payment {
+        let mut payment = self.complete(checkout);
+        let paid = payment.events[0]["data"]["object"].clone();
+        payment.events[0]["data"]["object"]["payment_status"] = json!("unpaid");
+        let kind = "checkout.session.async_payment_succeeded";
+        payment.events.push(self.account().event(kind, paid));
+        payment
+    }
+
+    /// Pays once with a delayed method that then fails, and returns the events.
+    pub fn fail_delayed(&self, checkout: &str) -> [Value; 2] {
+        let mut account = self.account();
+        let mut session = account.sessions[checkout].0.clone();
+        session["status"] = json!("complete");
+        ["completed", "async_payment_failed"]
+            .map(|kind| account.event(&format!("checkout.session.{kind}"), session.clone()))
+    }
+
+    /// Charges the next month of a monthly checkout.
+    pub fn renew(&self, checkout: &str) -> Payment {
+        self.account().pay_invoice(checkout)
+    }
+
+    /// Refunds `cents` of a payment, and returns the event.
+    pub fn refund(&self, payment: &Payment, cents: i64) -> Value {
+        let mut account = self.account();
+        let refund = json!({
+            "id": account.new_id("re"), "object": "refund", "amount": cents, "currency": "usd",
+            "payment_intent": payment.intent, "status": "succeeded",
+        });
+        account.event("refund.created", refund)
+    }
+
+    /// Withdraws a whole payment in a dispute, and returns the event.
+    pub fn dispute(&self, payment: &Payment) -> Value {
+        let mut account = self.account();
+        let dispute = json!({
+            "id": account.new_id("du"), "object": "dispute", "amount": payment.cents,
+            "currency": "usd", "payment_intent": payment.intent, "status": "needs_response",
+        });
+        account.event("charge.dispute.funds_withdrawn", dispute)
+    }
+
+    /// Fails the refund or wins the dispute that `event` reported, and returns the new event.
+    pub fn reinstate(&self, event: &Value) -> Value {
+        let mut object = event["data"]["object"].clone();
+        let (kind, status) = match object["object"] == "refund" {
+            true => ("refund.failed", "failed"),
+            false => ("charge.dispute.funds_reinstated", "won"),
+        };
+        object["status"] = json!(status);
+        self.account().event(kind, object)
+    }
+
+    fn account(&self) -> MutexGuard<'_, Account> {
+        self.account.lock().unwrap()
+    }
+}
+
+impl Drop for StripeServer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The `Stripe-Signature` header for `body` at `now`, in seconds since 1970.
+pub fn signature(body: &str, secret: &str, now: u64) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    let tag = hmac::sign(&key, format!("{now}.{body}").as_bytes());
+    let hex = String::from_iter(tag.as_ref().iter().map(|byte| format!("{byte:02x}")));
+    format!("t={now},v1={hex}")
+}
+
+/// Sends an event to the host at `address`, signed at `now`, in seconds since 1970.
+pub async fn deliver(address: SocketAddr, event: &Value, now: u64) -> HttpResponse {
+    let body = format!("{event:#}");
+    let request = format!(
+        "POST {WEBHOOK_PATH} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+         Content-Type: application/json\r\nStripe-Signature: {}\r\nContent-Length: {}\r\n\r\n{body}",
+        signature(&body, WEBHOOK_SECRET, now),
+        body.len(),
+    );
+    let response = http(address, request.as_bytes(), Duration::from_secs(30));
+    response.await.unwrap()
+}
+
+impl Account {
+    fn new_id(&mut self, prefix: &str) -> String {
+        self.last_id += 1;
+        format!("{prefix}_test_{}", self.last_id)
+    }
+
+    fn event(&mut self, kind: &str, object: Value) -> Value {
+        json!({
+            "id": self.new_id("evt"), "object": "event", "type": kind, "livemode": false,
+            "data": { "object": object },
+        })
+    }
+
+    fn create_session(&mut self, params: Params) -> Option<Value> {
+        let item = |name: &str| params.get(&format!("line_items[0]{name}"));
+        let number = |name: &str| item(name)?.parse::<i64>().ok();
+        let total = number("[price_data][unit_amount]")? * number("[quantity]")?;
+        let id = self.new_id("cs");
+        let url = format!("https://checkout.stripe.test/c/pay/{id}");
+        let session = json!({
+            "id": id, "object": "checkout.session", "url": url, "mode": params.get("mode")?,
+            "amount_total": total, "currency": item("[price_data][currency]")?,
+            "status": "open", "payment_status": "unpaid", "payment_intent": null,
+            "client_reference_id": params.get("client_reference_id"),
+            "metadata": members(&params, "metadata"),
+        });
+        self.sessions.insert(url, (session.clone(), params));
+        Some(session)
+    }
+
+    fn pay_invoice(&mut self, checkout: &str) -> Payment {
+        let id = self.new_id("in");
+        let (session, params) = &self.sessions[checkout];
+        assert_eq!(session["mode"], "subscription");
+        let details = json!({ "metadata": members(params, "subscription_data[metadata]") });
+        let invoice = json!({
+            "id": id, "object": "invoice", "status": "paid", "metadata": {},
+            "amount_paid": session["amount_total"], "currency": session["currency"],
+            "parent": { "type": "subscription_details", "subscription_details": details },
+        });
+        self.charge("invoice.paid", invoice)
+    }
+
+    fn charge(&mut self, event: &str, mut object: Value) -> Payment {
+        let intent = self.new_id("pi");
+        // An invoice does not name its payment intent.
+        if let Some(member) = object.get_mut("payment_intent") {
+            *member = json!(intent);
+        }
+        let cents = object.get("amount_total").or(object.get("amount_paid"));
+        self.paid.insert(intent.clone(), object.clone());
+        Payment {
+            id: text(&object["id"]),
+            intent,
+            cents: cents.and_then(Value::as_i64).unwrap(),
+            events: vec![self.event(event, object)],
+        }
+    }
+
+    /// Returns `None` for an unsupported or incomplete request.
+    fn respond(&mut self, method: &Method, path: &str, params: Params) -> Option<Value> {
+        let paid = |intent: &str, kind: &str| {
+            let object = self.paid.get(intent);
+            object.filter(|object| object["object"] == kind).cloned()
+        };
+        let found = match (method.as_str(), path) {
+            ("POST", "/v1/checkout/sessions") => return self.create_session(params),
+            ("GET", "/v1/checkout/sessions") => {
+                paid(params.get("payment_intent")?, "checkout.session")
+            }
+            ("GET", "/v1/invoice_payments") if params.get("payment[type]")? == "payment_intent" => {
+                let intent = params.get("payment[payment_intent]")?;
+                let is_expanded = params
+                    .get("expand[0]")
+                    .is_some_and(|to| to == "data.invoice");
+                paid(intent, "invoice").map(|invoice| {
+                    json!({
+                        "id": format!("inpay_{intent}"), "object": "invoice_payment",
+                        "status": "paid", "amount_paid": invoice["amount_paid"],
+                        "payment": { "type": "payment_intent", "payment_intent": intent },
+                        "invoice": if is_expanded { &invoice } else { &invoice["id"] },
+                    })
+                })
+            }
+            _ => return None,
+        };
+        let data = Vec::from_iter(found);
+        Some(json!({ "object": "list", "url": path, "has_more": false, "data": data }))
+    }
+}
+
+async fn serve(
+    State(account): State<Arc<Mutex<Account>>>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    Form(params): Form<Params>,
+) -> (StatusCode, Json<Value>) {
+    let header = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
+    let mut account = account.lock().unwrap();
+    account.requests.push(ApiRequest {
+        path: uri.path().to_owned(),
+        version: header("stripe-version"),
+        params: params.clone(),
+    });
+    let is_authorized = header("authorization") == Some(format!("Bearer {SECRET_KEY}"));
+    let status = match account.failure {
+        Some(status) => status,
+        None if !is_authorized => StatusCode::UNAUTHORIZED,
+        None => match account.respond(&method, uri.path(), params) {
+            Some(object) => return (StatusCode::OK, Json(object)),
+            None => StatusCode::BAD_REQUEST,
+        },
+    };
+    let error = json!({ "type": "invalid_request_error", "message": status.to_string() });
+    (status, Json(json!({ "error": error })))
+}
+
+/// The parameters `<parent>[<name>]`, as an object.
+fn members(params: &Params, parent: &str) -> Value {
+    let prefix = format!("{parent}[");
+    let members = params.iter().filter_map(|(name, value)| {
+        Some((name.strip_prefix(&prefix)?.strip_suffix(']')?, &**value))
+    });
+    members.collect()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
