@@ -42,9 +42,9 @@ impl FrontRole {
         });
         let pages = services.policy.clone().map(|policy| {
             public_routes(Site {
-                settings: config.hosting.api(),
+                settings: api.clone(),
                 policy,
-                has_checkout: false,
+                has_checkout: api.payments.is_some(),
                 has_tls: tls.is_some(),
             })
         });
