@@ -21,14 +21,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::accounts::DAY;
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
+use testkit::stripe_server::{Payment, SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use crate::support::{
     FREE_HOSTING, Kit, content, delete_database, edit_carry_space, files_below, member, now,
     register_secrets,
 };
-
-/// The id of a payment by [`ReferenceHost::payer`] that the reference host has credited.
-pub const SPENT_PAYMENT: &str = "cs_test_A1";
 
 pub const FILE_BYTES: usize = 300_000;
 
@@ -43,6 +41,9 @@ pub struct ReferenceHost {
     pub removed: ContentId,
     /// A self-funded space with one note, which is two days into its grace and owes $1.
     pub club: ContentId,
+    /// A payment of $10 by `payer`, which the reference host has credited.
+    pub payment: Payment,
+    pub stripe: StripeServer,
     devices: TempDir,
     server: Option<S3Server>,
 }
@@ -87,8 +88,13 @@ impl ReferenceHost {
         for device in [&payer, &free, &club] {
             register_secrets(&mut kit, device);
         }
+        let payer = status(&kit, &payer).await.subscription;
+        let stripe = StripeServer::start().await;
+        let checkout = stripe.create_session(1_000, false, ("minca_fund", &payer.to_string()));
         let mut host = ReferenceHost {
-            payer: status(&kit, &payer).await.subscription,
+            payer,
+            payment: stripe.complete(&checkout),
+            stripe,
             file: put["key"].as_str().unwrap().to_owned(),
             club: space_ids(&club)[0],
             removed,
@@ -140,26 +146,32 @@ impl ReferenceHost {
         let ran = json!({ "at": at - 2 * DAY, "lent": 5_000_000 });
         let owing = json!({ "balance": -1_000_000, "at": at, "spent": {}, "ran": ran });
         self.put_fund(&SubscriptionId::Space(self.club), &owing);
-        let spent = format!("host/wallet/spent/card:{SPENT_PAYMENT}");
+        let spent = format!("host/wallet/spent/card:{}", self.payment.id);
         self.put(&spent, self.payer.to_string());
     }
 
     fn flags(&self) -> Vec<String> {
+        let secret_file = |name: &str, secret: &str| {
+            std::fs::write(self.device(name), secret).unwrap();
+            format!("--{name}-file={}", self.device(name).display())
+        };
         let mut flags = vec![
+            secret_file("stripe-secret-key", SECRET_KEY),
+            secret_file("stripe-webhook-secret", WEBHOOK_SECRET),
+            format!("--stripe-api-url={}", self.stripe.url()),
+            "--hosting-url=https://host.example".to_owned(),
             "--hosting-enabled=true".to_owned(),
             "--billing-price-per-gb=0.10".to_owned(),
             "--free-tier-enabled=true".to_owned(),
         ];
         if let Some(server) = &self.server {
-            let secret = self.device("bucket-secret");
-            std::fs::write(&secret, OWNER.1).unwrap();
             flags.extend([
                 "--bucket-allow-http=true".to_owned(),
                 "--bucket-region=us-east-1".to_owned(),
                 format!("--bucket-url=s3://{BUCKET}"),
                 format!("--bucket-endpoint={}", server.endpoint()),
                 format!("--bucket-key-id={}", OWNER.0),
-                format!("--bucket-secret-file={}", secret.display()),
+                secret_file("bucket-secret", OWNER.1),
             ]);
         }
         flags
@@ -202,6 +214,12 @@ impl ReferenceHost {
         member(&device, &["join", card.to_str().unwrap()]).await;
         member(&device, &["sync", "--node", &self.kit.node_url()]).await;
         device
+    }
+
+    /// Delivers a webhook, which the host must accept.
+    pub async fn deliver(&self, event: &Value) {
+        let response = deliver(self.kit.host().address(), event, clock::unix_seconds()).await;
+        assert_eq!(response.status, 200);
     }
 
     pub async fn account_status(&self, name: &str) -> Status {

@@ -29,7 +29,9 @@ async fn assert_consistent(host: &ReferenceHost) {
     assert!(report.is_consistent(), "{}", report.render(false).unwrap());
 }
 
+/// Redelivers the spent payment first, which must change nothing.
 async fn assert_balances(host: &ReferenceHost) {
+    host.deliver(&host.payment.events[0]).await;
     let payer = host.account_status("payer").await;
     assert_eq!((payer.state, payer.plan), (State::Active, Some(Plan::Paid)));
     assert_eq!(payer.fund.unwrap().balance, 7_250_000);
@@ -114,6 +116,9 @@ async fn migrate(server: Option<S3Server>) {
     host.kit.restart().await;
     assert_records(&host).await;
     assert_balances(&host).await;
+    host.deliver(&host.stripe.refund(&host.payment, 200)).await;
+    let refunded = host.account_status("payer").await;
+    assert_eq!(refunded.fund.unwrap().balance, 5_250_000);
     // The retention clock restarts at the newest subscription, which is over a year old.
     for warning in host.kit.finish_with_warnings().await {
         assert!(warning.contains("retention_clock"), "{warning}");
