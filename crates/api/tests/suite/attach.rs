@@ -36,7 +36,7 @@ pub(super) fn attach_body(author: &SigningKey, role: Option<&str>) -> Vec<u8> {
         relays: &[],
         nodes: &[],
     };
-    let signed = draft.sign(author, None, "2026-09-26T11:00:00.000Z", [7; 16]);
+    let signed = draft.sign(author, None, "2024-01-01T00:00:00.000Z", [7; 16]);
     let account = super::key("account").did().to_string();
     let body = json!({ "account": account, "invite": encode_invite(&signed, None) });
     body.to_string().into_bytes()

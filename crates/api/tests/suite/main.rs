@@ -4,6 +4,7 @@
 mod admin_reference;
 mod attach;
 mod cluster;
+mod free_tier;
 mod job_isolation;
 mod line;
 mod mail;

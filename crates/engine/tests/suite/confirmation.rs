@@ -11,8 +11,8 @@ use crate::support::host::Host;
 use crate::support::host_and_signer;
 
 const FULL_CARRY_SPACE: IngestMode = IngestMode::SystemOnly {
-    max_bytes: 0,
-    used_bytes: 0,
+    max_bytes: 1 << 20,
+    used_bytes: 1 << 20,
 };
 
 fn record(signer: &mut VersionSigner, collection: &str, name: &str) -> Object {

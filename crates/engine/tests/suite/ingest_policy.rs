@@ -3,7 +3,7 @@
 use crate::support::files::{file_content, named_file, run_ready, write_with_files};
 use crate::support::host::Host;
 use engine::rows::{IngestMode, IngestPolicy};
-use engine::{EngineConfig, Event, Metric, PeerId, PeerMessage};
+use engine::{EngineConfig, Event, Metric, PeerMessage};
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, RequestId};

@@ -95,6 +95,20 @@ fn flags_override_variables_which_override_the_file() {
 }
 
 #[test]
+fn the_free_tier_lowers_the_default_sign_up_limit() {
+    let limit = |flags: &[&str]| {
+        let config = load_all(flags, &[]).unwrap().config;
+        config.hosting.new_subscriptions_per_day
+    };
+    let flags = [
+        "--billing-price-per-gb=0.10",
+        "--free-tier-enabled=true",
+        "--hosting-new-subscriptions-per-day=30",
+    ];
+    assert_eq!([1, 2, 3].map(|count| limit(&flags[..count])), [30, 5, 30]);
+}
+
+#[test]
 fn a_missing_file_is_an_error() {
     let error = load_all(&["--config", "/nowhere/h.toml"], &[]).unwrap_err();
     assert!(matches!(error, ConfigError::Unreadable { .. }), "{error}");

@@ -11,7 +11,7 @@ use store::{Store, SubscriptionChange};
 use super::hosting_helpers::{
     account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target, remove_pass,
 };
-use super::model::{commit, insert_batch, version};
+use super::model::{commit, did, insert_batch, version};
 use super::subscriptions::id;
 use super::{space, space_subscriptions};
 
@@ -56,11 +56,7 @@ pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store:
     attach_and_lease(store, 2, 1).await;
     attach_and_lease(store, 3, 3).await;
     space_subscriptions::subscribe(store, 7).await;
-    let totals = store.totals(&free_tier(), 9).await.unwrap();
-    assert_eq!(
-        (totals.due_reviews, totals.free_plan, totals.paid_plan),
-        (4, 3, 0)
-    );
+    assert_eq!(store.totals(&free_tier(), 9).await.unwrap().due_reviews, 4);
     let all = [id(1), id(2), id(3), SubscriptionId::Space(space(7))];
     expect_due(store, 0, &all).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -261,7 +257,8 @@ pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &dyn Store
 
 pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &dyn Store) {
     let own = SubscriptionId::Space(space(7));
-    for (id, paid_until) in [(id(1), 0), (id(2), 5), (own, 0)] {
+    let [free, granted] = [0, 1].map(|number| SubscriptionId::Account(did(number)));
+    for (id, paid_until) in [(free, 0), (granted, 5), (own, 0)] {
         let subscription = Subscription {
             paid_until,
             ..Subscription::new(id, 1)
@@ -270,7 +267,7 @@ pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &dyn Store)
         store.write_subscription(&change).await.unwrap();
     }
     for (policy, expected) in [
-        (Policy::paid(), &[id(1), own, id(2)][..]),
+        (Policy::paid(), &[free, own, granted][..]),
         (free_tier(), &[own]),
     ] {
         let filter = OverdueFilter::at(&policy, 99 * DAY).unwrap();
@@ -279,5 +276,9 @@ pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &dyn Store)
             found.iter().map(|each| each.id).collect::<Vec<_>>(),
             expected
         );
+    }
+    for (now, expected) in [(5, (1, 1)), (6, (2, 0))] {
+        let totals = store.totals(&free_tier(), now).await.unwrap();
+        assert_eq!((totals.free_plan, totals.paid_plan), expected);
     }
 }

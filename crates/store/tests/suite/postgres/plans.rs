@@ -398,6 +398,7 @@ async fn exercise_reviews(store: &dyn Store, from: u32, passed: ContentId) {
         store.finish_review(&due[0], next_at).await.unwrap();
     }
     store.prune_reviews(3).await.unwrap();
+    store.line_statuses(&[passed], 0).await.unwrap();
 }
 
 /// Runs every statement on references, using carry space number `from` with passes for the next
@@ -563,17 +564,15 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 34);
-    for row in searched {
-        let table: String = row.get(0);
-        let (seq_scans, index_scans): (i64, i64) = (row.get(1), row.get(2));
-        // Building an index scans the table once.
-        assert!(
-            seq_scans <= migration_scans(&table),
-            "{table} was scanned {seq_scans} times"
-        );
-        assert!(index_scans > 0, "{table} was never accessed by index");
-    }
+    assert_eq!(searched.len(), 41);
+    let counts = searched
+        .iter()
+        .map(|row| (row.get(0), row.get(1), row.get(2)));
+    let is_wrong = |(table, seq_scans, index_scans): &(String, i64, i64)| {
+        *seq_scans > migration_scans(table) || *index_scans == 0
+    };
+    let wrong: Vec<_> = counts.filter(is_wrong).collect();
+    assert_eq!(wrong, [], "(table, sequential scans, index scans)");
 }
 
 /// The number of sequential scans that the migrations cause: one per index.
@@ -582,7 +581,8 @@ fn migration_scans(table: &str) -> i64 {
         "spaces" => 14,
         "subscriptions" => 6,
         "files" | "outbox" => 4,
-        "versions" | "carry_spaces" | "passes" | "recipients" => 3,
+        "versions" | "passes" | "recipients" => 3,
+        "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
         "ledger_entries" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,

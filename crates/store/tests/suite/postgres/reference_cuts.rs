@@ -161,7 +161,7 @@ async fn withholding_a_space_is_atomic_when_cut() {
                     .change_passes(&space(1), &[(space(6), withhold)], 0)
                     .await
             },
-            async |store, _| assert_eq!(hosted_numbers(store).await, [1, 7, 8]),
+            async |store, _| assert_eq!(hosted_numbers(store).await, [1, 7]),
         )
         .await;
 }
