@@ -1,10 +1,12 @@
-//! Times billing rounds on Postgres, with many subscriptions of which few have changed.
+//! Times billing rounds and console pages on Postgres, with many subscriptions of which few have
+//! changed.
 //!
 //! `cargo bench -p api --bench billing [SUBSCRIPTIONS]` defaults to 1,000,000. The database shares
 //! this machine.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
+mod console;
 mod seed;
 
 use std::sync::Arc;
@@ -97,4 +99,5 @@ async fn main() {
     time(&label(CHANGED), ROUND_TARGET, round()).await;
     let last_changed = seed::subscription_id(count / CHANGED * CHANGED);
     assert_eq!(store.usage_history(&last_changed).await.unwrap().len(), 2);
+    console::time_pages(store, service).await;
 }
