@@ -20,6 +20,9 @@ x-holdfast: &holdfast
     HOLDFAST_BUCKET_SECRET: holdfast-secret
     # Free hosting for any account. Safe only while the front-end is published on loopback.
     HOLDFAST_HOSTING_LOCAL_ONLY: "true"
+    # To try balances and the free tier instead (docs/operations/billing.md):
+    # HOLDFAST_BILLING_PRICE_PER_GB: "0.10"
+    # HOLDFAST_FREE_TIER_ENABLED: "true"
 
 x-healthcheck: &healthcheck
   interval: 5s
