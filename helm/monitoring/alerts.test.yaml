@@ -611,3 +611,113 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="HoldfastSpaceMemorySaturated", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: billing works despite forged webhooks, some failures and short backlogs
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="created"}', values: 0+2x60}
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="unavailable"}', values: 0+1x60}
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="applied"}', values: 0+1x60}
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="unverified"}', values: 0+50x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 0+2x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0+1x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="rejected"}', values: 0+5x60}
+      - {series: 'minca_host_reviews_overdue{job="holdfast", instance="a"}', values: 90000x20 300x40}
+      - {series: 'minca_host_ledger_entries_awaiting_backup{job="holdfast", instance="a"}', values: 9000x20 30x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+
+  - name: a quiet host has two failures of each kind
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="created"}', values: 0x60}
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="unavailable"}', values: 0x5 2x55}
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="failed"}', values: 0x5 2x55}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 0x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0x5 2x55}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 45m, exp_samples: []}
+
+  - name: the Stripe API key is wrong
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="created"}', values: 7x120}
+      - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="rejected"}', values: 0x10 3x110}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HoldfastCheckoutsFailing", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 90m, exp_samples: []}
+
+  - name: the webhook secret is wrong until a retry succeeds
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="applied"}', values: 7x60 8x10}
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="unverified"}', values: 0x10 3x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWebhooksFailing", severity="warning", job="holdfast", outcome="unverified"}', value: 1}
+      - {expr: *firing, eval_time: 65m, exp_samples: []}
+
+  - name: a payment has the wrong currency
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="invalid"}', values: 0x10 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWebhookInvalid", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the leader cannot keep up
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_reviews_overdue{job="holdfast", instance="a"}', values: 6000+100x40}
+      - {series: 'minca_host_ledger_entries_awaiting_backup{job="holdfast", instance="a"}', values: 2000+100x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastLedgerBackupBehind", severity="warning", job="holdfast"}', value: 1}
+          - {labels: '{alertname="HoldfastReviewsOverdue", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the SMTP server is down
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 40x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0x10 4x50}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastMailFailing", severity="warning", job="holdfast"}', value: 1}

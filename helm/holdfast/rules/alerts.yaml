@@ -415,3 +415,77 @@ groups:
           summary: A worker is short of memory for spaces
           description: "{{ $value }} spaces on {{ $labels.instance }} of {{ $labels.job }} are waiting for memory."
           runbook_url: docs/operations/runbooks.md#holdfastspacememorysaturated
+
+  # Payments and mails are rare on a small host, so these alerts count events over long windows.
+  - name: holdfast-billing
+    rules:
+      - alert: HoldfastCheckoutsFailing
+        expr: |
+          round(sum by (job) (increase(minca_host_checkouts_total{job=~"holdfast.*", outcome!="created"}[1h]))) >= 3
+            > sum by (job) (increase(minca_host_checkouts_total{job=~"holdfast.*", outcome="created"}[1h]))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Users cannot start payments
+          description: "{{ $value }} checkouts of {{ $labels.job }} failed in the last hour, more than succeeded."
+          runbook_url: docs/operations/runbooks.md#holdfastcheckoutsfailing
+
+      # Anyone can send an unverified webhook, so failures count only while no payment arrives.
+      - alert: HoldfastWebhooksFailing
+        expr: |
+          round(sum by (job, outcome) (increase(minca_host_webhooks_total{job=~"holdfast.*", outcome=~"failed|unverified"}[6h]))) >= 3
+          unless on (job)
+          sum by (job) (increase(minca_host_webhooks_total{job=~"holdfast.*", outcome=~"applied|duplicate"}[6h])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Payments are not being credited
+          description: "{{ $labels.job }} had {{ $value }} {{ $labels.outcome }} webhooks in the last 6 hours, and no successful one."
+          runbook_url: docs/operations/runbooks.md#holdfastwebhooksfailing
+
+      - alert: HoldfastWebhookInvalid
+        expr: |
+          sum by (job) (increase(minca_host_webhooks_total{job=~"holdfast.*", outcome="invalid"}[6h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A payment event could not be applied
+          description: "{{ $labels.job }} rejected an event that Stripe signed in the last 6 hours."
+          runbook_url: docs/operations/runbooks.md#holdfastwebhookinvalid
+
+      # This alert and the next detect a backlog. HoldfastJobFailing detects individual failures.
+      - alert: HoldfastLedgerBackupBehind
+        expr: |
+          max by (job) (minca_host_ledger_entries_awaiting_backup{job=~"holdfast.*"}) > 1000
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Ledger backups are behind
+          description: "{{ $value }} ledger entries of {{ $labels.job }} are not in the bucket."
+          runbook_url: docs/operations/runbooks.md#holdfastledgerbackupbehind
+
+      - alert: HoldfastReviewsOverdue
+        expr: |
+          max by (job) (minca_host_reviews_overdue{job=~"holdfast.*"}) > 5000
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Usage reviews are behind
+          description: "{{ $value }} subscriptions of {{ $labels.job }} are waiting for a usage review."
+          runbook_url: docs/operations/runbooks.md#holdfastreviewsoverdue
+
+      - alert: HoldfastMailFailing
+        expr: |
+          round(sum by (job) (increase(minca_host_mails_total{job=~"holdfast.*", outcome="failed"}[3h]))) >= 3
+            > sum by (job) (increase(minca_host_mails_total{job=~"holdfast.*", outcome="sent"}[3h]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Mail cannot be sent
+          description: "{{ $value }} mails of {{ $labels.job }} failed in the last 3 hours, more than were sent."
+          runbook_url: docs/operations/runbooks.md#holdfastmailfailing

@@ -1,9 +1,10 @@
 // The generated files and their contents.
 
+import billing from "./billing.js";
 import cluster from "./cluster.js";
 import overview from "./overview.js";
 
-export const dashboards = Object.entries({ overview, cluster }).map(([name, dashboard]) => ({
+export const dashboards = Object.entries({ overview, cluster, billing }).map(([name, dashboard]) => ({
   path: `../holdfast/dashboards/${name}.json`,
   json: `${JSON.stringify(dashboard, null, 2)}\n`,
 }));

@@ -1,8 +1,6 @@
 // The service as devices and subscribers experience it.
 
-import { by, dashboard, graph, max, metric, p99By, percentiles, rate, rateBy, stat, sum } from "./panels.js";
-
-const total = (name: string, matchers?: string) => `sum(increase(${metric(name, matchers)}[$__range]))`;
+import { by, dashboard, graph, max, metric, p99By, percentiles, rate, rateBy, stat, sum, total } from "./panels.js";
 
 export default dashboard("holdfast-overview", "Holdfast / Overview", {
   Summary: [

@@ -10,7 +10,7 @@ const DATASOURCE = { type: "prometheus", uid: "${datasource}" };
 const GRID_WIDTH = 24;
 
 /** Grafana's unit ids. */
-type Unit = "short" | "s" | "ops" | "reqps" | "wps" | "bytes" | "Bps" | "percentunit";
+type Unit = "short" | "s" | "ops" | "reqps" | "wps" | "bytes" | "Bps" | "percentunit" | "currencyUSD";
 
 /** PromQL expressions by legend. */
 type Queries = Record<string, string>;
@@ -24,6 +24,9 @@ export const metric = (name: string, matchers?: string) => series(`minca_host_${
 export const rate = (selector: string) => `rate(${selector}[$__rate_interval])`;
 export const sum = (expr: string) => `sum(${expr})`;
 export const max = (expr: string) => `max(${expr})`;
+
+/** A counter's increase over the selected period. */
+export const total = (name: string, matchers?: string) => sum(`increase(${metric(name, matchers)}[$__range])`);
 
 /** One line per value of `label`. */
 export function by(label: string, expr: string, aggregation: "sum" | "max" = "sum"): Queries {

@@ -30,7 +30,14 @@ const ACTIVE_ALERTS: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dashboards_and_alerts_match_a_loaded_cluster() {
-    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=2m"]);
+    // Some of the billing dashboard's metrics exist only with a free tier.
+    let flags = [
+        "--lease-ttl=2m",
+        "--hosting-free=false",
+        "--billing-price-per-gb=0.10",
+        "--free-tier-enabled=true",
+    ];
+    let mut cluster = Cluster::new(BINARY, &flags);
     let nodes = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     let [front, first, second] = nodes;
     let targets = nodes.map(|node| cluster[node].metrics_address());
