@@ -1,5 +1,6 @@
 # Instructions: docs/operations/kubernetes.md. Complete examples: examples/.
-# The chart creates no Secrets. Changes to a mounted Secret apply without a restart.
+# The chart creates no Secrets. Changes to a mounted Secret apply without a restart, except for
+# stripe and mail.
 
 image:
   # Required, without a tag. Build it from docker/Dockerfile and push it to your registry.
@@ -37,6 +38,24 @@ bucket:
     existingSecret: ""
     key: ca.crt
 
+# Card payments (docs/operations/billing.md). Needs settings.billing.price-per-gb.
+stripe:
+  # Mounted only in the front-ends.
+  existingSecret: ""
+  # Its keys for the API key and for the webhook endpoint's signing secret.
+  secretKey: secret-key
+  webhookSecretKey: webhook-secret
+
+# Email reminders. Needs settings.mail.from.
+mail:
+  # Holds the SMTP URL, such as smtps://user:password@smtp.example.com.
+  existingSecret: ""
+  key: url
+  # A CA bundle to trust in addition to the public ones.
+  ca:
+    existingSecret: ""
+    key: ca.crt
+
 # Server settings, nested as in the TOML file (docs/reference/settings.md). A change replaces the pods.
 settings:
   bucket:
@@ -44,6 +63,22 @@ settings:
     url: ""
   hosting:
     enabled: true
+    # The public address, for Stripe and mail. Defaults to https://<ingress.host>.
+    url: null
+  billing:
+    # US dollars per GB for 30 days, such as "0.10". Gives every subscription a prepaid balance.
+    price-per-gb: null
+    # US dollars. Defaults to 5.
+    min-payment: null
+  free-tier:
+    # Needs a price. The other limits, such as account-size, also go here.
+    enabled: null
+  stripe:
+    # The login page of Stripe's customer portal, where payers cancel a monthly payment.
+    manage-url: null
+  mail:
+    # Such as "Example Hosting <hosting@example.com>".
+    from: null
   log:
     format: json
   # proxy:

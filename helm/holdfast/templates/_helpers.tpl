@@ -29,6 +29,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 holdfast/{{ .Release.Namespace }}/{{ .Release.Name }}
 {{- end }}
 
+{{/* The public address, or nothing if it is unknown. */}}
+{{- define "holdfast.url" -}}
+{{- $url := get (include "holdfast.flatten" (list .Values.settings) | fromYaml) "hosting.url" -}}
+{{- if $url -}}
+{{ trimSuffix "/" $url }}
+{{- else if .Values.ingress.enabled -}}
+https://{{ .Values.ingress.host }}
+{{- end -}}
+{{- end }}
+
 {{/* Merges a list of nested settings, later ones winning, into a YAML map of "table.key" to text. */}}
 {{- define "holdfast.flatten" -}}
 {{- $flat := dict -}}

@@ -32,6 +32,7 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
   {{- if eq $component "worker" -}}
     {{- $_ := set $fixed "link" (dict "listen" (printf "%s:4443" $values.listenAddress) "advertise" "$(POD_IP)") -}}
   {{- end -}}
+  {{- with include "holdfast.url" $root }}{{ $_ := set $fixed "hosting" (dict "url" .) }}{{ end -}}
   {{- $settings = include "holdfast.flatten" (list $values.settings $own.settings $fixed) | fromYaml -}}
   {{- $_ := set $files "HOLDFAST_HOST_KEY" (list $values.hostKey.existingSecret $values.hostKey.key) -}}
   {{- $_ := set $files "HOLDFAST_BUCKET_SECRET_FILE" (list $values.bucket.existingSecret $values.bucket.secretKey) -}}
@@ -42,6 +43,18 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
   {{- if eq $role "front" -}}
     {{- $_ := set $files "HOLDFAST_TLS_CERTIFICATE_FILE" (list $values.tls.existingSecret "tls.crt") -}}
     {{- $_ := set $files "HOLDFAST_TLS_KEY_FILE" (list $values.tls.existingSecret "tls.key") -}}
+  {{- end -}}
+  {{- if eq $component "front" -}}
+    {{- $_ := set $files "HOLDFAST_STRIPE_SECRET_KEY_FILE" (list $values.stripe.existingSecret $values.stripe.secretKey) -}}
+    {{- $_ := set $files "HOLDFAST_STRIPE_WEBHOOK_SECRET_FILE" (list $values.stripe.existingSecret $values.stripe.webhookSecretKey) -}}
+  {{- end -}}
+  {{- /* Front-ends send confirmations, the leader sends reminders, and doctor tests the login. */ -}}
+  {{- if or $isServer (eq (first .args) "doctor") -}}
+    {{- $_ := set $files "HOLDFAST_MAIL_URL_FILE" (list $values.mail.existingSecret $values.mail.key) -}}
+    {{- $_ := set $files "HOLDFAST_MAIL_CA_FILE" (list $values.mail.ca.existingSecret $values.mail.ca.key) -}}
+  {{- else -}}
+    {{- /* A sender without a URL is invalid. */ -}}
+    {{- $_ := unset $settings "mail.from" -}}
   {{- end -}}
 {{- end -}}
 

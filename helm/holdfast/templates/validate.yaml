@@ -20,6 +20,29 @@
 {{- if and (eq (get $settings "hosting.free") "true") (not (get $settings "hosting.accounts")) -}}
   {{- $errors = append $errors "settings.hosting.free needs settings.hosting.accounts: list the accounts that may use the host" -}}
 {{- end -}}
+{{- $price := get $settings "billing.price-per-gb" -}}
+{{- range $name, $isSet := dict "settings.billing.price-per-gb" $price "mail.existingSecret" .Values.mail.existingSecret -}}
+  {{- if and $isSet (or (ne (get $settings "hosting.enabled") "true") (eq (get $settings "hosting.free") "true")) -}}
+    {{- $errors = append $errors (printf "%s needs paid hosting: set settings.hosting.enabled, and not settings.hosting.free" $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and (eq (get $settings "free-tier.enabled") "true") (not $price) -}}
+  {{- $errors = append $errors "settings.free-tier.enabled needs settings.billing.price-per-gb, so that users can pay for more" -}}
+{{- end -}}
+{{- if .Values.stripe.existingSecret -}}
+  {{- if not $price -}}
+    {{- $errors = append $errors "stripe.existingSecret needs settings.billing.price-per-gb" -}}
+  {{- end -}}
+  {{- if lt (get $settings "billing.min-payment" | default "5" | float64) 0.5 -}}
+    {{- $errors = append $errors "settings.billing.min-payment is below Stripe's minimum: set it to at least 0.50" -}}
+  {{- end -}}
+{{- end -}}
+{{- if ne (empty .Values.mail.existingSecret) (empty (get $settings "mail.from")) -}}
+  {{- $errors = append $errors "mail.existingSecret and settings.mail.from need each other: set both or neither" -}}
+{{- end -}}
+{{- if and (or .Values.stripe.existingSecret .Values.mail.existingSecret) (not (include "holdfast.url" .)) -}}
+  {{- $errors = append $errors "Stripe and mail need the public address: set settings.hosting.url, or ingress.enabled" -}}
+{{- end -}}
 {{- if .Values.ingress.enabled -}}
   {{- if not .Values.ingress.host -}}
     {{- $errors = append $errors "ingress.host is required with ingress.enabled" -}}
@@ -53,7 +76,7 @@
     {{- end -}}
   {{- end -}}
   {{- range $key, $_ := include "holdfast.flatten" (list $own.settings) | fromYaml -}}
-    {{- if regexMatch "^(hosting\\.|bucket\\.url$)" $key -}}
+    {{- if regexMatch "^((hosting|billing|free-tier|stripe|mail)\\.|bucket\\.url$)" $key -}}
       {{- $errors = append $errors (printf "%s.settings.%s must be the same for both roles: move it to settings" $role $key) -}}
     {{- end -}}
   {{- end -}}
@@ -67,6 +90,9 @@
       "^store\\.url(-file)?$" "use postgres.existingSecret"
       "^bucket\\.(secret|secret-file|key-id-file)$" "use bucket.existingSecret"
       "^bucket\\.ca-file$" "use bucket.ca.existingSecret"
+      "^stripe\\.(secret-key|webhook-secret)(-file)?$" "use stripe.existingSecret"
+      "^mail\\.url(-file)?$" "use mail.existingSecret"
+      "^mail\\.ca-file$" "use mail.ca.existingSecret"
       "^tls\\.(certificate|key)-file$" "use tls.existingSecret" -}}
 {{- range $key, $_ := include "holdfast.flatten" (list .Values.settings .Values.front.settings .Values.worker.settings) | fromYaml -}}
   {{- range $pattern, $remedy := $managed -}}
@@ -81,10 +107,11 @@
 {{- if hasKey $secrets "items" -}}
   {{- $data := dict -}}
   {{- range $secrets.items }}{{ $_ := set $data .metadata.name (.data | default dict) }}{{ end -}}
-  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca -}}
-    {{- $key := $source.key | default $source.secretKey -}}
-    {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
-      {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}
+  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "mail" .Values.mail "mail.ca" .Values.mail.ca -}}
+    {{- range $key := compact (list $source.key $source.secretKey $source.webhookSecretKey) -}}
+      {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
+        {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}
+      {{- end -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
