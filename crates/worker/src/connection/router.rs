@@ -18,7 +18,7 @@ use super::parser::Parser;
 use super::task::Connection;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
-use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, SpaceOpener};
+use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutcome, SpaceOpener};
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
 
@@ -41,11 +41,11 @@ impl RouterHandle {
     }
 
     /// Opens a space without a peer, to restore it or to derive its read key from its history.
-    /// Returns whether that succeeded.
-    pub(crate) async fn restore(&self, space: ContentId) -> bool {
+    /// Returns `None` if that failed.
+    pub(crate) async fn restore(&self, space: ContentId) -> Option<RestoreOutcome> {
         let (done, restored) = oneshot::channel();
         let _ = self.commands.send((space, Input::Restore { done })).await;
-        restored.await.is_ok()
+        restored.await.ok()
     }
 
     pub(crate) fn connection_count(&self) -> usize {

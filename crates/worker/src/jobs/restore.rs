@@ -11,7 +11,7 @@ use store::{Lease, Store, StoreError};
 use super::scan::{ScanQueue, ScanResult, SpaceJob};
 use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
-use crate::space::DisconnectCause;
+use crate::space::{DisconnectCause, RestoreOutcome};
 
 /// The restore job. Each space's own task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
@@ -50,9 +50,11 @@ impl SpaceJob for Restorer {
 
     async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let is_closing = || self.router.is_closed() || !self.leases.is_admitting(&space);
-        match self.router.restore(space).await || is_closing() {
-            true => Ok(Next::Done),
-            false => Err("a space closed before it was restored; see the preceding errors".into()),
+        match self.router.restore(space).await {
+            Some(RestoreOutcome::Restored) => Ok(Next::Done),
+            Some(RestoreOutcome::Interrupted) => Ok(Next::Continue),
+            None if is_closing() => Ok(Next::Done),
+            None => Err("a space closed before it was restored; see the preceding errors".into()),
         }
     }
 }

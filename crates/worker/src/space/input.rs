@@ -38,7 +38,7 @@ pub(crate) enum Input {
     },
     /// Restores the space if it needs it. `done` is dropped on failure.
     Restore {
-        done: oneshot::Sender<()>,
+        done: oneshot::Sender<RestoreOutcome>,
     },
     /// Disconnects all peers and closes the space, if `cause` makes the task's state stale.
     Disconnect {
@@ -56,6 +56,15 @@ pub(crate) enum DisconnectCause {
     ReadKey(Option<Did>),
     /// The space's hosting state is now this one; `None` if the space is no longer hosted.
     HostingState(Option<HostingState>),
+}
+
+/// How a restore request ended, unless it failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RestoreOutcome {
+    /// The space needs no restore any more.
+    Restored,
+    /// The space was closed because its row changed. The restore resumes when it is opened again.
+    Interrupted,
 }
 
 /// A peer whose handshake the front-end has verified.

@@ -23,7 +23,9 @@ mod trace;
 
 pub(crate) use bucket_reader::BucketSource;
 pub(crate) use executor::EffectServices;
-pub(crate) use input::{AuthenticatedPeer, Barrier, DisconnectCause, Input, channel};
+pub(crate) use input::{
+    AuthenticatedPeer, Barrier, DisconnectCause, Input, RestoreOutcome, channel,
+};
 pub(crate) use open_spaces::OpenSpaces;
 pub(crate) use opener::SpaceOpener;
 pub(crate) use storage::SpaceStorage;

@@ -12,6 +12,7 @@ use minca_sync::close::Close;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Duration, Instant, sleep_until};
 
+use super::RestoreOutcome;
 use super::activity::Activity;
 use super::bucket_reader::{BucketEvent, BucketReader};
 use super::executor::{Action, Executor};
@@ -163,6 +164,7 @@ impl SpaceTask {
                             // `carry:closed` takes effect before it is acknowledged.
                             self.finish_work(|task| task.executor.is_committing_passes()).await;
                             self.peers.disconnect_all(close).await;
+                            self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
                             let _ = done.send(());
                             return;
                         }
@@ -389,7 +391,7 @@ impl SpaceTask {
 
     fn finish_restore(&mut self) -> Event {
         self.metrics.count_restore();
-        self.bucket_reader.notify_restored();
+        self.bucket_reader.notify_waiters(RestoreOutcome::Restored);
         Event::RestoreComplete
     }
 
@@ -424,6 +426,13 @@ impl SpaceTask {
                 | Input::Barrier(..)
                 | Input::Credit { .. }
                 | Input::Leave { .. } => {}
+            }
+        }
+        if flow == Flow::End {
+            for request in joining.drain(..) {
+                if let Input::Restore { done } = request {
+                    let _ = done.send(RestoreOutcome::Interrupted);
+                }
             }
         }
         flow

@@ -17,6 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 
+use super::RestoreOutcome;
+
 pub(crate) use feed::BucketSource;
 use feed::{Feed, TaskMessage};
 use pull::pull;
@@ -50,8 +52,8 @@ pub(super) struct BucketReader {
     task: Option<ReaderTask>,
     /// The ids of the batch being ingested, and its reply channel.
     pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
-    /// Notified when the restore succeeds, and dropped if it fails.
-    restore_waiters: Vec<oneshot::Sender<()>>,
+    /// Notified when the restore ends, and dropped if it fails.
+    restore_waiters: Vec<oneshot::Sender<RestoreOutcome>>,
 }
 
 struct ReaderTask {
@@ -94,18 +96,18 @@ impl BucketReader {
     }
 
     /// Signals `done` once the space needs no restore, and skips any retry delay.
-    pub(super) fn request_restore(&mut self, done: oneshot::Sender<()>) {
+    pub(super) fn request_restore(&mut self, done: oneshot::Sender<RestoreOutcome>) {
         self.retry_now();
         self.restore_waiters.push(done);
         if !self.needs_restore() {
-            self.notify_restored();
+            self.notify_waiters(RestoreOutcome::Restored);
         }
     }
 
-    /// Call after [`BucketEvent::Restored`].
-    pub(super) fn notify_restored(&mut self) {
+    /// Call after [`BucketEvent::Restored`], and before a disconnect closes the space.
+    pub(super) fn notify_waiters(&mut self, outcome: RestoreOutcome) {
         for done in self.restore_waiters.drain(..) {
-            let _ = done.send(());
+            let _ = done.send(outcome);
         }
     }
 
