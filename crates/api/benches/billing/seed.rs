@@ -3,7 +3,7 @@
 use billing::{Event, LedgerState, Money, Posting};
 use hosting::policy::Policy;
 use hosting::subscription::SubscriptionId;
-use minca_record::derive::identity_key;
+use minca_record::content_id::ContentId;
 use sqlx::{AssertSqlSafe, PgConnection};
 
 /// The size of each account's one space. One account in ten pays, and has ten times as much.
@@ -32,7 +32,13 @@ const INSERT_ROWS: &str = "
 
 /// The subscription of account `number`, counted from 1.
 pub(crate) fn subscription_id(number: u64) -> SubscriptionId {
-    SubscriptionId::Account(identity_key(&number.to_be_bytes()).did())
+    // Half of all x coordinates are on the curve, and testing one is far cheaper than deriving a key.
+    let candidate = |attempt: u64| {
+        let x = ContentId::of(format!("{number} {attempt}").as_bytes());
+        let key = [&[0x80, 0x24, 0x02][..], x.digest()].concat();
+        SubscriptionId::parse(&format!("did:key:z{}", bs58::encode(key).into_string())).ok()
+    };
+    (0..).find_map(candidate).unwrap()
 }
 
 /// Inserts `count` accounts into an empty database with one shard. `now` is in Unix seconds.
