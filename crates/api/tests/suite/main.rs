@@ -251,7 +251,7 @@ async fn responses_match_the_test_vectors() {
             assert_eq!(&body(&response), expected, "{}", case["name"]);
             status_reads += 1;
         } else {
-            // Payments and reminders are unsupported, and the subscription is unpaid.
+            // This host has no payment provider or mailer, and the subscription is unpaid.
             let expected = match (method, path.ends_with("/carry")) {
                 ("PUT", _) => 402,
                 ("DELETE", _) => 200,

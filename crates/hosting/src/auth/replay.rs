@@ -30,25 +30,23 @@ pub enum ReplayAction {
     },
     /// Change nothing and respond with the subscription's status. This handles retries by a proxy.
     RespondWithStatus,
-    /// Reject the request with this HTTP status code.
-    Reject(u16),
+    /// Reject the request with 503, because it may be a replay.
+    Unavailable,
 }
 
 impl ReplayAction {
     /// Decides how to handle a request with a valid signature.
     pub fn decide(call: Call, request: &SignedRequest, lookup: ReplayLookup) -> ReplayAction {
-        let is_idempotent = match call {
-            Call::Status | Call::Pay => return ReplayAction::Respond,
-            Call::Attach | Call::Detach => true,
-            Call::Remind => false,
-        };
+        match call {
+            Call::Status | Call::Pay | Call::Remind => return ReplayAction::Respond,
+            Call::Attach | Call::Detach => {}
+        }
         match lookup {
             ReplayLookup::New => ReplayAction::Execute {
                 expires_at: request.signed_at.saturating_add(REPLAY_KEY_TTL_SECONDS),
             },
-            ReplayLookup::Seen if is_idempotent => ReplayAction::RespondWithStatus,
-            ReplayLookup::Seen => ReplayAction::Reject(409),
-            ReplayLookup::Unknown => ReplayAction::Reject(503),
+            ReplayLookup::Seen => ReplayAction::RespondWithStatus,
+            ReplayLookup::Unknown => ReplayAction::Unavailable,
         }
     }
 }

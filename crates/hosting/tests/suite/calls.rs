@@ -68,16 +68,11 @@ fn replayed_request_is_not_executed_again() {
         let decide = |lookup| ReplayAction::decide(call, &signed, lookup);
         let actions = [ReplayLookup::New, ReplayLookup::Seen, ReplayLookup::Unknown].map(decide);
         let expected = match call {
-            Call::Status | Call::Pay => [ReplayAction::Respond; 3],
+            Call::Status | Call::Pay | Call::Remind => [ReplayAction::Respond; 3],
             Call::Attach | Call::Detach => [
                 execute,
                 ReplayAction::RespondWithStatus,
-                ReplayAction::Reject(503),
-            ],
-            Call::Remind => [
-                execute,
-                ReplayAction::Reject(409),
-                ReplayAction::Reject(503),
+                ReplayAction::Unavailable,
             ],
         };
         assert_eq!(actions, expected, "{call:?}");

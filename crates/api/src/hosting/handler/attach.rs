@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use front::AddressKey;
 use hosting::attach::{AttachContext, AttachError, Attachment, CarryInviteError, attach};
 use hosting::call::Call;
@@ -147,11 +146,7 @@ impl Handler {
         };
         let expires_at = match ReplayAction::decide(call, signed, lookup) {
             ReplayAction::Respond | ReplayAction::RespondWithStatus => return Ok(None),
-            ReplayAction::Reject(503) => return Err(ApiError::unavailable()),
-            ReplayAction::Reject(status) => {
-                let status = StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT);
-                return Err(ApiError::new(status, "duplicate request"));
-            }
+            ReplayAction::Unavailable => return Err(ApiError::unavailable()),
             ReplayAction::Execute { expires_at } => expires_at,
         };
         Ok(Some(AcceptedRequest {
