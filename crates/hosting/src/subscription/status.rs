@@ -145,7 +145,7 @@ pub struct QuotaNotice {
 pub struct Fund {
     /// Negative when overdrawn.
     pub balance: i64,
-    /// Daily cost.
+    /// Daily cost. For a lapsed or unpaid balance, the cost after a payment.
     pub daily: u64,
 }
 
@@ -213,9 +213,17 @@ impl Status {
         status.paid_until = subscription.effective_paid_until(now);
         status.plan = subscription.plan(policy, now);
         let balance = subscription.ledger.balance();
+        // A lapsed balance is not metered, so its own rate is stale.
+        let daily = match balance.state(now) {
+            billing::State::Lapsed => {
+                let terms = policy.terms(&id, usage.map_or(0, |usage| usage.bytes));
+                terms.monthly_rate.micros() / 30
+            }
+            _ => balance.daily_rate().micros(),
+        };
         status.fund = policy.pricing.map(|_| Fund {
             balance: balance.amount(now).micros(),
-            daily: balance.daily_rate().micros().unsigned_abs(),
+            daily: daily.unsigned_abs(),
         });
         match id {
             SubscriptionId::Account(_) => {
