@@ -46,12 +46,16 @@ pub enum Change {
     Payment(Money),
     /// A refund or a disputed payment.
     Reversal(Money),
+    /// A reversal that was undone. Restores the overdraft and any grace that has not expired.
+    Reinstatement(Money),
     /// A new monthly rate, after a change in size or price.
     Rate(Money),
     /// A new grace period, in seconds.
     GracePeriod(u64),
     /// Nothing is charged, and no grace is used, until this time.
     PauseUntil(u64),
+    /// Ends a pause early.
+    Resume,
     /// A balance carried over from another host.
     Opening(Opening),
 }
@@ -61,7 +65,7 @@ pub enum Change {
 enum Phase {
     Active,
     Grace { depleted_at: u64 },
-    Lapsed { lapsed_at: u64 },
+    Lapsed { depleted_at: u64, lapsed_at: u64 },
 }
 
 /// A subscription's prepaid balance. Times before the last change count as the time of that change,
@@ -75,6 +79,8 @@ pub struct Balance {
     monthly_rate: Money,
     /// The most that may be owed: the largest payment since the last lapse.
     overdraft_limit: Money,
+    /// The overdraft limit if there had been no reversals.
+    uncapped_limit: Money,
     /// Payments minus reversals. Caps the overdraft, so that a refunded payment buys no grace.
     net_paid: Money,
     grace_seconds: u64,
@@ -87,9 +93,13 @@ impl Balance {
         Balance {
             changed_at: 0,
             amount: Money::ZERO,
-            phase: Phase::Lapsed { lapsed_at: 0 },
+            phase: Phase::Lapsed {
+                depleted_at: 0,
+                lapsed_at: 0,
+            },
             monthly_rate: Money::ZERO,
             overdraft_limit: Money::ZERO,
+            uncapped_limit: Money::ZERO,
             net_paid: Money::ZERO,
             grace_seconds,
         }
@@ -107,6 +117,8 @@ impl Balance {
         match change {
             Change::Payment(amount) => self.credit(amount.max(Money::ZERO)),
             Change::Reversal(amount) => self.reverse(amount.max(Money::ZERO)),
+            Change::Reinstatement(amount) => self.reinstate(amount.max(Money::ZERO)),
+            Change::Resume => self.resume(now),
             Change::Rate(rate) => self.monthly_rate = rate.max(Money::ZERO),
             Change::GracePeriod(seconds) => self.grace_seconds = seconds,
             Change::PauseUntil(end) => self.pause_until(end),
@@ -158,11 +170,13 @@ impl Balance {
     fn credit(&mut self, payment: Money) {
         self.amount = self.amount + payment;
         self.net_paid = self.net_paid + payment;
-        self.overdraft_limit = match self.phase {
+        let raise = |limit: Money| match self.phase {
             // Otherwise a small payment would borrow a large earlier payment's grace again.
             Phase::Lapsed { .. } => self.amount.max(Money::ZERO),
-            Phase::Active | Phase::Grace { .. } => self.overdraft_limit.max(payment),
+            Phase::Active | Phase::Grace { .. } => limit.max(payment),
         };
+        (self.overdraft_limit, self.uncapped_limit) =
+            (raise(self.overdraft_limit), raise(self.uncapped_limit));
         if self.amount > Money::ZERO {
             self.phase = Phase::Active;
         }
@@ -174,9 +188,23 @@ impl Balance {
         self.overdraft_limit = self.overdraft_limit.min(self.net_paid.max(Money::ZERO));
     }
 
+    fn reinstate(&mut self, amount: Money) {
+        let limit = self.uncapped_limit;
+        self.credit(amount);
+        self.uncapped_limit = self.uncapped_limit.max(limit);
+        self.overdraft_limit = self.overdraft_limit.max(limit.min(self.net_paid));
+        if let Phase::Lapsed { depleted_at, .. } = self.phase
+            && self.amount + self.overdraft_limit > Money::ZERO
+            && depleted_at.saturating_add(self.grace_seconds) > self.changed_at
+        {
+            self.phase = Phase::Grace { depleted_at };
+        }
+    }
+
     fn open(&mut self, opening: Opening) {
         self.amount = self.amount + opening.amount;
         self.overdraft_limit = opening.overdraft_limit.max(Money::ZERO);
+        self.uncapped_limit = self.overdraft_limit;
         // The earlier payments are unknown, but totalled at least this much.
         self.net_paid = self.amount.max(self.overdraft_limit);
         if self.amount > Money::ZERO {
@@ -195,11 +223,36 @@ impl Balance {
         }
     }
 
+    fn resume(&mut self, now: u64) {
+        let unused = self.changed_at - now;
+        self.changed_at = now;
+        match &mut self.phase {
+            Phase::Active => {}
+            Phase::Grace { depleted_at } => *depleted_at = depleted_at.saturating_sub(unused),
+            Phase::Lapsed {
+                depleted_at,
+                lapsed_at,
+            } => {
+                (*depleted_at, *lapsed_at) = (now.min(*depleted_at), now.min(*lapsed_at));
+            }
+        }
+    }
+
+    pub(crate) fn changed_at(&self) -> u64 {
+        self.changed_at
+    }
+
     fn phase_at(&self, now: u64) -> Phase {
+        if let Phase::Lapsed { .. } = self.phase {
+            return self.phase;
+        }
         let now = now.max(self.changed_at);
         let (depleted_at, lapsed_at) = (self.depleted_at(), self.lapses_at());
         if now >= lapsed_at {
-            Phase::Lapsed { lapsed_at }
+            Phase::Lapsed {
+                depleted_at,
+                lapsed_at,
+            }
         } else if now >= depleted_at {
             Phase::Grace { depleted_at }
         } else {
@@ -212,13 +265,13 @@ impl Balance {
         match self.phase {
             Phase::Active => self.time_to_spend(self.amount),
             Phase::Grace { depleted_at } => depleted_at,
-            Phase::Lapsed { lapsed_at } => lapsed_at,
+            Phase::Lapsed { lapsed_at, .. } => lapsed_at,
         }
     }
 
     /// When the grace ends or ended: 0 before any payment, `u64::MAX` if never.
     pub fn lapses_at(&self) -> u64 {
-        if let Phase::Lapsed { lapsed_at } = self.phase {
+        if let Phase::Lapsed { lapsed_at, .. } = self.phase {
             return lapsed_at;
         }
         let grace_ends_at = self.depleted_at().saturating_add(self.grace_seconds);

@@ -41,7 +41,8 @@ pub enum Event {
     Opening(Opening),
     /// The terms from now on.
     Usage(Terms),
-    /// The host was down from the entry's time, which is not charged.
+    /// The host was down from the entry's time, which is not charged. An outage of no length ends
+    /// an earlier one, whose end came from a wrong clock.
     Outage {
         /// When it was up again.
         until: u64,
@@ -152,6 +153,11 @@ impl LedgerState {
         self.terms
     }
 
+    /// Whether an outage extends beyond `now`, and no entry is dated after `now`.
+    pub fn is_paused(&self, now: u64) -> bool {
+        (self.last_at..self.balance.changed_at()).contains(&now)
+    }
+
     /// Appends `terms`, if they change the charge, and then `postings`, whose keys must be new.
     /// Returns the entries to store. They sort after all others, even if the clock stepped back.
     pub fn append(&mut self, terms: Terms, postings: Vec<Posting>, now: u64) -> Vec<Entry> {
@@ -208,6 +214,8 @@ impl LedgerState {
                 let grace = Change::GracePeriod(terms.grace_seconds);
                 return charge + self.balance.apply(grace, entry.at);
             }
+            Event::Reinstatement(amount) => Change::Reinstatement(amount),
+            Event::Outage { until } if until == entry.at => Change::Resume,
             Event::Outage { until } => Change::PauseUntil(until),
             Event::Opening(opening) => Change::Opening(opening),
             _ if amount < Money::ZERO => Change::Reversal(Money::ZERO - amount),

@@ -335,7 +335,7 @@ impl Migration {
         })
         .await?;
         // A long wait for the first start is an outage too.
-        bucket.put_heartbeat(now).await?;
+        bucket.put_heartbeat(now, secret, nonce()?).await?;
         bucket.require_recovery(database).await?;
         bucket.delete(keys::MIGRATION).await
     }

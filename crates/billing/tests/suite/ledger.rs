@@ -60,6 +60,56 @@ fn an_outage_does_not_use_up_the_grace_period() {
 }
 
 #[test]
+fn an_empty_outage_ends_a_pause_unless_an_entry_is_in_the_future() {
+    // On day 45, one balance is active and the other is in grace.
+    for amount in [40, 100] {
+        let (state, mut entries) = funded(amount);
+        let now = START + 46 * DAY;
+        entries.push(outage(45, 410));
+        let mut paused = LedgerState::fold(entries.clone());
+        assert!(paused.is_paused(now));
+        paused.append(terms(60), vec![], START + 409 * DAY);
+        assert!(!paused.is_paused(now));
+
+        entries.push(outage(46, 46));
+        let resumed = LedgerState::fold(entries);
+        assert!(!resumed.is_paused(now));
+        assert_eq!(resumed.balance().amount(now + DAY), dollars(amount - 46));
+        assert_eq!(
+            resumed.balance().lapses_at(),
+            state.balance().lapses_at() + DAY
+        );
+    }
+}
+
+#[test]
+fn a_reinstatement_restores_the_overdraft_and_unexpired_grace() {
+    for (reversed, reinstated, expected) in [
+        (51, 53, State::Grace),
+        (45, 47, State::Active),
+        (51, 90, State::Lapsed),
+    ] {
+        let (mut state, _) = funded(50);
+        let mut post = |event: Event, day| {
+            let key = event.kind().into();
+            state.append(terms(30), vec![Posting { key, event }], START + day * DAY);
+            state.balance().state(START + day * DAY)
+        };
+        assert_eq!(post(Event::Reversal(dollars(50)), reversed), State::Lapsed);
+        assert_eq!(
+            post(Event::Reinstatement(dollars(50)), reinstated),
+            expected
+        );
+        let lapse_day = match expected {
+            State::Grace => 80,
+            State::Active => 82,
+            State::Lapsed => reversed,
+        };
+        assert_eq!(state.balance().lapses_at(), START + lapse_day * DAY);
+    }
+}
+
+#[test]
 fn small_rate_changes_are_recorded_daily_and_large_ones_at_once() {
     let (state, _) = funded(10);
     let now = START + 60;

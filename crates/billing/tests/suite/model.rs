@@ -53,7 +53,11 @@ impl Model {
                 self.check_lapse();
             }
             Change::Rate(rate) => self.per_second = rate.micros() / MONTH_SECONDS as i64,
-            Change::GracePeriod(_) | Change::PauseUntil(_) | Change::Opening(_) => {
+            Change::GracePeriod(_)
+            | Change::PauseUntil(_)
+            | Change::Resume
+            | Change::Reinstatement(_)
+            | Change::Opening(_) => {
                 unreachable!("not generated")
             }
         }
@@ -129,7 +133,7 @@ proptest! {
                     }
                 }
                 Change::Reversal(reversal) => total = total - reversal,
-                Change::Rate(_) | Change::GracePeriod(_) | Change::PauseUntil(_) | Change::Opening(_) => {}
+                _ => {}
             }
             prop_assert_eq!(balance.amount(now), total);
             prop_assert_eq!(balance.state(now) == State::Active, total > Money::ZERO);

@@ -97,8 +97,9 @@ impl Bucket {
     }
 
     /// The last heartbeat, in seconds since 1970. `None` if it is missing or unreadable.
-    pub async fn heartbeat(&self) -> Result<Option<u64>, BucketError> {
-        let parse = |json: Bytes| serde_json::from_slice(&json).ok();
+    pub async fn heartbeat(&self, secret: &BucketSecret) -> Result<Option<u64>, BucketError> {
+        let parse =
+            |sealed: Bytes| serde_json::from_slice(&secret.decrypt(HEARTBEAT, &sealed)?).ok();
         Ok(
             match self
                 .get_parsed(HEARTBEAT, MAX_DOCUMENT_BYTES, parse)
@@ -110,9 +111,18 @@ impl Bucket {
         )
     }
 
-    /// Records that the host is running at `now`, in seconds since 1970.
-    pub async fn put_heartbeat(&self, now: u64) -> Result<(), BucketError> {
-        self.put(HEARTBEAT, now.to_string()).await
+    /// Records that the host is running at `now`, in seconds since 1970. `nonce` must be random and
+    /// never reused.
+    pub async fn put_heartbeat(
+        &self,
+        now: u64,
+        secret: &BucketSecret,
+        nonce: [u8; 12],
+    ) -> Result<(), BucketError> {
+        let sealed = secret.encrypt(HEARTBEAT, now.to_string().as_bytes(), nonce);
+        let sealed =
+            sealed.map_err(|_| BucketError::InvalidDocument("the heartbeat is too large"))?;
+        self.put(HEARTBEAT, sealed).await
     }
 }
 

@@ -115,7 +115,7 @@ async fn assert_converted(objects: &Arc<InMemory>) {
     assert!(!bucket.needs_migration().await.unwrap());
     let checkpoint = Path::from(format!("{PREFIX}/host/checkpoint/1"));
     objects.head(&checkpoint).await.unwrap();
-    assert_eq!(bucket.heartbeat().await.unwrap(), Some(NOW));
+    assert_eq!(bucket.heartbeat(&secret).await.unwrap(), Some(NOW));
 
     let spaces: Vec<_> = bucket.list_metadata().try_collect().await.unwrap();
     assert_eq!(spaces.len(), 2);
@@ -217,7 +217,7 @@ async fn unreadable_objects_are_reported_and_nothing_is_written() {
 #[tokio::test]
 async fn a_bucket_with_only_a_ledger_is_neither_empty_nor_a_reference_hosts() {
     let bucket = open(&Arc::new(InMemory::new()));
-    bucket.put_heartbeat(NOW).await.unwrap();
+    bucket.put_heartbeat(NOW, &secret(), [0; 12]).await.unwrap();
     assert!(bucket.is_empty().await.unwrap());
     let (id, entry) = (
         account("other"),

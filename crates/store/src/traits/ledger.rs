@@ -57,4 +57,10 @@ pub trait LedgerStore: Send + Sync {
 
     /// Records that the bucket has an entry.
     async fn mark_ledger_entry_backed_up(&self, id: &SubscriptionId, key: &str) -> StoreResult<()>;
+
+    /// The last billing heartbeat, in seconds since 1970.
+    async fn billing_heartbeat(&self) -> StoreResult<Option<u64>>;
+
+    /// Replaces the billing heartbeat, even with an earlier time.
+    async fn set_billing_heartbeat(&self, now: u64) -> StoreResult<()>;
 }

@@ -99,7 +99,7 @@ pub trait MaintenanceStore: Send + Sync {
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
     /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
-    /// `write_line`, `track_pass_backlog` and `prune_rate_limits`.
+    /// `write_line`, `set_billing_heartbeat`, `track_pass_backlog` and `prune_rate_limits`.
     fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore>;
 
     /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the

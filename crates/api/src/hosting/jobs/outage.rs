@@ -1,11 +1,12 @@
 //! Detects outages, which are not charged (08 §18).
 //!
 //! The heartbeat is kept in the bucket, so that it also covers the time until a lost database is
-//! restored. An unavailable bucket therefore counts as an outage too.
+//! restored. An unavailable bucket therefore counts as an outage too. A second copy in the
+//! database keeps a rolled-back bucket from looking like an outage.
 
 use std::time::Duration;
 
-use billing::{Entry, Event, Money};
+use billing::{Entry, Event};
 use jobs::Error;
 use store::Topic;
 
@@ -21,23 +22,33 @@ impl SubscriptionService {
     /// was being charged. Safe to repeat, because an outage's key is its start.
     pub(super) async fn heartbeat(&self) -> Result<(), Error> {
         let now = self.billing_time().await?;
-        let previous = self.bucket.heartbeat().await?.unwrap_or(now);
-        if now.saturating_sub(previous) > MAX_GAP_SECONDS {
-            let seconds = now - previous;
-            tracing::info!(seconds, "excluding an outage from all balances");
-            self.record_outage(previous, now).await?;
+        let in_bucket = self.bucket.heartbeat(&self.secret).await?;
+        let in_database = self.store.billing_heartbeat().await?;
+        let previous = in_bucket.max(in_database).unwrap_or(now);
+        let seconds = now.abs_diff(previous);
+        if seconds > MAX_GAP_SECONDS {
+            if previous < now {
+                tracing::info!(seconds, "excluding an outage from all balances");
+            } else {
+                tracing::warn!(seconds, "the clock stepped back; resuming paused balances");
+            }
+            self.record_outage(previous.min(now), now).await?;
         }
-        Ok(self
-            .bucket
-            .put_heartbeat(self.billing_time().await?)
-            .await?)
+        let (now, mut nonce) = (self.billing_time().await?, [0; 12]);
+        getrandom::fill(&mut nonce)?;
+        self.bucket.put_heartbeat(now, &self.secret, nonce).await?;
+        Ok(self.store.set_billing_heartbeat(now).await?)
     }
 
+    /// An outage of no length ends the pause that a clock jump caused.
     async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
         let outage = [Entry {
             at: from,
             sequence: 0,
-            key: format!("outage:{from}"),
+            key: match from == until {
+                true => format!("resume:{from}"),
+                false => format!("outage:{from}"),
+            },
             event: Event::Outage { until },
         }];
         let mut last = None;
@@ -45,8 +56,11 @@ impl SubscriptionService {
             let page = self.store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
             for subscription in &page {
                 let ledger = &subscription.ledger;
-                if ledger.terms().monthly_rate > Money::ZERO && ledger.balance().lapses_at() > from
-                {
+                let is_affected = match from == until {
+                    true => ledger.is_paused(until),
+                    false => ledger.balance().lapses_at() > from,
+                };
+                if is_affected {
                     self.store
                         .merge_into_ledger(&subscription.id, &outage, false)
                         .await?;

@@ -1,10 +1,13 @@
 //! Posts payments and measured usage to ledgers (08 §18).
 
-use billing::{Entry, Posting};
+use billing::{Entry, Posting, Terms};
 use hosting::subscription::{Subscription, SubscriptionId};
 use store::{StoreError, Topic, quota_usage};
 
 use super::SubscriptionService;
+
+/// How often a lower rate is reconsidered during a restore.
+const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
 
 impl SubscriptionService {
     /// Adds the postings that are not duplicates, at the subscription's current size, and creates
@@ -18,6 +21,7 @@ impl SubscriptionService {
     ) -> Result<Vec<Entry>, StoreError> {
         let subscription = self.store.subscription(id).await?;
         let now = self.billing_time().await?;
+        let recorded = subscription.as_ref().map(|found| found.ledger.terms());
         let bytes = match subscription.and_then(|subscription| subscription.referrer_id()) {
             Some(referrer) => {
                 quota_usage(&*self.store, &self.policy, &referrer, now)
@@ -27,7 +31,12 @@ impl SubscriptionService {
             }
             None => 0,
         };
-        let terms = self.policy.terms(id, bytes);
+        let mut terms = self.policy.terms(id, bytes);
+        if let Some(recorded) = recorded
+            && self.may_be_undercounted(terms, recorded).await?
+        {
+            terms = recorded;
+        }
         let entries = self
             .store
             .append_to_ledger(id, terms, postings, now)
@@ -39,8 +48,9 @@ impl SubscriptionService {
         Ok(entries)
     }
 
-    /// Charges the subscription for `bytes` from now on. A small change is deferred: the result is
-    /// then the time at which to call again. `now` is the [`billing_time`](Self::billing_time).
+    /// Charges the subscription for `bytes` from now on. A small change, or a decrease during a
+    /// restore, is deferred: the result is then the time at which to call again.
+    /// `now` is the [`billing_time`](Self::billing_time).
     pub(crate) async fn meter(
         &self,
         subscription: &Subscription,
@@ -53,8 +63,21 @@ impl SubscriptionService {
         if due != Some(now) {
             return Ok(due);
         }
+        if self.may_be_undercounted(terms, ledger.terms()).await? {
+            return Ok(Some(now + RESTORE_RETRY_SECONDS));
+        }
         self.store.append_to_ledger(id, terms, &[], now).await?;
         Ok(None)
+    }
+
+    /// Whether the rate may have fallen only because spaces are still being restored.
+    async fn may_be_undercounted(
+        &self,
+        measured: Terms,
+        recorded: Terms,
+    ) -> Result<bool, StoreError> {
+        Ok(measured.monthly_rate < recorded.monthly_rate
+            && !self.store.is_restore_complete().await?)
     }
 
     /// The time for new ledger entries, in seconds since 1970. It is the earlier of this process's

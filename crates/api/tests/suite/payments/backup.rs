@@ -1,9 +1,12 @@
 //! Ledger backups, their restore, and the heartbeat that excludes outages from charges.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::hosting::LeaderJobs;
+use billing::{Money, Terms};
 use hosting::document::BucketSecret;
+use hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use instrumentation::Registry;
 use jobs::JobMetrics;
 use store::LeaderLease;
@@ -11,7 +14,7 @@ use testkit::eventually;
 use testkit::flaky_bucket::PutFault;
 use tokio::sync::watch;
 
-use super::{DAY, Host, START, account, advance, new_folder, now, secret, space};
+use super::{CLOCK, DAY, Host, START, account, advance, new_folder, now, secret, space};
 use crate::acquire_leadership;
 
 /// Runs the leader's jobs until the heartbeat and all ledger backups are written.
@@ -116,8 +119,116 @@ async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     host.recover(new_folder()).await;
     let lease = acquire_leadership(&*host.store).await;
     for _ in 0..2 {
-        host.bucket.put_heartbeat(last_heartbeat).await.unwrap();
+        put_heartbeat(&host, last_heartbeat, &secret()).await;
+        host.store
+            .set_billing_heartbeat(last_heartbeat)
+            .await
+            .unwrap();
         run_term(&host, lease).await;
         assert_eq!(host.status(space(1)).await["balance"], before["balance"]);
     }
+}
+
+async fn put_heartbeat(host: &Host, at: u64, secret: &BucketSecret) {
+    host.bucket
+        .put_heartbeat(at, secret, [0; 12])
+        .await
+        .unwrap();
+}
+
+/// A host on which space 1 has ten dollars and costs a cent a day.
+async fn funded_host() -> (Host, LeaderLease) {
+    let host = Host::start().await;
+    host.deliver_all(&host.charge(space(1), 1_000, false).events)
+        .await;
+    let lease = acquire_leadership(&*host.store).await;
+    (host, lease)
+}
+
+#[tokio::test]
+async fn a_forged_or_old_heartbeat_in_the_bucket_cancels_no_charges() {
+    let (host, lease) = funded_host().await;
+    advance(7 * DAY);
+    for secret in [BucketSecret::from_host_seed(&[9; 32]), secret()] {
+        put_heartbeat(&host, START, &secret).await;
+        run_term(&host, lease).await;
+        assert_eq!(host.cents(space(1)).await, Some(993));
+    }
+}
+
+#[tokio::test]
+async fn charging_resumes_after_a_clock_jump_is_corrected() {
+    let (host, lease) = funded_host().await;
+    for time in [START, START + 365 * DAY, START + 300] {
+        CLOCK.set(time);
+        run_term(&host, lease).await;
+    }
+    advance(10 * DAY);
+    assert_eq!(host.cents(space(1)).await, Some(990));
+}
+
+#[tokio::test]
+async fn an_outage_is_excluded_even_if_the_rate_has_since_fallen_to_zero() {
+    let (mut host, lease) = funded_host().await;
+    run_term(&host, lease).await;
+    advance(10 * DAY);
+    host.policy.pricing.as_mut().unwrap().per_gb = Money::ZERO;
+    host.service().billing_round().await.unwrap();
+    assert_eq!(host.cents(space(1)).await, Some(990));
+    run_term(&host, lease).await;
+    assert_eq!(host.cents(space(1)).await, Some(1_000));
+}
+
+#[tokio::test]
+async fn a_lower_rate_is_recorded_only_after_the_restore() {
+    let (host, _) = funded_host().await;
+    let (id, store) = (space(1), &host.store);
+    let terms = async || -> Terms { store.ledger_state(&id).await.unwrap().terms() };
+    let large = host.policy.terms(&id, 50_000_000_000);
+    store
+        .append_to_ledger(&id, large, &[], now())
+        .await
+        .unwrap();
+    let leases = store.acquire_leases(
+        store::Holder([2; 16]),
+        &[store::Shard(0)],
+        Duration::from_secs(600),
+    );
+    let lease = &leases.await.unwrap()[0];
+    let loading = testkit::accounts::space("public");
+    let mut subscription = Subscription::new(SubscriptionId::Space(loading.id()), START);
+    subscription.revision = 1;
+    subscription.pass = Some(JsonText::parse("{}").unwrap());
+    let backups = [(
+        subscription,
+        Some(store::NewSpace {
+            space: loading.id(),
+            constitution: b"{}".to_vec(),
+            read_key: None,
+        }),
+    )];
+    store.restore_subscriptions(&backups).await.unwrap();
+    assert!(!store.is_restore_complete().await.unwrap());
+
+    host.deliver_all(&host.charge(id, 1_000, false).events)
+        .await;
+    host.service().billing_round().await.unwrap();
+    assert_eq!(terms().await, large);
+
+    store.mark_restored(lease, &loading.id()).await.unwrap();
+    advance(300);
+    host.service().billing_round().await.unwrap();
+    assert_eq!(terms().await, host.policy.terms(&id, 0));
+}
+
+#[tokio::test]
+async fn a_lapsed_balance_reports_the_current_price() {
+    let (mut host, _) = funded_host().await;
+    advance(1_100 * DAY);
+    host.policy.pricing.as_mut().unwrap().per_gb = Money::from_cents(60);
+    host.restart();
+    host.service().billing_round().await.unwrap();
+    let status = host.status(space(1)).await;
+    assert_eq!(status["state"], "lapsed");
+    assert_eq!(status["daily"], 20_000);
 }

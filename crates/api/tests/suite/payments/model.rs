@@ -19,6 +19,9 @@ struct Model {
     net_paid: i64,
     /// 0 once the balance has lapsed.
     grace_left: i64,
+    /// The overdraft and grace that a reinstatement can restore.
+    full_overdraft: i64,
+    unexpired_grace: i64,
 }
 
 /// The balance at `now`, given all changes in order, each with its time.
@@ -29,6 +32,9 @@ pub(super) fn balance(history: &[(u64, Change)], now: u64) -> i64 {
         previous = *at;
         match *change {
             Change::Rate(rate) => model.rate = rate,
+            Change::Money(ref key, amount) if key.ends_with(":reinstated") => {
+                model.reinstate(amount)
+            }
             Change::Money(_, amount) => model.add(amount),
         }
     }
@@ -43,6 +49,7 @@ impl Model {
             (_, 0) => seconds,
             (balance, rate) => (balance + rate - 1) / rate,
         };
+        self.unexpired_grace -= (seconds - funded).max(0);
         let billed = seconds.min(funded + self.grace_left);
         let available = (self.balance + self.overdraft).max(0);
         self.balance -= available.min(billed * self.rate);
@@ -55,13 +62,28 @@ impl Model {
     fn add(&mut self, amount: i64) {
         self.balance += amount;
         self.net_paid += amount;
+        self.full_overdraft = match (amount, self.grace_left) {
+            (..0, _) => self.full_overdraft,
+            (_, 0) => self.balance.max(0),
+            _ => self.full_overdraft.max(amount),
+        };
         self.overdraft = match (amount, self.grace_left) {
             (..0, _) => self.overdraft.min(self.net_paid.max(0)),
             (_, 0) => self.balance.max(0),
             _ => self.overdraft.max(amount),
         };
         if self.balance > 0 {
-            self.grace_left = GRACE_SECONDS;
+            (self.grace_left, self.unexpired_grace) = (GRACE_SECONDS, GRACE_SECONDS);
+        }
+    }
+
+    fn reinstate(&mut self, amount: i64) {
+        let full = self.full_overdraft;
+        self.add(amount);
+        self.full_overdraft = self.full_overdraft.max(full);
+        self.overdraft = self.overdraft.max(full.min(self.net_paid));
+        if self.balance + self.overdraft > 0 {
+            self.grace_left = self.unexpired_grace.max(0);
         }
     }
 }

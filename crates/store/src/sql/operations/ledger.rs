@@ -129,6 +129,25 @@ impl LedgerStore for SqlStore {
         let sql = "UPDATE ledger_entries SET is_backed_up = true WHERE id = $1 AND key = $2";
         self.run(op, self.write(sql, &[id, &key])).await.map(drop)
     }
+
+    async fn billing_heartbeat(&self) -> StoreResult<Option<u64>> {
+        let op = Operation::new("billing_heartbeat", "subscriptions");
+        let sql =
+            "SELECT CAST(value AS bigint) FROM host_properties WHERE name = 'billing_heartbeat'";
+        self.run(op, self.read_optional(sql, &[])).await
+    }
+
+    async fn set_billing_heartbeat(&self, now: u64) -> StoreResult<()> {
+        let op = Operation::new("set_billing_heartbeat", "subscriptions");
+        self.run(op, async {
+            let sql = "INSERT INTO host_properties (name, value) VALUES ('billing_heartbeat', $1)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let mut tx = self.begin_hosting().await?;
+            tx.execute(sql, &[&now.to_string()]).await?;
+            tx.commit().await
+        })
+        .await
+    }
 }
 
 async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreResult<LedgerState> {

@@ -184,3 +184,11 @@ pub(crate) async fn totals_and_the_sweep_follow_balances(store: &dyn Store) {
     };
     assert_eq!(totals(&policy, NOW + 50 * DAY).await, [1, 0, 1]);
 }
+
+pub(crate) async fn the_billing_heartbeat_is_replaced(store: &dyn Store) {
+    assert_eq!(store.billing_heartbeat().await.unwrap(), None);
+    for at in [NOW, NOW + DAY, NOW] {
+        store.set_billing_heartbeat(at).await.unwrap();
+        assert_eq!(store.billing_heartbeat().await.unwrap(), Some(at));
+    }
+}

@@ -121,6 +121,7 @@ macro_rules! conformance_tests {
             ledger::a_debt_and_its_payments_outlive_the_subscription,
             ledger::merging_inserts_missing_entries_at_their_own_times,
             ledger::entries_are_pending_until_they_are_backed_up,
+            ledger::the_billing_heartbeat_is_replaced,
             ledger::totals_and_the_sweep_follow_balances,
             maintenance::every_write_of_a_stale_leader_is_fenced,
             maintenance::pending_passes_delay_deletions_for_an_hour,
