@@ -65,9 +65,12 @@ const UPDATE: &str = "UPDATE recipients
     SET sealed = $3, revision = revision + 1, is_backed_up = false, claimed_until = 0
     WHERE id = $1 AND revision = $2";
 
+/// An `OR` would need a bitmap scan, which is disabled.
 pub(crate) const REMOVE: &str = "UPDATE recipients
     SET sealed = NULL, revision = revision + 1, is_backed_up = false
-    WHERE (id = $1 OR unsubscribe_key = $1) AND sealed IS NOT NULL RETURNING id";
+    WHERE id IN (SELECT id FROM recipients WHERE id = $1
+            UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
+        AND sealed IS NOT NULL RETURNING id";
 
 #[async_trait]
 impl RecipientStore for SqlStore {
