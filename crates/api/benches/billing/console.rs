@@ -49,8 +49,8 @@ pub(crate) async fn time_pages(store: Arc<SqlStore>, service: SubscriptionServic
         ("first page", list(""), "Next page"),
         ("later page", list(&format!("after={id}")), "did:key:"),
         ("active", list("state=active"), "Next page"),
-        ("in grace", list("state=grace"), "No subscriptions"),
-        ("lapsed", list("state=lapsed"), "No subscriptions"),
+        ("in grace", list("state=grace"), "space:"),
+        ("lapsed", list("state=lapsed"), "space:"),
         ("by prefix", list(&format!("q={}", &id[..20])), id.as_str()),
         ("by account", list(&format!("q={id}")), "paid plan"),
         ("by space", list(&format!("q={space}")), id.as_str()),
@@ -60,7 +60,11 @@ pub(crate) async fn time_pages(store: Arc<SqlStore>, service: SubscriptionServic
         let request = client.get(format!("{origin}/console{path}"));
         let load = async {
             let response = request.header("cookie", cookie).send().await.unwrap();
-            assert!(response.text().await.unwrap().contains(expected), "{label}");
+            let text = response.text().await.unwrap();
+            assert!(
+                text.contains(expected) && !text.contains("No subscriptions"),
+                "{label}"
+            );
         };
         time(&format!("console, {label}"), PAGE_TARGET, load).await;
     }

@@ -30,6 +30,12 @@ const INSERT_ROWS: &str = "
     INSERT INTO reviews (id, due_at) SELECT id, depleted_at FROM seeds WHERE depleted_at > 0;
     ANALYZE";
 
+/// Spaces that no longer pay, alternately in grace and lapsed. Accounts have the free plan instead.
+const INSERT_UNPAID: &str = r#"
+    INSERT INTO subscriptions (id, paid_until, created_at, revision, backup_revision, details)
+    SELECT id, $2 - 86400 - n % 2 * $3, 1, 1, 1, '{"unknown":[]}'
+    FROM unnest($1::text[]) WITH ORDINALITY AS given (id, n)"#;
+
 /// The subscription of account `number`, counted from 1.
 pub(crate) fn subscription_id(number: u64) -> SubscriptionId {
     // Half of all x coordinates are on the curve, and testing one is far cheaper than deriving a key.
@@ -41,7 +47,8 @@ pub(crate) fn subscription_id(number: u64) -> SubscriptionId {
     (0..).find_map(candidate).unwrap()
 }
 
-/// Inserts `count` accounts into an empty database with one shard. `now` is in Unix seconds.
+/// Inserts `count` accounts, and a tenth as many unpaid spaces, into an empty database with one
+/// shard. `now` is in Unix seconds.
 pub(crate) async fn seed(sql: &mut PgConnection, policy: &Policy, count: u64, now: u64) {
     let mut ledger = LedgerState::default();
     let payment = Posting {
@@ -76,5 +83,13 @@ pub(crate) async fn seed(sql: &mut PgConnection, policy: &Policy, count: u64, no
         let insert = insert.bind(serde_json::to_vec(&entry).unwrap());
         insert.execute(&mut *sql).await.unwrap();
     }
+    let unpaid: Vec<_> = (0..count / 10)
+        .map(|n| SubscriptionId::Space(ContentId::of(&n.to_be_bytes())).to_string())
+        .collect();
+    let insert = sqlx::query(INSERT_UNPAID)
+        .bind(unpaid)
+        .bind(now.cast_signed());
+    let insert = insert.bind(policy.grace_seconds.cast_signed());
+    insert.execute(&mut *sql).await.unwrap();
     sqlx::raw_sql(INSERT_ROWS).execute(sql).await.unwrap();
 }
