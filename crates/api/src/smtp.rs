@@ -229,17 +229,31 @@ fn enhanced_code(text: &str) -> Option<&str> {
     (numbers.collect::<Result<Vec<_>, _>>().ok()?.len() == 3).then_some(word)
 }
 
-/// Whether a reply to `RCPT` is about the mailbox. Servers also report a missing login or a refused
-/// sender at this point, which would otherwise drop every address.
+/// Whether a reply to `RCPT` states that the mailbox does not exist. Servers also report a missing
+/// login, a refused sender or a policy at this point, which must not drop any address.
 fn is_unknown_mailbox(code: u16, text: &str) -> bool {
-    let mut words = text.split(' ').filter(|word| !word.contains('@'));
-    let mut mentions = |stems: &[&str]| words.any(|word| stems.iter().any(|s| word.contains(s)));
+    const PHRASES: &[&str] = &[
+        "no such user",
+        "no such mailbox",
+        "no such recipient",
+        "unknown user",
+        "unknown recipient",
+        "user unknown",
+        "recipient unknown",
+        "user not found",
+        "mailbox not found",
+        "mailbox does not exist",
+    ];
+    let words = text.split_whitespace().filter(|word| !word.contains('@'));
+    let prose = Vec::from_iter(words).join(" ");
     matches!(code, 550 | 551 | 553)
+        && !prose.contains("sender")
         && match enhanced_code(text) {
             Some("5.1.1" | "5.1.2" | "5.1.3" | "5.1.6" | "5.1.10" | "5.2.1") => true,
-            Some("5.1.0") => !mentions(&["sender"]),
+            // Postfix uses this code for senders too.
+            Some("5.1.0") => prose.contains("mailbox") || prose.contains("recipient"),
             Some(_) => false,
-            None => !mentions(&["sender", "relay", "auth", "block", "limit", "quota", "spam"]),
+            None => PHRASES.iter().any(|phrase| prose.contains(phrase)),
         }
 }
 
@@ -269,6 +283,13 @@ mod tests {
             (552, "5.2.2 mailbox full", false),
             (530, "5.7.0 authentication required", false),
             (550, "5.7.1 unable to deliver", false),
+            (550, "administrative prohibition", false),
+            (
+                550,
+                "requested action not taken: mailbox unavailable",
+                false,
+            ),
+            (550, "unknown user; sender verify failed", false),
             (550, "relay not permitted", false),
             (
                 550,

@@ -15,9 +15,11 @@ use crate::subscription::{Plan, State, Subscription};
 /// How long a confirmation link is valid.
 pub const CONFIRMATION_TTL_SECONDS: u64 = 2 * DAY;
 
-/// How long an address is kept without a subscription: before the first payment, or while the final
-/// mail cannot be delivered.
-pub const ORPHAN_RETENTION_SECONDS: u64 = 14 * DAY;
+/// How long an address is kept before the first payment. It outlasts a notice about the free line.
+const UNPAID_RETENTION_SECONDS: u64 = 90 * DAY;
+
+/// How long an address outlives its subscription while the final mail cannot be delivered.
+const ORPHAN_RETENTION_SECONDS: u64 = 14 * DAY;
 
 const FIRST_WARNING_SECONDS: u64 = 14 * DAY;
 const LAST_WARNING_SECONDS: u64 = 3 * DAY;
@@ -126,6 +128,8 @@ pub enum Reminder {
     OverQuota {
         /// When its largest spaces stop being hosted.
         until: u64,
+        /// Whether that date has passed.
+        is_enforced: bool,
     },
     /// The service has ended.
     Lapsed {
@@ -140,7 +144,7 @@ pub enum Reminder {
 pub struct Progress {
     /// No mail is due for this stage or an earlier one.
     pub stage: Stage,
-    /// The date of the last quota notice that was mailed.
+    /// The date of the last quota notice that was mailed since the account last paid.
     pub notice_until: Option<u64>,
     /// Since when the subscription has been missing.
     pub orphaned_at: Option<u64>,
@@ -191,9 +195,13 @@ impl Progress {
                 next.stage = sent.min(paid_stage(runs_out_at.saturating_sub(now) / REARM_FACTOR));
             }
         }
-        if let Some(until) = notice_until.filter(|_| notice_until != self.notice_until) {
+        if subscription.plan(policy, now) == Some(Plan::Paid) {
+            // The notice may outlast the paid time, and is then mailed again.
+            next.notice_until = None;
+        } else if let Some(until) = notice_until.filter(|_| notice_until != self.notice_until) {
             next.notice_until = notice_until;
-            return Step::Send(Reminder::OverQuota { until }, next);
+            let is_enforced = until <= now;
+            return Step::Send(Reminder::OverQuota { until, is_enforced }, next);
         }
         match next == self {
             true => Step::Wait,
@@ -204,15 +212,17 @@ impl Progress {
     /// The sweep may delete a subscription before its lapse was noticed, so a missing one counts as
     /// lapsed.
     fn next_step_without_subscription(mut self, now: u64) -> Step {
+        let retention = match self.stage {
+            Stage::New => UNPAID_RETENTION_SECONDS,
+            _ => ORPHAN_RETENTION_SECONDS,
+        };
         match (self.stage, self.orphaned_at) {
             (Stage::Lapsed, _) => Step::Remove,
             (_, None) => {
                 self.orphaned_at = Some(now);
                 Step::Record(self)
             }
-            (_, Some(since)) if now.saturating_sub(since) >= ORPHAN_RETENTION_SECONDS => {
-                Step::Remove
-            }
+            (_, Some(since)) if now.saturating_sub(since) >= retention => Step::Remove,
             (Stage::New, _) => Step::Wait,
             (_, Some(since)) => {
                 self.stage = Stage::Lapsed;

@@ -294,6 +294,8 @@ async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
     for (mail, subject) in mails.iter().zip(subjects) {
         assert!(mail.subject.contains(subject), "{}", mail.subject);
         assert_eq!(mail.to, "ann@a.example");
+        assert!(mail.text.contains("as long as a member's account hosts it"));
+        assert!(!mail.text.contains("hosting ends") && !mail.text.contains("will be deleted"));
         assert_eq!(
             mail.header("List-Unsubscribe-Post"),
             Some("List-Unsubscribe=One-Click")
@@ -362,13 +364,17 @@ async fn requests_cannot_flood_a_mailbox_fill_a_list_or_probe_addresses() {
     let node = world.node("data").await;
     let injection = node.remind(1, "ann@a.example\r\nBcc: bob@b.example").await;
     assert_eq!(injection.status, 400);
-    for client in 1..=6 {
+    for expected in [200, 200, 200, 200, 200, 429] {
+        assert_eq!(node.remind(1, "ann@a.example").await.status, expected);
+    }
+    assert_eq!(world.smtp.mails().await.len(), 5);
+    for client in 20..32 {
         let response = node
             .remind(client, &format!("a.nn+{client}@a.example"))
             .await;
         assert_eq!((response.status, body(&response)), (200, json!({})));
     }
-    assert_eq!(world.smtp.mails().await.len(), 3);
+    assert_eq!(world.smtp.mails().await.len(), 15);
 
     for number in 0..20 {
         assert_eq!(
@@ -390,6 +396,64 @@ async fn requests_cannot_flood_a_mailbox_fill_a_list_or_probe_addresses() {
     let mail = world.smtp.mails().await.pop().unwrap();
     assert_eq!(node.open("POST", confirm_link(&mail)).await.status, 409);
     world.enroll(&node, 11, "bob@b.example").await;
+}
+
+#[tokio::test]
+async fn unknown_subscriptions_have_their_own_daily_total() {
+    let world = World::new(Security::None).await;
+    let node = world.node("data").await;
+    for number in 0..100 {
+        let address = format!("{number}@nowhere.invalid");
+        assert_eq!(node.remind(number, &address).await.status, 200);
+    }
+    assert_eq!(node.remind(200, "ann@a.example").await.status, 429);
+    node.set_paid_until(now() + DAY).await;
+    assert_eq!(node.remind(200, "ann@a.example").await.status, 200);
+
+    // One request at this rate uses up a whole day's budget.
+    let (total, limit) = (
+        secret().keyed_hash("remind total known"),
+        store::RateLimit::per_day(1),
+    );
+    let charged = node
+        .store
+        .charge_rate_limit(&total, limit, now() + 3_600)
+        .await;
+    assert_eq!(charged.unwrap(), None);
+    assert_eq!(node.remind(201, "bob@b.example").await.status, 429);
+}
+
+#[tokio::test]
+async fn a_host_with_an_allowlist_mails_only_its_subscribers() {
+    let mut world = World::new(Security::None).await;
+    world.policy = Policy::free(Some([key("account").did()].into()));
+    let node = world.node("data").await;
+    let remind = || node.send_signed("POST", "remind", r#"{"email":"ann@a.example"}"#);
+    assert_eq!(remind().await.status, 403);
+    assert_eq!(node.remind(1, "ann@a.example").await.status, 404);
+    let attach = String::from_utf8(attach_body(&key("account"), None)).unwrap();
+    assert_eq!(node.send_signed("PUT", "carry", &attach).await.status, 200);
+    assert_eq!(remind().await.status, 200);
+    assert_eq!(world.smtp.mails().await.len(), 1);
+}
+
+#[tokio::test]
+async fn confirmations_open_a_bounded_number_of_connections() {
+    let world = World::new(Security::None).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("smtp://{}?tls=none", silent.local_addr().unwrap());
+    let node = world.node_with(world.node("data").await.store, &url, now);
+    let stalled = (0..8).map(|client| node.remind(client, "ann@a.example"));
+    let one_more = async {
+        let mut connections = Vec::new();
+        for _ in 0..8 {
+            connections.push(silent.accept().await.unwrap());
+        }
+        node.remind(9, "bob@b.example").await
+    };
+    let (_, response) = tokio::join!(futures::future::join_all(stalled), one_more);
+    assert_eq!(response.status, 503);
+    assert!(String::from_utf8_lossy(&response.body).contains("busy"));
 }
 
 #[tokio::test]
@@ -435,15 +499,25 @@ async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
     until_failed_again().await;
     world.smtp.refuse_recipients(Some(451)).await;
     until_failed_again().await;
+    // This reply does not state that the mailbox is unknown.
+    world.smtp.refuse_recipients(Some(550)).await;
+    until_failed_again().await;
     world.smtp.refuse_recipients(None).await;
     world.smtp.refuse_senders(None).await;
     node.until_recorded(1).await;
     assert_eq!(world.reminders().await.len(), 1);
 
-    world.smtp.refuse_recipients(Some(550)).await;
-    node.set_paid_until(now() + DAY).await;
-    eventually!(node.rows().await.is_empty());
-    assert_eq!(node.count("warning", "rejected"), 1);
+    // Only an import can list an address that the server rejects.
+    let folder = world.folder.path().join("bucket/host/reminders");
+    let document = json!({
+        "subscription": format!("space:{}", space()), "email": "gone@nowhere.invalid",
+        "confirmed": true, "sent": [],
+    });
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join("a".repeat(32) + ".json"), document.to_string()).unwrap();
+    world.restore(&node).await;
+    eventually_eq!(node.count("warning", "rejected"), 1);
+    eventually_eq!(node.rows().await.len(), 1);
 }
 
 /// Relays SMTP to `server`. It stalls forever on the recipient `slow@`, and drops the connection in
@@ -670,4 +744,12 @@ async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_qu
     node.until_scanned().await;
     let mails = world.reminders().await;
     assert!(matches!(&mails[..], [only] if only.text.contains("hosted from 1 January 2100")));
+
+    sqlx::raw_sql("UPDATE quota_notices SET until = 2")
+        .execute(&mut sql)
+        .await
+        .unwrap();
+    node.until_recorded(3).await;
+    let mail = world.reminders().await.pop().unwrap();
+    assert!(mail.text.contains("notice ended on 1 January 1970"));
 }

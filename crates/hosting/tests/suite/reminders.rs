@@ -129,12 +129,32 @@ fn a_balance_on_the_free_tier_ends_in_the_free_plan() {
         (Some(9), true),
     ] {
         inbox.notice_until = notice_until;
-        let expected = notice_until
-            .filter(|_| is_new)
-            .map(|until| (1_100, Reminder::OverQuota { until }));
+        let expected = notice_until.filter(|_| is_new).map(|until| {
+            (
+                1_100,
+                Reminder::OverQuota {
+                    until,
+                    is_enforced: true,
+                },
+            )
+        });
         assert_eq!(inbox.over(&subscription, 1_100..1_110), expected.as_slice());
     }
     assert_eq!(Inbox::new(policy).over(&subscription, 1_100..1_110), []);
+
+    // A notice that outlasts the paid time is mailed again.
+    let until = 1_120 * DAY;
+    let over_quota = |is_enforced| Reminder::OverQuota { until, is_enforced };
+    inbox.notice_until = Some(until);
+    assert_eq!(
+        inbox.over(&subscription, 1_110..1_112),
+        [(1_110, over_quota(false))]
+    );
+    subscription.paid_until = 1_130 * DAY;
+    assert_eq!(inbox.over(&subscription, 1_112..1_131).len(), 1);
+    let free_plan = Reminder::FreePlan { since: 1_130 * DAY };
+    let expected = [(1_131, free_plan), (1_131, over_quota(true))];
+    assert_eq!(inbox.over(&subscription, 1_131..1_140), expected);
 }
 
 #[test]
@@ -158,7 +178,7 @@ fn a_swept_subscription_gets_the_final_mail_unless_it_was_never_in_service() {
 
     let mut inbox = Inbox::new(Policy::paid());
     assert_eq!(inbox.at(Some(&paid_until(0)), END), []);
-    for (day, is_kept) in [(0, true), (13, true), (14, false)] {
+    for (day, is_kept) in [(0, true), (89, true), (90, false)] {
         assert_eq!(inbox.at(None, END + day * DAY), []);
         assert_eq!(inbox.progress.is_some(), is_kept);
     }

@@ -26,6 +26,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Recipients are scanned less often than usage is reviewed, because a scan reads all of them.
+const ROUNDS_PER_SCAN: u32 = 5;
+
 const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Clone)]
@@ -61,7 +64,12 @@ pub(in crate::hosting) fn spawn_delivery(runner: &Runner, service: &Arc<Subscrip
         context.clone(),
         back_up,
     );
-    runner.spawn_periodic(Job::new("reminder_scan"), interval, context, scan);
+    runner.spawn_periodic(
+        Job::new("reminder_scan"),
+        interval * ROUNDS_PER_SCAN,
+        context,
+        scan,
+    );
 }
 
 /// Queues the recipients with pending work. Takes three queries per page of recipients.
@@ -211,7 +219,11 @@ async fn deliver(
         session.close().await;
     }
     match result {
-        Ok(()) | Err(SmtpError::RecipientRejected) => Ok(true),
+        Ok(()) => Ok(true),
+        Err(SmtpError::RecipientRejected) => {
+            tracing::warn!("removed a reminder address: the SMTP server reports no such mailbox");
+            Ok(true)
+        }
         Err(error) => Err(error.into()),
     }
 }

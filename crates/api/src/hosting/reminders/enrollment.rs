@@ -31,7 +31,11 @@ pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
 
 /// Confirmation mails per day, across the cluster.
 const MAILS_PER_CLIENT: u32 = 20;
-const MAILS_PER_MAILBOX: u32 = 3;
+const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
+const MAILS_PER_MAILBOX: u32 = 15;
+const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
+/// A separate budget, because anyone can make up a subscription id.
+const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
 /// Anyone can join a space's list, so one client may fill only a small part of it. Listed addresses
 /// are never evicted.
@@ -77,6 +81,21 @@ pub(in crate::hosting) async fn request(
     if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
         return Err(ApiError::too_many_requests(wait));
     }
+    let (total, per_day) = match service.store.subscription(&subscription).await? {
+        Some(_) => ("remind total known", MAILS_FOR_KNOWN_SUBSCRIPTIONS),
+        None if service.policy.allowlist.is_some() => {
+            let message = "this host sends reminders only to its subscribers: start using it first";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
+        None => ("remind total unknown", MAILS_FOR_UNKNOWN_SUBSCRIPTIONS),
+    };
+    let Ok(_permit) = mailer.confirmation_sessions.try_acquire() else {
+        let message = "the host is busy sending mail: try again later";
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    };
+    if let Some(wait) = charge(service, total, per_day).await? {
+        return Err(ApiError::too_many_requests(wait));
+    }
     let source = secret.keyed_hash(&format!("source {subscription} {client}"));
     let recipient = Recipient::new(subscription, address, base64url::encode(&source[..6]));
     let expires_at = (service.clock)().saturating_add(CONFIRMATION_TTL_SECONDS);
@@ -89,10 +108,15 @@ pub(in crate::hosting) async fn request(
     let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
         Err(error) => Err(error),
         Ok(mut session) => {
-            // Charged only now, so that retries during an outage do not use up the mailbox's limit.
+            // Charged only now, so that retries during an outage do not use up the mailbox's limits.
+            let pair = format!("remind {mailbox} from {client}");
+            if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
+                session.close().await;
+                return Err(ApiError::too_many_requests(wait));
+            }
             let wait = charge(service, &format!("remind {mailbox}"), MAILS_PER_MAILBOX).await?;
             if wait.is_some() {
-                // A 429 would reveal that this address was used recently.
+                // A 429 would reveal that other clients used this address recently.
                 session.close().await;
                 return Ok(());
             }

@@ -6,6 +6,7 @@ use hosting::document::BucketSecret;
 use hosting::reminder::{CONFIRMATION_TTL_SECONDS, Reminder};
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
 use super::recipient::Recipient;
@@ -22,9 +23,13 @@ pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "fai
 /// Enough of a space's id to tell one person's spaces apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
 
+/// The SMTP connections that one process opens for confirmation mails at a time.
+const MAX_CONFIRMATION_SESSIONS: usize = 8;
+
 /// An SMTP server, and the host's name and address as mails show them.
 pub struct Mailer {
     pub(super) smtp: SmtpClient,
+    pub(super) confirmation_sessions: Semaphore,
     host_name: String,
     host_url: String,
 }
@@ -58,6 +63,7 @@ impl Mailer {
     pub fn new(smtp: SmtpClient, settings: &Settings) -> Mailer {
         Mailer {
             smtp,
+            confirmation_sessions: Semaphore::new(MAX_CONFIRMATION_SESSIONS),
             host_name: settings.name.clone(),
             host_url: settings.url.clone(),
         }
@@ -141,6 +147,14 @@ impl Mailer {
 }
 
 impl Common<'_> {
+    /// The service that ends without payment. Members' accounts may still host a space afterwards.
+    fn service(&self) -> &'static str {
+        match self.space {
+            Some(_) => "the space's own subscription",
+            None => "hosting",
+        }
+    }
+
     /// The hosted data, as the object of a sentence.
     fn hosted(&self) -> String {
         match &self.space {
