@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use minca_record::content_id::ContentId;
 
-use crate::subscription::policy::Policy;
+use crate::subscription::policy::{DEFAULT_QUOTA_BYTES, Policy};
 use crate::subscription::{Plan, Subscription};
 
 /// Maximum number of spaces hosted per subscription, excluding its carry space (08 §17.2).
@@ -21,7 +21,7 @@ pub struct Limits {
     pub quota: Option<u64>,
     /// The number of spaces from which new ones wait.
     pub max_spaces: usize,
-    /// Whether the free tier applies. Its quota leads to a notice instead of blocking files.
+    /// Whether the free tier applies. Exceeding its quota leads to a notice.
     pub is_free_tier: bool,
     /// Whether the account's notice has ended, so that spaces beyond the quota are withheld.
     pub has_notice_ended: bool,
@@ -71,7 +71,7 @@ pub struct QuotaReport {
     pub is_full: bool,
     /// Whether the free tier's quota is exceeded, which starts or continues a notice.
     pub needs_notice: bool,
-    /// Whether a quota outside the free tier is used up. A space then accepts no new files, unless
+    /// Whether [`Limits::file_quota`] is used up. A space then accepts no new files, unless
     /// it has another reference with quota remaining.
     pub are_files_paused: bool,
     /// The hosted spaces, in input order.
@@ -111,6 +111,17 @@ impl Limits {
             has_notice_ended: false,
             now,
         }
+    }
+
+    /// The usage in bytes from which no new files are accepted. `None` means unlimited. A free
+    /// account may exceed its quota during a notice, up to [`DEFAULT_QUOTA_BYTES`].
+    pub fn file_quota(&self) -> Option<u64> {
+        let floor = if self.is_free_tier {
+            DEFAULT_QUOTA_BYTES
+        } else {
+            0
+        };
+        self.quota.map(|quota| quota.max(floor))
     }
 
     fn is_reached(&self, bytes: u64) -> bool {
@@ -201,7 +212,7 @@ impl QuotaReport {
             quota: limits.quota,
             is_full: limits.is_reached(bytes) || count >= limits.max_spaces,
             needs_notice: limits.is_exceeded(bytes),
-            are_files_paused: limits.is_reached(bytes) && !limits.is_free_tier,
+            are_files_paused: limits.file_quota().is_some_and(|quota| bytes >= quota),
             ..report
         }
     }

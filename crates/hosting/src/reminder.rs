@@ -256,11 +256,7 @@ fn current_stage(
     policy: &Policy,
     now: u64,
 ) -> (Stage, Option<Reminder>) {
-    let grace_ends_at = match subscription.granted_until(policy) {
-        0 => 0,
-        until => until.saturating_add(policy.grace_seconds),
-    };
-    let lapses_at = grace_ends_at.max(subscription.ledger.balance().lapses_at());
+    let lapses_at = subscription.lapses_at(policy);
     let plan = subscription.plan(policy, now);
     match (
         subscription.state(policy, now),

@@ -1,5 +1,7 @@
 //! Decides the outcome of a usage review: notices, withheld spaces and the next deadline (08 §17).
 
+use std::collections::BTreeMap;
+
 use minca_record::content_id::ContentId;
 
 use crate::constants::{DAY, HOUR};
@@ -30,7 +32,7 @@ pub struct ReviewTime {
 /// A change to a pass that is, or is about to be, withheld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PassChange {
-    /// Stop hosting the space, but retain it.
+    /// Stop hosting the space, but retain it. Extends the retention of a withheld space.
     Withhold {
         /// The space's size.
         bytes: u64,
@@ -69,11 +71,15 @@ impl Usage {
 }
 
 impl Review {
-    /// Reviews a carry space. Dates that were already set never change.
+    /// Reviews a carry space. Dates that were already set never move earlier.
+    ///
+    /// `served_until` has the end of service of each space whose own subscription has run out, in
+    /// Unix seconds. The retention of a withheld space starts no earlier.
     pub fn decide(
         usage: &Usage,
         limits: &Limits,
         tier: Option<FreeTier>,
+        served_until: &BTreeMap<ContentId, u64>,
         time: ReviewTime,
     ) -> Review {
         let report = usage.evaluate(limits, time.trusted);
@@ -92,18 +98,29 @@ impl Review {
             }
             (notice, after_days(tier.window_days.saturating_add(1)))
         });
+        let keep_seconds = tier.map_or(0, |tier| tier.keep_days.saturating_mul(DAY));
         let mut changes = Vec::new();
         for space in &usage.passed {
             let is_withheld = report.withheld.iter().any(|(id, _)| *id == space.space);
+            let served_until = served_until.get(&space.space);
+            let earliest_end = served_until.map_or(0, |at| at.saturating_add(keep_seconds));
+            let mut withhold = |keep_until| {
+                deadlines.push(keep_until);
+                PassChange::Withhold {
+                    bytes: space.bytes,
+                    keep_until,
+                }
+            };
             let change = match (space.state, is_withheld) {
                 (PassState::Hosted, true) => {
-                    let keep_until = after_days(tier.map_or(0, |tier| tier.keep_days));
-                    deadlines.push(keep_until);
-                    PassChange::Withhold {
-                        bytes: space.bytes,
-                        keep_until,
-                    }
+                    withhold(earliest_end.max(time.latest.saturating_add(keep_seconds)))
                 }
+                (
+                    PassState::Withheld {
+                        keep_until: Some(end),
+                    },
+                    true,
+                ) if end < earliest_end => withhold(earliest_end),
                 (PassState::Withheld { .. }, false) => PassChange::Resume,
                 (
                     PassState::Withheld {

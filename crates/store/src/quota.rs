@@ -27,7 +27,7 @@ pub async fn quota_usage(
 
 /// The bytes by which a space may still grow at `now`: the largest remaining quota among a few of
 /// the carry spaces that reference it and accept new files. `None` is unlimited, for example if the
-/// operator references the space, or on the free tier, which gives notice instead.
+/// operator references the space, or an account on the paid plan does.
 ///
 /// # Errors
 /// If the store fails.
@@ -40,7 +40,7 @@ pub async fn remaining_quota(
     let mut max = None;
     for carry_space in store.carry_spaces_under_quota(space).await? {
         let limits = Limits::new(&store.subscriptions_for(&carry_space).await?, policy, now);
-        let Some(quota) = limits.quota.filter(|_| !limits.is_free_tier) else {
+        let Some(quota) = limits.file_quota() else {
             return Ok(None);
         };
         let report = store.usage(&carry_space).await?.evaluate(&limits, now);

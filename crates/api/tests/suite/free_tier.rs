@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use billing::{Event, Money, Posting};
-use hosting::policy::{FreeTier, Policy, Pricing};
+use hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy, Pricing};
+use hosting::quota::PassState;
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ const TIER: FreeTier = FreeTier {
 };
 
 /// One clock per test, because a service takes a function pointer.
-static CLOCKS: [AtomicU64; 8] = [const { AtomicU64::new(0) }; 8];
+static CLOCKS: [AtomicU64; 11] = [const { AtomicU64::new(0) }; 11];
 
 /// A dollar per GB and month.
 fn policy(free_tier: Option<FreeTier>) -> Policy {
@@ -243,7 +244,7 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     assert!(!fixture.references(numbered(1)).await.are_files_paused);
     let (store, space) = (Arc::clone(&fixture.host.store), numbered(1));
     let remaining = store::remaining_quota(&*store, &policy(Some(TIER)), &space, until).await;
-    assert_eq!(remaining.unwrap(), None);
+    assert_eq!(remaining.unwrap(), Some(DEFAULT_QUOTA_BYTES - 2 * GB));
 
     fixture.run_until(until).await;
     assert_eq!(fixture.hosted().await, [0]);
@@ -389,6 +390,18 @@ async fn a_stopped_space_is_hosted_only_while_it_pays_for_itself() {
     fixture.run_for(31).await;
     assert_eq!(fixture.status("subscription").await["spaces"], 0);
     assert!(fixture.references(club.id()).await.is_hosted);
+    // The retention follows the grace.
+    let store = Arc::clone(&fixture.host.store);
+    let lapses_at = store
+        .subscription(&own)
+        .await
+        .unwrap()
+        .unwrap()
+        .lapses_at(&policy(Some(TIER)));
+    assert!(lapses_at > fixture.now());
+    let keep_until = Some(lapses_at + 20 * DAY);
+    let usage = store.usage(&carry_space()).await.unwrap();
+    assert_eq!(usage.passed[0].state, PassState::Withheld { keep_until });
     assert_eq!(fixture.sweep().await, 1);
     assert!(!fixture.references(club.id()).await.is_hosted);
 
@@ -455,4 +468,57 @@ async fn the_leader_applies_a_payment_between_rounds() {
     testkit::eventually!(fixture.host.metrics.runs("quota", "ok") > 0);
     fixture.pay(id("other"), 1).await;
     testkit::eventually!(fixture.hosted().await == [0]);
+}
+
+#[tokio::test]
+async fn a_free_account_far_over_its_quota_stores_no_new_files_until_it_pays() {
+    let mut fixture = Fixture::start::<8>(policy(Some(TIER)), 100).await;
+    fixture
+        .subscribe("subscription", &[DEFAULT_QUOTA_BYTES])
+        .await;
+    let references = fixture.references(numbered(0)).await;
+    assert!(references.is_hosted && references.are_files_paused);
+    fixture.pay(id("subscription"), 1).await;
+    fixture.round().await;
+    assert!(!fixture.references(numbered(0)).await.are_files_paused);
+}
+
+#[tokio::test]
+async fn accounts_get_a_grace_period_if_the_free_tier_is_off_after_a_restore() {
+    let mut fixture = Fixture::start::<9>(policy(Some(TIER)), 20).await;
+    fixture.subscribe("subscription", &[GB]).await;
+    fixture.run_for(1).await;
+    let (bucket, store) = (fixture.host.bucket().await, Arc::clone(&fixture.host.store));
+    let now = fixture.now();
+    api::hosting::restore(&*store, &bucket, &secret(), &policy(Some(TIER)), now)
+        .await
+        .unwrap();
+    let free_tier_ended_at = store.record_free_tier(false, now).await.unwrap();
+    fixture
+        .restart(Policy {
+            free_tier_ended_at,
+            ..policy(None)
+        })
+        .await;
+    assert_eq!(fixture.sweep().await, 0);
+    assert_eq!(fixture.status("subscription").await["state"], "grace");
+    assert_eq!(fixture.hosted().await, [0]);
+}
+
+#[tokio::test]
+async fn a_notice_clears_although_the_queue_never_drains() {
+    let mut fixture = Fixture::start::<10>(policy(Some(TIER)), 100).await;
+    fixture.subscribe("subscription", &[2 * GB]).await;
+    fixture.resize(numbered(0), 0).await;
+    // One review is requested again whenever it finishes.
+    let busy = id("other");
+    let insert = format!("INSERT INTO reviews (id, due_at) VALUES ('{busy}', 0)");
+    let trigger = format!(
+        "CREATE TRIGGER busy AFTER DELETE ON reviews WHEN old.id = '{busy}' BEGIN {insert}; END"
+    );
+    fixture.execute(format!("{insert}; {trigger}")).await;
+    fixture.clock.0.fetch_add(42 * DAY, Ordering::Relaxed);
+    assert!(!fixture.host.service.billing_round().await.unwrap());
+    let usage = fixture.host.store.usage(&carry_space()).await.unwrap();
+    assert_eq!(usage.notice, None);
 }

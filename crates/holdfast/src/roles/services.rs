@@ -86,6 +86,9 @@ impl Services {
             policy.charges_since = hosting
                 .record_billing_mode(policy.is_free, clock.latest())
                 .await?;
+            policy.free_tier_ended_at = hosting
+                .record_free_tier(policy.free_tier.is_some(), clock.latest())
+                .await?;
         }
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let subscriptions = policy.clone().map(|policy| {

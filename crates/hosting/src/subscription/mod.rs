@@ -195,9 +195,21 @@ impl Subscription {
 
     /// The operator's date, or the end of free hosting if that is later.
     pub(crate) fn granted_until(&self, policy: &Policy) -> u64 {
-        let was_free = self.created_at < policy.charges_since;
-        let free_until = if was_free { policy.charges_since } else { 0 };
+        let since = match self.id {
+            SubscriptionId::Account(_) => policy.charges_accounts_since(),
+            SubscriptionId::Space(_) => policy.charges_since,
+        };
+        let free_until = if self.created_at < since { since } else { 0 };
         self.paid_until.max(free_until)
+    }
+
+    /// When the grace period ends or ended, in Unix seconds. 0 if there never was one.
+    pub fn lapses_at(&self, policy: &Policy) -> u64 {
+        let grace_ends_at = match self.granted_until(policy) {
+            0 => 0,
+            until => until.saturating_add(policy.grace_seconds),
+        };
+        grace_ends_at.max(self.ledger.balance().lapses_at())
     }
 
     /// A status's `paidUntil`: the later of the operator's date and the balance's estimate.

@@ -26,6 +26,9 @@ pub struct Policy {
     /// Older subscriptions count as paid until then, so that they get a grace period instead of
     /// lapsing immediately.
     pub charges_since: u64,
+    /// When the free tier was turned off, in Unix seconds, or 0 if it is on or never was. It has the
+    /// effect of `charges_since`, but only on accounts.
+    pub free_tier_ended_at: u64,
     /// Default storage quota per subscription, in bytes. `None` means unlimited.
     pub quota: Option<u64>,
     /// The only accounts that may use the host. `None` allows all accounts.
@@ -76,6 +79,7 @@ impl Policy {
             is_free: false,
             grace_seconds: DEFAULT_GRACE_SECONDS,
             charges_since: 0,
+            free_tier_ended_at: 0,
             quota: Some(DEFAULT_QUOTA_BYTES),
             allowlist: None,
             pricing: None,
@@ -108,6 +112,11 @@ impl Policy {
     pub fn free_tier_for(&self, id: &SubscriptionId) -> Option<FreeTier> {
         self.free_tier
             .filter(|_| matches!(id, SubscriptionId::Account(_)))
+    }
+
+    /// When accounts last stopped being hosted for free, in Unix seconds, or 0.
+    pub fn charges_accounts_since(&self) -> u64 {
+        self.charges_since.max(self.free_tier_ended_at)
     }
 
     /// How long a free account is kept without a signed request. `None` if it never expires.

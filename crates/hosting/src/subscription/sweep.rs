@@ -90,7 +90,7 @@ pub struct OverdueFilter {
     pub created_before: u64,
     /// The balance's grace must have ended by this time.
     pub lapsed_by: u64,
-    /// Whether only self-funded spaces match, because accounts have a free tier.
+    /// Whether only self-funded spaces match, because accounts have a free tier or recently had.
     pub excludes_accounts: bool,
 }
 
@@ -100,8 +100,9 @@ impl OverdueFilter {
     pub fn at(policy: &Policy, now: u64) -> Option<OverdueFilter> {
         // If the host only recently started charging, all older subscriptions are in their grace
         // period. The few unpaid ones created since then are swept once that period ends.
-        let is_in_grace = policy.charges_since.saturating_add(policy.grace_seconds) >= now;
-        if policy.is_free || (policy.charges_since > 0 && is_in_grace) {
+        let is_in_grace =
+            |since: u64| since > 0 && since.saturating_add(policy.grace_seconds) >= now;
+        if policy.is_free || is_in_grace(policy.charges_since) {
             return None;
         }
         Some(OverdueFilter {
@@ -110,7 +111,7 @@ impl OverdueFilter {
             invoiced_before: now.saturating_sub(INVOICE_TTL_SECONDS),
             created_before: now.saturating_sub(NEVER_PAID_RETENTION_SECONDS),
             lapsed_by: now,
-            excludes_accounts: policy.free_tier.is_some(),
+            excludes_accounts: policy.free_tier.is_some() || is_in_grace(policy.free_tier_ended_at),
         })
     }
 }

@@ -1,6 +1,8 @@
 //! Admitting and withholding spaces under a quota, and the dates of a notice (08 §17).
 
-use hosting::policy::{FreeTier, Policy};
+use std::collections::BTreeMap;
+
+use hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy};
 use hosting::quota::PassState::{Hosted, Waiting, Withheld};
 use hosting::quota::{BlockingLimit, Limits, MAX_SPACES, PassState, QuotaReport, RequestedSpace};
 use hosting::review::{PassChange, Review, ReviewTime, Usage};
@@ -145,6 +147,55 @@ fn the_idle_period_follows_the_last_request_and_the_paid_plan() {
     assert_eq!([90, 91, 500].map(reprieve), [None, Some(101), Some(110)]);
 }
 
+#[test]
+fn a_free_account_stores_files_up_to_the_larger_of_its_quota_and_the_default() {
+    for (quota, cap) in [(100, DEFAULT_QUOTA_BYTES), (1 << 40, 1 << 40)] {
+        let limits = Limits {
+            is_free_tier: true,
+            ..limits(Some(quota))
+        };
+        let is_paused = |bytes| QuotaReport::evaluate(&limits, bytes, &[]).are_files_paused;
+        assert_eq!([cap - 1, cap].map(is_paused), [false, true]);
+    }
+}
+
+#[test]
+fn retention_starts_when_the_own_subscription_stops_serving() {
+    let changes = |state, served_until| {
+        let space = RequestedSpace {
+            is_stopped: true,
+            ..requested(1, 7, state)
+        };
+        let usage = Usage {
+            passed: vec![space],
+            ..Usage::default()
+        };
+        let served_until = BTreeMap::from([(space.space, served_until)]);
+        let time = ReviewTime {
+            trusted: 10,
+            latest: 10,
+        };
+        Review::decide(&usage, &after_notice(), Some(TIER), &served_until, time).changes
+    };
+    let kept_from = |start| {
+        let keep_until = start + 4 * DAY;
+        [(
+            dummy_id(1),
+            PassChange::Withhold {
+                bytes: 7,
+                keep_until,
+            },
+        )]
+    };
+    assert_eq!(changes(Hosted, 5), kept_from(10));
+    assert_eq!(changes(Hosted, 50), kept_from(50));
+    let withheld = Withheld {
+        keep_until: Some(50 + 4 * DAY),
+    };
+    assert_eq!(changes(withheld, 51), kept_from(51));
+    assert_eq!(changes(withheld, 50), []);
+}
+
 proptest! {
     /// Each step resizes a space, pays or stops paying, changes the settings, and lets time pass.
     /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a change.
@@ -169,7 +220,7 @@ proptest! {
                 let time = ReviewTime { trusted: now - lag, latest: now };
                 if due.is_some_and(|due| due <= now) {
                     let limits = Limits { quota: (!is_paid).then_some(100), now, ..after_notice() };
-                    let review = Review::decide(&usage, &limits, Some(tier), time);
+                    let review = Review::decide(&usage, &limits, Some(tier), &BTreeMap::new(), time);
                     prop_assert_eq!(review.notice.is_some(), is_over);
                     if let Some((notice, at)) = review.notice {
                         let new = (now, now + days * DAY);

@@ -53,6 +53,22 @@ fn paid_until_never_moves_backwards() {
 }
 
 #[test]
+fn only_accounts_get_a_grace_period_when_the_free_tier_ends() {
+    let policy = Policy {
+        free_tier_ended_at: NOW,
+        ..Policy::paid()
+    };
+    let (account, end) = (subscription(0), NOW + 30 * DAY);
+    assert_eq!(account.state(&policy, end), State::Grace);
+    assert_eq!(account.lapses_at(&policy), end);
+    assert_eq!(account.state(&policy, end + 1), State::Lapsed);
+    let own = Subscription::new(SubscriptionId::Space(dummy_id(1)), 1);
+    assert_eq!(own.state(&policy, NOW), State::Lapsed);
+    let is_excluded = |now| OverdueFilter::at(&policy, now).unwrap().excludes_accounts;
+    assert_eq!([end, end + 1].map(is_excluded), [true, false]);
+}
+
+#[test]
 fn free_subscription_counts_as_paid_until_charging_starts() {
     let charges_since = NOW - 10 * DAY;
     let policy = Policy {

@@ -60,7 +60,8 @@ pub trait ReviewStore: Send + Sync {
     /// day in bytes. Oldest first, for the last 400 days.
     async fn usage_history(&self, id: &SubscriptionId) -> StoreResult<Vec<(u64, u64)>>;
 
-    /// Deletes the quota notices that have cleared at `now`, and a batch of expired history.
+    /// Deletes a batch of expired history, and the quota notices that have cleared at `now` unless
+    /// their account has a review due.
     async fn prune_reviews(&self, now: u64) -> StoreResult<()>;
 
     /// When an account expires unless it signs another request. `None` if it has no such deadline.

@@ -115,6 +115,10 @@ pub trait SubscriptionStore: Send + Sync {
     /// always charged. Times are in seconds since 1970.
     async fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreResult<u64>;
 
+    /// Records whether the free tier is on. Returns when it was turned off, or 0 if it is on or
+    /// never was. Times are in seconds since 1970.
+    async fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreResult<u64>;
+
     /// The database's time, in seconds since 1970.
     async fn database_clock(&self) -> StoreResult<u64>;
 }

@@ -3,6 +3,7 @@
 //! Only subscriptions that changed or reached a deadline are reviewed. Commits request no reviews,
 //! so a read-only scan finds the spaces whose size has changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,12 +79,10 @@ impl SubscriptionService {
             cursor = store.request_reviews_for_resized(page).await?;
         }
         let now = self.billing_time().await?;
-        let is_drained = self.review_queued().await?;
-        // Until then, a notice that looks cleared may be about to be renewed.
-        if is_drained {
-            store.prune_reviews(now).await?;
-        }
-        Ok(is_drained)
+        let is_drained = self.review_queued().await;
+        // Neither a backlog nor a failing review may keep notices from clearing.
+        let pruned = store.prune_reviews(now).await;
+        is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
 
     /// Reviews a subscription in this process, so that a change takes effect before it is reported.
@@ -201,7 +200,16 @@ impl SubscriptionService {
         let (store, policy) = (&self.store, &self.policy);
         let limits = Limits::new(&store.subscriptions_for(referrer).await?, policy, now);
         let usage = store.usage(referrer).await?;
-        let review = Review::decide(&usage, &limits, policy.free_tier, time);
+        let mut served_until = BTreeMap::new();
+        for passed in &usage.passed {
+            let own = SubscriptionId::Space(passed.space);
+            if (1..=now).contains(&passed.self_funded_until)
+                && let Some(own) = store.subscription(&own).await?
+            {
+                served_until.insert(passed.space, own.lapses_at(policy));
+            }
+        }
+        let review = Review::decide(&usage, &limits, policy.free_tier, &served_until, time);
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry) {
             store
                 .renew_quota_notice(&carry.account, notice, clears_at)

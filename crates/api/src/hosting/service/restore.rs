@@ -54,6 +54,10 @@ pub async fn restore(
     now: u64,
 ) -> Result<RestoreReport, RestoreError> {
     let mut report = RestoreReport::default();
+    if policy.free_tier.is_some() {
+        // The restored accounts get a grace period if the host next starts without the free tier.
+        store.record_free_tier(true, now).await?;
+    }
     let ledger_ids = bucket.ledger_ids().await?;
     let (mut page, mut was_free) = (Vec::new(), false);
     let mut listed = bucket.list_subscriptions(secret);

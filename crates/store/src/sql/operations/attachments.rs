@@ -31,6 +31,7 @@ const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
 /// Deletes a carry space's rows, and retains it and the spaces that its passes retain until `$2`.
+/// A withheld space is retained at least until its `keep_until`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
             DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, keep_until
@@ -39,14 +40,18 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         ), detached AS (
             DELETE FROM carry_spaces WHERE carry_space = $1 RETURNING carry_space
         )
-        UPDATE spaces s SET retain_until = greatest(s.retain_until, $2),
+        UPDATE spaces s SET retain_until = greatest(s.retain_until, $2, released.keep_until),
             pass_key = coalesce(nullif(released.key, $3), s.pass_key)
         FROM (
-            SELECT space, key FROM ended WHERE NOT is_waiting OR keep_until IS NOT NULL
-            UNION SELECT carry_space, NULL FROM detached
-        ) AS released (id, key)
+            SELECT space, key, keep_until FROM ended WHERE NOT is_waiting OR keep_until IS NOT NULL
+            UNION SELECT carry_space, NULL, NULL FROM detached
+        ) AS released (id, key, keep_until)
         WHERE s.id = released.id",
-    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2),
+    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2, coalesce(
+                (SELECT keep_until FROM passes INDEXED BY passes_by_space
+                 WHERE space = spaces.id AND carry_space = $1),
+                0
+            )),
             pass_key = coalesce(
                 (SELECT nullif(key, $3) FROM passes INDEXED BY passes_by_space
                  WHERE space = spaces.id AND carry_space = $1),

@@ -37,7 +37,8 @@ const CLAMP_PAST_TIMES: [&str; 3] = [
     "UPDATE files SET since = $1 WHERE stage >= 3 AND since > $1",
     "UPDATE spaces SET files_to_delete_since = $1 WHERE files_to_delete_since > $1",
     "UPDATE host_properties SET value = CAST(CAST($1 AS bigint) AS text)
-     WHERE CASE WHEN name = 'billing_mode' AND value <> 'free' THEN CAST(value AS bigint) > $1 END",
+     WHERE CASE WHEN name IN ('billing_mode', 'free_tier') AND value <> 'free'
+        THEN CAST(value AS bigint) > $1 END",
 ];
 
 const CLAMP_SCHEDULES: [Sql; 2] = [

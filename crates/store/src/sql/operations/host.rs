@@ -32,6 +32,7 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 /// Scans `spaces` and `subscriptions` once each. The filters mirror `Subscription::state`. `$1` is
 /// when charging began; `$2` and `$3` are the earliest ends of an active subscription and of one in
 /// its grace period. `$4` is the current time, and `$5` is whether accounts have a free tier.
+/// `$6` replaces `$1` for accounts.
 const TOTALS: &str = "SELECT s.*, u.*,
         (SELECT count(*) FROM quota_notices),
         (SELECT count(*) FROM reviews WHERE due_at <= $4),
@@ -53,7 +54,8 @@ const TOTALS: &str = "SELECT s.*, u.*,
                 ends >= $3 OR lapses_at > $4 AS is_in_service
             FROM (
                 SELECT $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
-                    CASE WHEN created_at < $1 AND paid_until < $1 THEN $1 ELSE paid_until END AS ends
+                    greatest(paid_until, CASE WHEN id LIKE 'did:%' AND created_at < $6 THEN $6
+                        WHEN created_at < $1 THEN $1 ELSE 0 END) AS ends
                 FROM subscriptions
             ) terms
         ) states
@@ -134,6 +136,7 @@ impl MaintenanceStore for SqlStore {
             &grace_from,
             &now,
             &policy.free_tier.is_some(),
+            &policy.charges_accounts_since(),
         ];
         self.run(op, self.read_one(TOTALS, params)).await
     }

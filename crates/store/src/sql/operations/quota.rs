@@ -73,7 +73,7 @@ pub(crate) const PAUSE_FILES: &str = "UPDATE carry_spaces SET are_files_paused =
 
 pub(crate) const WITHHOLD: &str =
     "UPDATE passes SET is_waiting = true, withheld_bytes = $3, keep_until = $4
-    WHERE carry_space = $1 AND space = $2 AND NOT is_waiting RETURNING key";
+    WHERE carry_space = $1 AND space = $2 AND (NOT is_waiting OR keep_until < $4) RETURNING key";
 
 const RELEASE: &str = "UPDATE passes SET keep_until = NULL
     WHERE carry_space = $1 AND space = $2 AND keep_until IS NOT NULL RETURNING key";

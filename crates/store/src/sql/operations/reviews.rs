@@ -102,6 +102,12 @@ pub(crate) const PRUNE_HISTORY: Sql = Sql::PerDatabase {
         WHERE (id, day) IN (SELECT id, day FROM usage_history WHERE day < $1 LIMIT $2)",
 };
 
+/// A due review may be about to renew its account's notice.
+const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND NOT EXISTS (
+    SELECT 1 FROM carry_spaces c INNER JOIN subscriptions u ON u.carry_space = c.carry_space
+    WHERE c.account = quota_notices.account
+        AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
+
 pub(crate) const IDLE: &str = "SELECT idle_at, id FROM subscriptions
     WHERE idle_at <= $1 AND (idle_at, id) > ($2, $3) ORDER BY idle_at, id LIMIT $4";
 
@@ -247,8 +253,9 @@ impl ReviewStore for SqlStore {
             let cutoff = now.saturating_sub(HISTORY_SECONDS);
             tx.execute(PRUNE_HISTORY, &[&cutoff, &HISTORY_ROWS_PER_PRUNE])
                 .await?;
-            let sql = "DELETE FROM quota_notices WHERE clears_at <= $1";
-            tx.execute_and_commit(sql, &[&now]).await.map(drop)
+            tx.execute_and_commit(PRUNE_NOTICES, &[&now])
+                .await
+                .map(drop)
         })
         .await
     }

@@ -21,20 +21,23 @@ use crate::traits::{SearchStore, SubscriptionMatch, SubscriptionSearch};
 /// sweep deletes lapsed ones, so a page is full after a few rows.
 pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     "id > $1 AND id < $2 AND ($7 OR ($6 AND id < 'space:') OR depleted_at > $4
-        OR greatest(paid_until, CASE WHEN created_at < $5 THEN $5 ELSE 0 END) >= $4)
+        OR greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
+            WHEN created_at < $5 THEN $5 ELSE 0 END) >= $4)
     ORDER BY id LIMIT $3"
 );
 
-/// The subscriptions in grace if `$7`, and otherwise the lapsed ones. `$8` is the earliest paid
+/// The subscriptions in grace if `$7`, and otherwise the lapsed ones. `$9` is the earliest paid
 /// date that is still in grace. Reads only the unpaid part of `subscriptions_by_end`: the
 /// concatenation keeps the planner from walking the primary key instead.
 pub(crate) const UNPAID: &str = "SELECT id
     FROM subscriptions /*sqlite INDEXED BY subscriptions_by_end*/
     WHERE substr(id, 1, 1) IN ('s', CASE WHEN $6 THEN 's' ELSE 'd' END)
         AND greatest(paid_until, depleted_at) <= $4 AND id || '' > $1 AND id || '' < $2
-        AND greatest(paid_until, CASE WHEN created_at < $5 THEN $5 ELSE 0 END) < $4
+        AND greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
+            WHEN created_at < $5 THEN $5 ELSE 0 END) < $4
         AND $7 = (lapses_at > $4
-            OR greatest(paid_until, CASE WHEN created_at < $5 THEN $5 ELSE 0 END) >= $8)
+            OR greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
+            WHEN created_at < $5 THEN $5 ELSE 0 END) >= $9)
     ORDER BY id || '' LIMIT $3";
 
 /// The subscription `$1`, those of the account `$1`, and those that reference the space `$2`.
@@ -81,6 +84,7 @@ impl SearchStore for SqlStore {
                 &policy.charges_since,
                 &policy.free_tier.is_some(),
                 &flag,
+                &policy.charges_accounts_since(),
                 &grace_from,
             ];
             let ids = match SubscriptionId::parse(&prefix) {

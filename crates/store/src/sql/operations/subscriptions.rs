@@ -92,11 +92,11 @@ const INSERT_REQUEST: &str = "INSERT INTO accepted_requests (key, expires_at) VA
     ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at
     WHERE accepted_requests.expires_at < $3";
 
-/// The property is `free`, or the time `$2` at which the host stopped being free. A host that has
-/// always charged has no row.
+/// The property `$3` is `free`, or the time `$2` at which that ended. There is no row if it never
+/// was `free`.
 const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
-    SELECT 'billing_mode', 'free'
-    WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'billing_mode')
+    SELECT $3, 'free'
+    WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = $3)
     ON CONFLICT (name) DO UPDATE SET value = CASE
         WHEN $1 THEN 'free'
         WHEN host_properties.value = 'free' THEN $2
@@ -317,17 +317,27 @@ impl SubscriptionStore for SqlStore {
 
     async fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreResult<u64> {
         let op = Operation::new("record_billing_mode", "subscriptions");
-        let params: Params = &[&is_free, &now.to_string()];
-        let mut stored: Vec<String> = self
-            .run(op, self.write_returning(RECORD_BILLING_MODE, params))
-            .await?;
-        Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))
+        self.run(op, record_mode(self, "billing_mode", is_free, now))
+            .await
+    }
+
+    async fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreResult<u64> {
+        let op = Operation::new("record_free_tier", "subscriptions");
+        self.run(op, record_mode(self, "free_tier", is_enabled, now))
+            .await
     }
 
     async fn database_clock(&self) -> StoreResult<u64> {
         let op = Operation::new("database_clock", "subscriptions");
         self.run(op, self.read_one(clock::NOW, &[])).await
     }
+}
+
+/// Returns when the property `name` stopped being `free`, or 0.
+async fn record_mode(store: &SqlStore, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
+    let params: Params = &[&is_free, &now.to_string(), &name];
+    let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
+    Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))
 }
 
 /// Writes a subscription and updates its references. The caller rolls back unless it was written.

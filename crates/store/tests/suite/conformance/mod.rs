@@ -164,6 +164,7 @@ macro_rules! conformance_tests {
             reviews::history_has_the_last_size_of_each_day_with_a_change,
             reviews::a_notice_keeps_its_dates_until_it_clears,
             reviews::a_withheld_space_keeps_its_size_after_its_deletion,
+            reviews::the_retention_of_a_withheld_space_only_grows,
             reviews::usage_reports_when_a_space_pays_for_itself,
             reviews::the_sweep_skips_accounts_on_the_free_tier,
             suspensions::a_suspended_accounts_spaces_are_unhosted_but_not_deleted,

@@ -376,7 +376,7 @@ async fn random_change(
         19..=21 => {
             let withhold = PassChange::Withhold {
                 bytes: 0,
-                keep_until: now,
+                keep_until: 0,
             };
             let change = *[withhold, PassChange::Release, PassChange::Resume]
                 .choose(rng)

@@ -183,6 +183,11 @@ pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &dyn Store) 
         store.totals(&free_tier(), 9).await.unwrap().quota_notices,
         1
     );
+    // Only a due review of the account itself protects its notice.
+    store.prune_reviews(30).await.unwrap();
+    let review = store.due_reviews(0, 1).await.unwrap()[0];
+    store.finish_review(&review, Some(31)).await.unwrap();
+    store.request_review(&id(2)).await.unwrap();
     store.prune_reviews(29).await.unwrap();
     assert_eq!(stored().await, Some(notice(1)));
     store.prune_reviews(30).await.unwrap();
@@ -237,6 +242,26 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &d
     assert_eq!(change(PassChange::Release).await, withheld(None));
     assert_eq!(change(PassChange::Resume).await, (PassState::Hosted, 0));
     assert_eq!(hosted_numbers(store).await, [1, 7]);
+}
+
+pub(crate) async fn the_retention_of_a_withheld_space_only_grows(store: &dyn Store) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    add_pass(store, &lease, 1, &pass_target(7)).await;
+    for keep_until in [50, 70, 60] {
+        let changes = [(
+            space(7),
+            PassChange::Withhold {
+                bytes: 1,
+                keep_until,
+            },
+        )];
+        store.change_passes(&space(1), &changes, 0).await.unwrap();
+    }
+    detach(store, 1, 10).await;
+    for (number, delete_at) in [(1, 10), (7, 70)] {
+        let references = store.references(&space(number)).await.unwrap();
+        assert_eq!(references.unwrap().delete_at, Some(delete_at));
+    }
 }
 
 pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &dyn Store) {

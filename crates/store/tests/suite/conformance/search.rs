@@ -61,6 +61,10 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &dyn Store) {
         charges_since: NOW - 5,
         ..priced.clone()
     };
+    let had_free_tier = Policy {
+        free_tier_ended_at: NOW,
+        ..formerly_free.clone()
+    };
     let with_free_tier = Policy {
         free_tier: Some(FreeTier {
             account_bytes: 1,
@@ -75,7 +79,13 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &dyn Store) {
     };
     let all = store.subscriptions(None, 99).await.unwrap();
     let boundaries = [NOW - 6, NOW, NOW + MONTH_SECONDS, NOW + 2 * MONTH_SECONDS];
-    for policy in [priced, formerly_free, with_free_tier, Policy::free(None)] {
+    for policy in [
+        priced,
+        formerly_free,
+        had_free_tier,
+        with_free_tier,
+        Policy::free(None),
+    ] {
         for now in boundaries.into_iter().flat_map(|time| [time, time + 1]) {
             for state in [State::Active, State::Grace, State::Lapsed] {
                 let criteria = SubscriptionSearch {

@@ -350,7 +350,11 @@ impl Model {
             charges_since: NOW - 14 * DAY,
             ..policy.clone()
         };
-        for policy in [policy, &was_free, &Policy::free(None)] {
+        let had_free_tier = Policy {
+            free_tier_ended_at: NOW - DAY,
+            ..was_free.clone()
+        };
+        for policy in [policy, &was_free, &had_free_tier, &Policy::free(None)] {
             let totals = store.totals(policy, now).await.unwrap();
             let expected = [State::Active, State::Grace, State::Lapsed].map(|state| {
                 let all = self.subscriptions.values();
@@ -465,4 +469,11 @@ pub(crate) async fn the_start_of_charging_is_recorded_when_a_free_host_turns_pai
     assert_eq!(record(false, NOW + 4).await, NOW + 3);
     assert_eq!(record(true, NOW + 5).await, 0);
     assert_eq!(record(false, NOW + 6).await, NOW + 6);
+    for (is_enabled, now, ended_at) in [(false, 1, 0), (true, 2, 0), (false, 3, 3), (false, 4, 3)] {
+        assert_eq!(
+            store.record_free_tier(is_enabled, now).await.unwrap(),
+            ended_at
+        );
+    }
+    assert_eq!(record(false, NOW + 7).await, NOW + 6);
 }
