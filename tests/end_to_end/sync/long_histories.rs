@@ -35,12 +35,15 @@ async fn round_trip(mut kit: Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_2000_versions_syncs_on_sqlite() {
-    round_trip(Kit::start().await).await;
+    Box::pin(round_trip(Kit::start().await)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_2000_versions_syncs_on_postgres() {
     let server = Server::start();
     migrate_with_shards(&server, 1).await;
-    round_trip(Kit::start_with(&["--store-url", &server.url()]).await).await;
+    Box::pin(round_trip(
+        Kit::start_with(&["--store-url", &server.url()]).await,
+    ))
+    .await;
 }
