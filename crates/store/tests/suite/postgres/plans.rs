@@ -647,9 +647,14 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     .await
     .unwrap();
     assert!(read.len() > 10);
+    let limit = |index: &str| match index {
+        // The search for resized spaces reads a whole page of them, by design.
+        "spaces_pkey" => MAX_TUPLES_READ + 1_000,
+        _ => MAX_TUPLES_READ,
+    };
     let excessive: Vec<_> = read
         .iter()
-        .filter(|(_, tuples)| *tuples > MAX_TUPLES_READ)
+        .filter(|(index, tuples)| *tuples > limit(index))
         .collect();
     assert!(excessive.is_empty(), "read too many entries: {excessive:?}");
 }
