@@ -37,6 +37,7 @@ pub(super) struct RateLimits {
     unknown_detaches: Mutex<LocalRateLimit<()>>,
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
     total_checkouts: Mutex<LocalRateLimit<()>>,
+    webhook_warnings: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
     creations: RateLimit,
 }
@@ -51,6 +52,7 @@ impl RateLimits {
             unknown_detaches: per_minute(UNKNOWN_DETACHES_PER_MINUTE),
             checkouts: per_minute(CHECKOUTS_PER_MINUTE),
             total_checkouts: per_minute(TOTAL_CHECKOUTS_PER_MINUTE),
+            webhook_warnings: per_minute(1),
             changes: RateLimit::per_hour(settings.carry_calls_per_hour),
             creations: RateLimit::per_day(settings.new_subscriptions_per_day),
         }
@@ -72,6 +74,12 @@ impl RateLimits {
         result
             .and_then(|()| self.total_checkouts.lock().try_acquire((), now))
             .map_err(ApiError::too_many_requests)
+    }
+
+    /// Whether to log an unverified webhook. Anyone can send one, so most are not logged.
+    pub(super) fn may_log_webhook(&self) -> bool {
+        let mut limit = self.webhook_warnings.lock();
+        limit.try_acquire((), Instant::now()).is_ok()
     }
 
     pub(super) fn record_failure(&self, client: AddressKey) {

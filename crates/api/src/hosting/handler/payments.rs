@@ -105,6 +105,9 @@ impl Handler {
                 Err(error) => ("failed", Err(error)),
             },
             Err(error @ (WebhookError::Signature | WebhookError::Stale)) => {
+                if self.limits.may_log_webhook() {
+                    tracing::warn!(%error, "rejected a webhook that could not be verified");
+                }
                 let error = ApiError::new(StatusCode::BAD_REQUEST, error);
                 ("unverified", Err(error))
             }
