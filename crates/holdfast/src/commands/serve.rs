@@ -121,7 +121,9 @@ fn hosting_notice(config: &Config, address: SocketAddr) -> String {
         let address = local_address(address);
         format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
     } else if config.hosting.enabled {
-        "Hosting is on. In the app, enter this host's public https URL.".to_owned()
+        let url = config.hosting.url.as_deref();
+        let url = url.unwrap_or("this host's public https URL");
+        format!("Hosting is on. In the app, enter {url}")
     } else {
         "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
     }

@@ -182,6 +182,14 @@ fn advice(
         }
         _ => return None,
     };
+    // The host's own message may already say what to do.
+    let text = error.to_string();
+    if status >= 500
+        && retry_after.is_none()
+        && (text.contains("try again") || text.contains("operator"))
+    {
+        return None;
+    }
     let when = match retry_after {
         Some(seconds) => format!("in {seconds} s"),
         None => "later".to_owned(),

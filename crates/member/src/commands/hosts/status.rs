@@ -158,7 +158,8 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
     if let Some(fund) = status.fund {
         let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
         let daily = Money::from_micros(fund.daily.cast_signed());
-        lines.push(format!("balance  ${balance}, spending ${daily} a day"));
+        let balance = format!("${balance}").replace("$-", "-$");
+        lines.push(format!("balance  {balance}, spending ${daily} a day"));
     }
     if status.paid_until > 0 {
         let renews = if status.renews {
