@@ -1,0 +1,98 @@
+//! The throughput of one file to and from a host with a folder bucket.
+
+use std::time::Instant;
+
+use clock::UnixTime;
+use member::client::{Connection, Options};
+use member::identity::randomness::SystemRandomness;
+use member::replica::{Replica, Write};
+use member::storage::files::files_entry;
+use member::storage::local_store::LocalStore;
+use minca_record::files::{CHUNK_SIZE, FileRef};
+use minca_record::json::Object;
+use minca_record::url::NodeUrl;
+use minca_record::version::Version;
+
+use crate::client::TIMEOUT;
+use crate::host::Storage;
+use crate::report::Report;
+use crate::report::Target::AtLeast;
+use crate::tenant::{Tenant, enroll};
+use crate::{Run, scaled};
+
+/// Several times the burst that the rate limits allow.
+const FILE_BYTES: usize = 256 << 20;
+
+pub(crate) async fn file(run: Run, report: &mut Report) {
+    let storage = Storage::new(run.backend);
+    let host = storage.serve(&[]);
+    let tenant = enroll(&host, 1).await.remove(0);
+    let before = host.metrics().await;
+
+    let mut writer = FullDevice::new(&tenant);
+    let (file, record) = writer.add_file(scaled(FILE_BYTES, run.scale));
+    let speed = |started: Instant| file.size as f64 / 1e6 / started.elapsed().as_secs_f64();
+    eprintln!("  measuring: pid {}", host.pid());
+    let started = Instant::now();
+    writer.upload(&host.url, file, &record).await;
+    report.add("upload, MB/s", speed(started), AtLeast(50.0));
+
+    let started = Instant::now();
+    FullDevice::new(&tenant).download(&host.url, file).await;
+    report.add("download, MB/s", speed(started), AtLeast(50.0));
+    host.metrics().await.limit_hits(&before);
+}
+
+/// A device that runs the whole client, with its versions and files in memory.
+pub(crate) struct FullDevice(Replica);
+
+impl FullDevice {
+    pub(crate) fn new(tenant: &Tenant) -> FullDevice {
+        let Tenant { space, device, .. } = tenant.other_device();
+        let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+        FullDevice(Replica::new(space, device, store, randomness))
+    }
+
+    /// Creates a file of at least `bytes` random bytes, and a record that refers to it.
+    pub(crate) fn add_file(&mut self, bytes: usize) -> (FileRef, Version) {
+        let mut chunks = (0..bytes.div_ceil(CHUNK_SIZE as usize)).map(|_| {
+            let mut chunk = vec![0; CHUNK_SIZE as usize];
+            rand::fill(&mut chunk[..]);
+            Ok(chunk)
+        });
+        let list = self.0.sync_mut().files_mut().add(&mut chunks).unwrap();
+        let (id, size) = (list.id(), list.size());
+        let file = FileRef { id, size };
+        let body = Object::from([("text", "a file")]).into();
+        let write = Write {
+            files: vec![files_entry(&file)],
+            ..Write::new("app.file", None, Some(body))
+        };
+        (file, self.0.write(write, UnixTime::now()).unwrap())
+    }
+
+    /// Pushes the record, and serves the file until the host has stored it.
+    pub(crate) async fn upload(&mut self, url: &NodeUrl, file: FileRef, record: &Version) {
+        let mut connection = self.connect(url).await;
+        connection.push(&mut self.0, record).await.unwrap();
+        let stored = connection.serve_until_stored(&mut self.0, file, TIMEOUT, |_| {});
+        stored.await.unwrap();
+        connection.close(&mut self.0).await;
+    }
+
+    pub(crate) async fn download(&mut self, url: &NodeUrl, file: FileRef) {
+        let mut connection = self.connect(url).await;
+        let fetched = connection.fetch_file(&mut self.0, file, None, TIMEOUT, |_| {});
+        fetched.await.unwrap();
+        connection.close(&mut self.0).await;
+    }
+
+    /// Connects and syncs.
+    async fn connect(&mut self, url: &NodeUrl) -> Connection {
+        let opened = Connection::open(url, &mut self.0, Options::default()).await;
+        let mut connection = opened.unwrap();
+        let synced = connection.sync_until_level(&mut self.0, TIMEOUT).await;
+        synced.unwrap();
+        connection
+    }
+}

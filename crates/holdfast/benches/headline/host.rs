@@ -1,0 +1,224 @@
+//! A `holdfast serve` child process with default settings, and its database.
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use api::admin::{CarriedView, CarryRequest};
+use holdfast::admin::client::AdminClient;
+use hyper::Method;
+use member::space::Space;
+use minca_record::url::NodeUrl;
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use testkit::postgres_server::Server;
+use testkit::raw_client::http;
+
+/// The database that a scenario runs on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backend {
+    Sqlite,
+    Postgres,
+}
+
+impl Backend {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Backend::Sqlite => "sqlite",
+            Backend::Postgres => "postgres",
+        }
+    }
+}
+
+/// The binary under test.
+pub(crate) fn binary() -> String {
+    std::env::var("HOLDFAST").unwrap_or_else(|_| env!("CARGO_BIN_EXE_holdfast").to_owned())
+}
+
+/// A host's state: its data folder, which includes the bucket, and its Postgres server if any.
+pub(crate) struct Storage {
+    folder: TempDir,
+    pub(crate) postgres: Option<Server>,
+}
+
+impl Storage {
+    pub(crate) fn new(backend: Backend) -> Storage {
+        let storage = Storage {
+            folder: tempfile::tempdir().unwrap(),
+            postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
+        };
+        if backend == Backend::Postgres {
+            storage.run("migrate");
+        }
+        storage
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// The Postgres URL, or the folder of the SQLite database.
+    pub(crate) fn location(&self) -> String {
+        let folder = || self.folder().display().to_string();
+        self.postgres.as_ref().map_or_else(folder, Server::url)
+    }
+
+    /// Runs a `holdfast` command to completion.
+    pub(crate) fn run(&self, command: &str) {
+        let output = self.command(command).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(binary());
+        command.arg(name).env("HOLDFAST_DATA", self.folder());
+        if let Some(server) = &self.postgres {
+            command.env("HOLDFAST_STORE_URL", server.url());
+        }
+        command
+    }
+
+    /// Runs a Postgres query that returns one number. Returns `None` on SQLite.
+    pub(crate) fn query(&self, sql: &str) -> Option<f64> {
+        let server = self.postgres.as_ref()?;
+        Some(query(server, sql).parse().unwrap())
+    }
+
+    /// The size of the database, without its write-ahead log.
+    pub(crate) fn database_bytes(&self) -> f64 {
+        let sqlite = || {
+            let files = std::fs::read_dir(self.folder()).unwrap().flatten();
+            let files = files.filter(|file| file.path().extension().is_some_and(|e| e == "sqlite"));
+            files
+                .map(|file| file.metadata().unwrap().len())
+                .sum::<u64>() as f64
+        };
+        self.query("SELECT pg_database_size(current_database())")
+            .unwrap_or_else(sqlite)
+    }
+
+    /// Starts a host and waits until it is serving.
+    pub(crate) fn serve(&self, flags: &[&str]) -> Host {
+        let mut process = self
+            .command("serve")
+            .args(["--listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0"])
+            .arg("--log-filter=warn")
+            .args(flags)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut banner = BufReader::new(process.stdout.take().unwrap()).lines();
+        let mut find = |prefix: &str| {
+            let found = banner.find_map(|line| Some(line.ok()?.strip_prefix(prefix)?.to_owned()));
+            found.expect("the host did not start")
+        };
+        let url = find("Serving on ws://");
+        let metrics = find("Metrics on http://");
+        let address = |url: &str| url.split('/').next().unwrap().parse().unwrap();
+        Host {
+            process,
+            url: NodeUrl::parse(&format!("ws://{url}")).unwrap(),
+            address: address(&url),
+            metrics_address: address(&metrics),
+            admin: AdminClient::new(self.folder()),
+        }
+    }
+}
+
+/// Runs SQL and returns the output.
+pub(crate) fn query(server: &Server, sql: &str) -> String {
+    let output = server.psql(&server.url(), sql).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+/// A running host. Dropping it kills the process.
+pub(crate) struct Host {
+    process: Child,
+    pub(crate) url: NodeUrl,
+    pub(crate) address: SocketAddr,
+    metrics_address: SocketAddr,
+    admin: AdminClient,
+}
+
+impl Host {
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// Shuts down gracefully, which flushes all spaces and releases the leases.
+    pub(crate) fn stop(mut self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+        assert!(self.process.wait().unwrap().success());
+    }
+
+    /// Starts hosting a space.
+    pub(crate) async fn add(&self, space: &Space) {
+        let request = CarryRequest {
+            space: String::from_utf8(space.constitution_json().canonical()).unwrap(),
+            read_key: None,
+        };
+        let body = serde_json::to_vec(&request).unwrap();
+        let added = self.admin.call(Method::POST, "/admin/spaces", body).await;
+        let _: CarriedView = added.unwrap();
+    }
+
+    pub(crate) async fn metrics(&self) -> Metrics {
+        let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
+        let response = http(self.metrics_address, request, Duration::from_secs(60)).await;
+        Metrics(String::from_utf8(response.unwrap().body).unwrap())
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// One scrape of a host's metrics.
+pub(crate) struct Metrics(String);
+
+impl Metrics {
+    /// The series that start with `minca_host_` and `prefix`, which may include labels.
+    fn series(&self, prefix: &str) -> impl Iterator<Item = (&str, f64)> {
+        self.0.lines().filter_map(move |line| {
+            let (name, value) = line.strip_prefix("minca_host_")?.rsplit_once(' ')?;
+            name.starts_with(prefix)
+                .then(|| (name, value.parse().unwrap()))
+        })
+    }
+
+    /// The sum of the series that start with `prefix`.
+    pub(crate) fn sum(&self, prefix: &str) -> f64 {
+        self.series(prefix).fold(0.0, |sum, (_, value)| sum + value)
+    }
+
+    /// The increase of [`Metrics::sum`] since an earlier scrape.
+    pub(crate) fn since(&self, earlier: &Metrics, prefix: &str) -> f64 {
+        self.sum(prefix) - earlier.sum(prefix)
+    }
+
+    /// Logs each series that starts with `prefix` and has increased since an earlier scrape.
+    pub(crate) fn log_increases(&self, earlier: &Metrics, prefix: &str) {
+        for (name, value) in self.series(prefix) {
+            let increase = value - earlier.sum(name);
+            if increase > 0.0 {
+                eprintln!("  {name} +{increase}");
+            }
+        }
+    }
+
+    /// Logs the limits that were enforced since an earlier scrape, and returns how often.
+    pub(crate) fn limit_hits(&self, earlier: &Metrics) -> f64 {
+        let counters = ["connection_limit_hits_total", "sync_limit_hits_total"];
+        let hits = counters.map(|counter| {
+            self.log_increases(earlier, counter);
+            self.since(earlier, counter)
+        });
+        hits.iter().sum()
+    }
+}

@@ -1,0 +1,122 @@
+//! The headline benchmarks. Each scenario drives a real `holdfast serve` process over loopback
+//! sockets. `./bench --help` lists the scenarios.
+
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "a benchmark"
+)]
+
+mod client;
+mod file;
+mod host;
+mod report;
+mod sockets;
+mod tenant;
+mod usage;
+mod writes;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::Parser;
+use futures::future::LocalBoxFuture;
+
+use host::Backend::{self, Postgres, Sqlite};
+use report::Report;
+
+/// A name, the databases that it runs on by default, and the code.
+type Scenario = (
+    &'static str,
+    &'static [Backend],
+    fn(Run, &mut Report) -> LocalBoxFuture<'_, ()>,
+);
+
+macro_rules! scenario {
+    ($module:ident::$name:ident, $($backend:ident),+) => {
+        (stringify!($name), &[$($backend),+], |run, report| Box::pin($module::$name(run, report)))
+    };
+}
+
+const HEADLINE: &[Scenario] = &[
+    scenario!(writes::tenants, Sqlite, Postgres),
+    scenario!(writes::hellos, Postgres),
+    scenario!(writes::bulk, Sqlite, Postgres),
+    scenario!(sockets::idle, Postgres),
+    scenario!(sockets::redial, Postgres),
+    scenario!(file::file, Sqlite),
+];
+
+/// Runs benchmarks and prints one table. Exits with 1 if a target is missed.
+///
+/// The variable HOLDFAST selects another host binary.
+#[derive(Parser)]
+#[command(bin_name = "./bench", after_help = scenario_help())]
+struct Arguments {
+    /// Scenarios to run, each optionally with the suffix -sqlite or -postgres
+    scenarios: Vec<String>,
+    /// Factor for each scenario's size, such as its number of writes or sockets
+    #[arg(long, default_value_t = 1.0)]
+    scale: f64,
+    /// Folder for the results, one CSV file per scenario
+    #[arg(long, default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/bench"))]
+    output: PathBuf,
+    /// Passed by Cargo.
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+fn scenario_help() -> String {
+    let names: Vec<_> = HEADLINE.iter().map(|scenario| scenario.0).collect();
+    format!("Run by default: {}", names.join(", "))
+}
+
+/// The parameters of one scenario.
+#[derive(Clone, Copy)]
+struct Run {
+    backend: Backend,
+    scale: f64,
+}
+
+fn scaled(count: usize, scale: f64) -> usize {
+    (count as f64 * scale).ceil() as usize
+}
+
+/// Resolves a name such as `tenants` or `tenants-sqlite`.
+fn select(argument: &str) -> Vec<(&'static Scenario, Backend)> {
+    let (name, suffix) = argument.split_once('-').unwrap_or((argument, ""));
+    let scenarios = HEADLINE.iter().filter(|scenario| scenario.0 == name);
+    let runs = scenarios.flat_map(|scenario| [(scenario, Sqlite), (scenario, Postgres)]);
+    let runs = runs.filter(|(scenario, backend)| match suffix {
+        "" => scenario.1.contains(backend),
+        _ => suffix == backend.name(),
+    });
+    let runs: Vec<_> = runs.collect();
+    assert!(!runs.is_empty(), "no scenario {argument}: see --help");
+    runs
+}
+
+// One thread, which leaves the other cores to the servers.
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let mut names: Vec<_> = arguments.scenarios.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        names.extend(HEADLINE.iter().map(|scenario| scenario.0));
+    }
+    let runs: Vec<_> = names.into_iter().flat_map(select).collect();
+    let mut report = Report::new(&arguments.output);
+    let (started, scale) = (Instant::now(), arguments.scale);
+    for ((name, _, scenario), backend) in runs {
+        let name = format!("{name}-{}", backend.name());
+        eprintln!("[{:3} s] {name}", started.elapsed().as_secs());
+        report.begin(name);
+        scenario(Run { backend, scale }, &mut report).await;
+    }
+    eprintln!("[{:3} s] done", started.elapsed().as_secs());
+    report.print();
+    ExitCode::from(u8::from(!report.is_met()))
+}

@@ -1,0 +1,79 @@
+//! Resource usage of processes, and the unit of CPU time: one P-256 verification.
+
+use std::hint::black_box;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::Duration;
+
+use minca_record::signature::PublicKey;
+
+/// The CPU seconds of a process and its children, running or exited.
+pub(crate) fn cpu_seconds(pid: u32) -> f64 {
+    let pid = pid.to_string();
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let ticks = processes.filter_map(|entry| {
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        // From the third field of proc_pid_stat(5).
+        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        let times = fields[11..15].iter().map(|t| t.parse::<f64>().unwrap());
+        (entry.file_name() == *pid || fields[1] == pid).then(|| times.sum::<f64>())
+    });
+    ticks.sum::<f64>() / 100.0
+}
+
+/// A memory field of `/proc/PID/status`, such as `VmRSS`.
+pub(crate) fn memory_kib(pid: u32, field: &str) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let (_, rest) = status.split_once(&format!("{field}:")).unwrap();
+    rest.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+/// Times the host's signature verifier.
+pub(crate) struct Calibration {
+    key: PublicKey,
+    /// Distinct signatures, because repeating one trains the branch predictor.
+    signed: Vec<([u8; 600], [u8; 64])>,
+}
+
+impl Calibration {
+    pub(crate) fn new() -> Calibration {
+        let signer = testkit::signer::key(7);
+        let signed = (0..1_000_u64).map(|number| {
+            let mut message = [7; 600];
+            message[..8].copy_from_slice(&number.to_be_bytes());
+            (message, signer.sign(&message))
+        });
+        Calibration {
+            key: PublicKey::parse(&signer.did().to_string()).unwrap(),
+            signed: signed.collect(),
+        }
+    }
+
+    /// Runs `work`, and also returns the CPU seconds of one verification. Samples are taken
+    /// throughout, so that changes in the machine's speed affect both alike.
+    pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> (T, f64) {
+        let (running, stop) = sync_channel::<()>(0);
+        let sampler = std::thread::spawn(move || {
+            let (before, mut count) = (thread_cpu_seconds(), 0);
+            for batch in self.signed.chunks(50).cycle() {
+                for (message, signature) in batch {
+                    assert!(black_box(&self.key).verify(message, signature));
+                }
+                count += batch.len();
+                let pause = stop.recv_timeout(Duration::from_millis(200));
+                if pause == Err(RecvTimeoutError::Disconnected) {
+                    break;
+                }
+            }
+            (thread_cpu_seconds() - before) / count as f64
+        });
+        let output = work.await;
+        drop(running);
+        (output, sampler.join().unwrap())
+    }
+}
+
+/// The kernel updates this value whenever the thread blocks.
+fn thread_cpu_seconds() -> f64 {
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    stat.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e9
+}
