@@ -40,6 +40,7 @@ impl Config {
             max_concurrent_bulk_reads: count(self.store.connections / 4),
             parse_memory: count(self.limits.message_memory),
             flush_after: self.bucket.flush_interval,
+            compact_after: self.bucket.compaction_delay,
             segment_bytes: count(self.bucket.segment_size),
             pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),

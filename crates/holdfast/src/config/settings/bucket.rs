@@ -101,6 +101,17 @@ pub struct BucketConfig {
     )]
     pub flush_interval: Duration,
 
+    /// How long dropped bodies and unreferenced files stay in the bucket before they are removed,
+    /// at most 12h. A shorter delay rewrites segments more often
+    #[arg(
+        id = "bucket.compaction-delay",
+        long = "bucket-compaction-delay",
+        value_name = "DURATION",
+        default_value = "12h",
+        value_parser = units::seconds(1..=units::DAY / 2)
+    )]
+    pub(crate) compaction_delay: Duration,
+
     /// Target size of a backup segment, 4KiB to 64MiB. A space that can fill a segment is flushed
     /// immediately
     #[arg(
