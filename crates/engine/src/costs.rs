@@ -1,7 +1,7 @@
 //! The model that estimates the CPU time of work done for a peer.
 //!
-//! Three weights describe a machine. Each kind of work is a fixed multiple of them, measured by the
-//! `negentropy`, `version`, `history`, `serving` and `files` benchmarks.
+//! Three weights describe a machine. Each kind of work is a fixed multiple of them, fitted to
+//! measurements such as the `negentropy`, `version` and `history` benchmarks.
 
 /// The fixed cost of a reconciliation round, as a multiple of `item_nanos`.
 const ROUND_ITEMS: u64 = 160;

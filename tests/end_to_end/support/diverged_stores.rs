@@ -1,4 +1,4 @@
-//! Sets up a host and a device that differ by a few versions. Also used by a benchmark.
+//! Sets up a host and a device that differ by a few versions.
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use anyhow::Result;
 use clock::UnixTime;
 use member::client::{Connection, Options};
 use member::identity::randomness::SystemRandomness;
@@ -34,11 +35,14 @@ pub(crate) async fn file(run: Run, report: &mut Report) {
     let speed = |started: Instant| file.size as f64 / 1e6 / started.elapsed().as_secs_f64();
     eprintln!("  measuring: pid {}", host.pid());
     let started = Instant::now();
-    writer.upload(&host.url, file, &record).await;
+    writer.upload(&host.url, file, &record).await.unwrap();
     report.add("upload, MB/s", speed(started), AtLeast(50.0));
 
     let started = Instant::now();
-    FullDevice::new(&tenant).download(&host.url, file).await;
+    FullDevice::new(&tenant)
+        .download(&host.url, file)
+        .await
+        .unwrap();
     report.add("download, MB/s", speed(started), AtLeast(50.0));
     host.metrics().await.limit_hits(&before);
 }
@@ -71,28 +75,38 @@ impl FullDevice {
         (file, self.0.write(write, UnixTime::now()).unwrap())
     }
 
-    /// Pushes the record, and serves the file until the host has stored it.
-    pub(crate) async fn upload(&mut self, url: &NodeUrl, file: FileRef, record: &Version) {
-        let mut connection = self.connect(url).await;
-        connection.push(&mut self.0, record).await.unwrap();
-        let stored = connection.serve_until_stored(&mut self.0, file, TIMEOUT, |_| {});
-        stored.await.unwrap();
-        connection.close(&mut self.0).await;
+    /// Deletes a record. The host receives the deletion during the next connection.
+    pub(crate) fn delete(&mut self, record: &Version) {
+        self.0.delete(record.key(), UnixTime::now()).unwrap();
     }
 
-    pub(crate) async fn download(&mut self, url: &NodeUrl, file: FileRef) {
-        let mut connection = self.connect(url).await;
-        let fetched = connection.fetch_file(&mut self.0, file, None, TIMEOUT, |_| {});
-        fetched.await.unwrap();
+    /// Pushes the record, and serves the file until the host has stored it.
+    pub(crate) async fn upload(
+        &mut self,
+        url: &NodeUrl,
+        file: FileRef,
+        record: &Version,
+    ) -> Result<()> {
+        let mut connection = self.connect(url).await?;
+        connection.push(&mut self.0, record).await?;
+        let stored = connection.serve_until_stored(&mut self.0, file, TIMEOUT, |_| {});
+        stored.await?;
         connection.close(&mut self.0).await;
+        Ok(())
+    }
+
+    pub(crate) async fn download(&mut self, url: &NodeUrl, file: FileRef) -> Result<()> {
+        let mut connection = self.connect(url).await?;
+        let fetched = connection.fetch_file(&mut self.0, file, None, TIMEOUT, |_| {});
+        fetched.await?;
+        connection.close(&mut self.0).await;
+        Ok(())
     }
 
     /// Connects and syncs.
-    async fn connect(&mut self, url: &NodeUrl) -> Connection {
-        let opened = Connection::open(url, &mut self.0, Options::default()).await;
-        let mut connection = opened.unwrap();
-        let synced = connection.sync_until_level(&mut self.0, TIMEOUT).await;
-        synced.unwrap();
-        connection
+    async fn connect(&mut self, url: &NodeUrl) -> Result<Connection> {
+        let mut connection = Connection::open(url, &mut self.0, Options::default()).await?;
+        connection.sync_until_level(&mut self.0, TIMEOUT).await?;
+        Ok(connection)
     }
 }

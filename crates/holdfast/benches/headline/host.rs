@@ -44,15 +44,31 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
+    /// Creates storage with Holdfast's schema.
     pub(crate) fn new(backend: Backend) -> Storage {
-        let storage = Storage {
-            folder: tempfile::tempdir().unwrap(),
-            postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
-        };
+        let storage = Storage::empty(backend);
         if backend == Backend::Postgres {
             storage.run("migrate");
         }
         storage
+    }
+
+    pub(crate) fn empty(backend: Backend) -> Storage {
+        Storage {
+            folder: tempfile::tempdir().unwrap(),
+            postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
+        }
+    }
+
+    /// Replaces the database with a new one, and keeps the bucket and the host key.
+    pub(crate) fn replace_database(&mut self) {
+        match &mut self.postgres {
+            None => std::fs::remove_file(self.folder().join(store::DATABASE_FILE)).unwrap(),
+            Some(server) => {
+                *server = Server::with_default_wal();
+                self.run("migrate");
+            }
+        }
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -89,11 +105,9 @@ impl Storage {
     /// The size of the database, without its write-ahead log.
     pub(crate) fn database_bytes(&self) -> f64 {
         let sqlite = || {
-            let files = std::fs::read_dir(self.folder()).unwrap().flatten();
-            let files = files.filter(|file| file.path().extension().is_some_and(|e| e == "sqlite"));
-            files
-                .map(|file| file.metadata().unwrap().len())
-                .sum::<u64>() as f64
+            let files = [store::DATABASE_FILE, "nostr.db"].map(|name| self.folder().join(name));
+            let file = files.iter().find_map(|file| file.metadata().ok());
+            file.unwrap().len() as f64
         };
         self.query("SELECT pg_database_size(current_database())")
             .unwrap_or_else(sqlite)
@@ -118,7 +132,7 @@ impl Storage {
         let metrics = find("Metrics on http://");
         let address = |url: &str| url.split('/').next().unwrap().parse().unwrap();
         Host {
-            process,
+            process: Process(process),
             url: NodeUrl::parse(&format!("ws://{url}")).unwrap(),
             address: address(&url),
             metrics_address: address(&metrics),
@@ -134,9 +148,19 @@ pub(crate) fn query(server: &Server, sql: &str) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A running host. Dropping it kills the process.
+/// A child process that is killed when dropped.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A running host.
 pub(crate) struct Host {
-    process: Child,
+    process: Process,
     pub(crate) url: NodeUrl,
     pub(crate) address: SocketAddr,
     metrics_address: SocketAddr,
@@ -145,13 +169,13 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn pid(&self) -> u32 {
-        self.process.id()
+        self.process.0.id()
     }
 
     /// Shuts down gracefully, which flushes all spaces and releases the leases.
     pub(crate) fn stop(mut self) {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
-        assert!(self.process.wait().unwrap().success());
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+        assert!(self.process.0.wait().unwrap().success());
     }
 
     /// Starts hosting a space.
@@ -165,17 +189,19 @@ impl Host {
         let _: CarriedView = added.unwrap();
     }
 
+    /// Stops hosting a space and deletes it.
+    pub(crate) async fn delete(&self, space: &Space) {
+        let path = format!("/admin/spaces/{}?delete=true", space.id());
+        self.admin
+            .send(Method::DELETE, &path, Vec::new())
+            .await
+            .unwrap();
+    }
+
     pub(crate) async fn metrics(&self) -> Metrics {
         let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
         let response = http(self.metrics_address, request, Duration::from_secs(60)).await;
         Metrics(String::from_utf8(response.unwrap().body).unwrap())
-    }
-}
-
-impl Drop for Host {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -200,6 +226,15 @@ impl Metrics {
     /// The increase of [`Metrics::sum`] since an earlier scrape.
     pub(crate) fn since(&self, earlier: &Metrics, prefix: &str) -> f64 {
         self.sum(prefix) - earlier.sum(prefix)
+    }
+
+    /// Logs the background jobs that have failed, and returns the number of failures.
+    pub(crate) fn failed_jobs(&self) -> f64 {
+        let failures = self.series("job_runs_total");
+        failures
+            .filter(|(name, count)| !name.contains(r#"result="ok""#) && *count > 0.0)
+            .inspect(|(name, count)| eprintln!("  {name} {count}"))
+            .fold(0.0, |sum, (_, count)| sum + count)
     }
 
     /// Logs each series that starts with `prefix` and has increased since an earlier scrape.

@@ -10,9 +10,14 @@
 )]
 
 mod client;
+mod cluster;
 mod file;
 mod host;
+mod large;
+mod nostr;
 mod report;
+mod restore;
+mod soak;
 mod sockets;
 mod tenant;
 mod usage;
@@ -48,6 +53,15 @@ const HEADLINE: &[Scenario] = &[
     scenario!(sockets::idle, Postgres),
     scenario!(sockets::redial, Postgres),
     scenario!(file::file, Sqlite),
+    scenario!(restore::restore, Sqlite),
+];
+
+/// Scenarios that take minutes each, and run only if named.
+const EXTENDED: &[Scenario] = &[
+    scenario!(large::large, Sqlite, Postgres),
+    scenario!(cluster::cluster, Postgres),
+    scenario!(nostr::nostr, Sqlite, Postgres),
+    scenario!(soak::soak, Postgres),
 ];
 
 /// Runs benchmarks and prints one table. Exits with 1 if a target is missed.
@@ -58,7 +72,7 @@ const HEADLINE: &[Scenario] = &[
 struct Arguments {
     /// Scenarios to run, each optionally with the suffix -sqlite or -postgres
     scenarios: Vec<String>,
-    /// Factor for each scenario's size, such as its number of writes or sockets
+    /// Factor for each scenario's size, such as its number of writes or its duration
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
     /// Folder for the results, one CSV file per scenario
@@ -70,8 +84,11 @@ struct Arguments {
 }
 
 fn scenario_help() -> String {
-    let names: Vec<_> = HEADLINE.iter().map(|scenario| scenario.0).collect();
-    format!("Run by default: {}", names.join(", "))
+    let [headline, extended] = [HEADLINE, EXTENDED].map(|scenarios| {
+        let names: Vec<_> = scenarios.iter().map(|scenario| scenario.0).collect();
+        names.join(", ")
+    });
+    format!("Run by default: {headline}\nRun if named: {extended}")
 }
 
 /// The parameters of one scenario.
@@ -88,7 +105,8 @@ fn scaled(count: usize, scale: f64) -> usize {
 /// Resolves a name such as `tenants` or `tenants-sqlite`.
 fn select(argument: &str) -> Vec<(&'static Scenario, Backend)> {
     let (name, suffix) = argument.split_once('-').unwrap_or((argument, ""));
-    let scenarios = HEADLINE.iter().filter(|scenario| scenario.0 == name);
+    let scenarios = HEADLINE.iter().chain(EXTENDED);
+    let scenarios = scenarios.filter(|scenario| scenario.0 == name);
     let runs = scenarios.flat_map(|scenario| [(scenario, Sqlite), (scenario, Postgres)]);
     let runs = runs.filter(|(scenario, backend)| match suffix {
         "" => scenario.1.contains(backend),

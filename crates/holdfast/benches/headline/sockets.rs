@@ -31,8 +31,7 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     let count = devices.len() as f64;
     let empty_kib = memory_kib(host.pid(), "RssAnon");
     let sockets = stream::iter(&devices).map(async |device| {
-        let mut socket = device.dial(host.address).await.unwrap();
-        device.hello().call(&mut socket).await.unwrap();
+        let socket = device.connect(host.address).await.unwrap();
         (socket, device.hello())
     });
     let sockets: Vec<_> = sockets.buffer_unordered(CONCURRENCY).collect().await;
@@ -83,9 +82,7 @@ pub(crate) async fn redial(run: Run, report: &mut Report) {
         let sender = sender.clone();
         tasks.spawn(async move {
             for failures in 0_u32.. {
-                if let Ok(mut socket) = device.dial(address).await
-                    && device.hello().call(&mut socket).await.is_ok()
-                {
+                if let Ok(mut socket) = device.connect(address).await {
                     sender.send(failures).await.unwrap();
                     socket.recv_close(REDIAL_TIMEOUT).await;
                     return;

@@ -35,9 +35,10 @@ pub(crate) struct Tenant {
     /// Each tenant has its own loopback address, so that per-address limits apply as in production.
     source: Ipv4Addr,
     log: LogPosition,
-    sum: Sum,
+    /// The sum of all versions written.
+    pub(crate) sum: Sum,
     /// The key and next position of each live record.
-    records: Vec<(String, Position)>,
+    pub(crate) records: Vec<(String, Position)>,
 }
 
 impl Tenant {
@@ -104,6 +105,18 @@ impl Tenant {
     /// Signs `count` versions, and returns the message that pushes them.
     pub(crate) fn push(&mut self, count: usize) -> Request {
         let versions: Vec<_> = (0..count).map(|_| self.write()).collect();
+        self.request(&versions)
+    }
+
+    /// Signs the deletion of a record, and returns the message that pushes it.
+    pub(crate) fn push_delete(&mut self) -> Request {
+        let (key, position) = self.records.remove(0);
+        let version = self.sign(&key, position, Draft::delete);
+        self.request(&[version])
+    }
+
+    fn request(&self, versions: &[Version]) -> Request {
+        let count = versions.len();
         let encoded: Vec<_> = versions.iter().map(Version::canonical).collect();
         let message = match encoded.as_slice() {
             [version] => live_push(&self.device.did(), version),
@@ -129,6 +142,13 @@ impl Tenant {
             response: (r#""type":"hello""#, expected.unwrap_or_default()),
             writes: 0,
         }
+    }
+
+    /// Dials, and waits until the host confirms that it has exactly the versions signed so far.
+    pub(crate) async fn connect(&self, host: SocketAddr) -> Result<RawSocket, String> {
+        let mut socket = self.dial(host).await?;
+        self.hello().call(&mut socket).await?;
+        Ok(socket)
     }
 
     /// Connects, completes the handshake and sends `who`.

@@ -18,15 +18,19 @@ pub(crate) const WRITES: usize = 80;
 
 /// Each tenant has one write in flight.
 pub(crate) async fn tenants(run: Run, report: &mut Report) {
-    let count = WARM_UP + scaled(WRITES, run.scale);
-    let script = |tenant: &mut Tenant| (0..count).map(|_| tenant.push(1)).collect();
-    let cost = on_new_host(run.backend, TENANTS, WARM_UP, script).await;
+    let cost = tenants_cost(run).await;
     let host_target = match run.backend {
         Backend::Sqlite => 4.0,
         Backend::Postgres => 2.5,
     };
     cost.report_cpu(report, Some((host_target, 1.5)));
     cost.report_details(report);
+}
+
+pub(crate) async fn tenants_cost(run: Run) -> Cost {
+    let count = WARM_UP + scaled(WRITES, run.scale);
+    let script = |tenant: &mut Tenant| (0..count).map(|_| tenant.push(1)).collect();
+    on_new_host(run.backend, TENANTS, WARM_UP, script).await
 }
 
 /// Like [`tenants`], with the hello that the reference client sends after an isolated write.

@@ -234,11 +234,6 @@ impl RawSocket {
         }
     }
 
-    /// Returns the TCP stream and the bytes that were read but not yet parsed.
-    pub fn into_stream(self) -> (TcpStream, Vec<u8>) {
-        (self.stream, self.unread)
-    }
-
     async fn next_event(&mut self) -> SocketEvent {
         loop {
             if let Some((frame, consumed)) = parse_frame(&self.unread) {

@@ -1,29 +1,22 @@
-//! The cluster's targets: handover time, balance, CPU per write and memory per idle socket.
+//! The cluster's targets: handover time, balance and CPU per write.
 //!
-//! `cargo bench -p holdfast --bench cluster [WRITES_PER_SECOND]`. Each measurement gets a new
-//! cluster of real processes with Postgres, an S3 server, two front-ends and 200 spaces.
+//! Each measurement gets a new cluster of real processes with Postgres, an S3 server, two
+//! front-ends and 200 spaces, under a load of 400 writes/s.
 
-#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
+use std::process::Stdio;
+use std::time::Instant;
 
-mod support;
-
-use std::process::{ExitCode, Stdio};
-use std::time::{Duration, Instant};
-
-use member::hosts::api::HostClient;
-use member::hosts::trial::Trial;
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use minca_record::constitution::Visibility;
-use serde_json::Value;
 use testkit::cluster::{Cluster, NodeId, Role};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
-use support::{argument, devices, memory_kib, verdict};
+use crate::host::{self, Backend};
+use crate::report::Report;
+use crate::report::Target::AtMost;
+use crate::usage::cpu_seconds;
+use crate::{Run, scaled};
 
 const SPACES: usize = 200;
-const IDLE_SOCKETS: usize = 2_000;
 const LEASE_SECONDS: u32 = 5;
 const WARM_UP_SECONDS: u32 = 4;
 const MEASURED_SECONDS: u32 = 20;
@@ -37,18 +30,10 @@ const RECORD_OWNERS: &str = "
     CREATE TRIGGER record_owner AFTER UPDATE ON leases FOR EACH ROW
         WHEN (OLD.holder IS DISTINCT FROM NEW.holder) EXECUTE FUNCTION record_owner()";
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    let rate = argument().unwrap_or(400);
-    println!("{SPACES} spaces, {rate} writes/s, lease {LEASE_SECONDS} s");
-    let mut are_met = true;
-    let mut report = |name: &str, value: f64, target: f64| {
-        println!(
-            "{name}: {value:.2} (target {target}, {})",
-            verdict(value / target)
-        );
-        are_met &= value <= target;
-    };
+pub(crate) async fn cluster(run: Run, report: &mut Report) {
+    assert!(run.backend == Backend::Postgres, "a cluster needs Postgres");
+    let rate = scaled(400, run.scale) as u32;
+    let mut report = |measure, value, target| report.add(measure, value, AtMost(target));
 
     let (planned, crash) = Box::pin(unowned_milliseconds(rate)).await;
     report(
@@ -56,11 +41,8 @@ async fn main() -> ExitCode {
         planned,
         500.0,
     );
-    report(
-        "longest unowned time after a crash, ms",
-        crash,
-        f64::from(LEASE_SECONDS + 2) * 1e3,
-    );
+    let target = f64::from(LEASE_SECONDS + 2) * 1e3;
+    report("longest unowned time after a crash, ms", crash, target);
 
     let (one, four) = (Box::pin(cost(1, rate)).await, Box::pin(cost(4, rate)).await);
     // Space ids are random, which alone gives each share a standard deviation of 3 points.
@@ -91,13 +73,6 @@ async fn main() -> ExitCode {
         total(&four) / total(&one),
         1.3,
     );
-
-    report(
-        "idle socket over front-end and worker, KiB",
-        Box::pin(idle_socket_kib()).await,
-        40.0,
-    );
-    ExitCode::from(u8::from(!are_met))
 }
 
 /// Returns a balanced cluster, its front-ends and its workers.
@@ -109,7 +84,7 @@ async fn start(workers: usize) -> (Cluster, [NodeId; 2], Vec<NodeId>) {
         "--limits-sockets-per-address=100000",
         "--sync-cpu-per-address=10m",
     ];
-    let mut cluster = Cluster::direct(env!("CARGO_BIN_EXE_holdfast"), &flags);
+    let mut cluster = Cluster::direct(host::binary(), &flags);
     let fronts = [Role::Front; 2].map(|role| cluster.define(role));
     let workers: Vec<_> = (0..workers).map(|_| cluster.define(Role::Worker)).collect();
     cluster.start_all(&workers).await;
@@ -157,21 +132,11 @@ impl Load {
             last = line;
         }
         assert!(self.process.wait().await.unwrap().success(), "{last}");
-        let total = &serde_json::from_str::<Value>(&last).unwrap()["total"];
-        let (live, redials, refused) = (
-            &total["live"],
-            &total["redials"],
-            &total["refused_handshakes"],
-        );
-        println!("  load: {live}, {redials} redials, {refused} refused handshakes");
     }
 }
 
 fn query(cluster: &mut Cluster, sql: &str) -> String {
-    let server = cluster.postgres();
-    let output = server.psql(&server.url(), sql).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    host::query(cluster.postgres(), sql)
 }
 
 /// The longest time from release to acquisition while a worker leaves and rejoins, and the time
@@ -245,14 +210,14 @@ async fn cost(count: usize, rate: u32) -> Cost {
         }
         let cpu = |ids: &[NodeId]| {
             ids.iter()
-                .map(|&id| cpu_micros(cluster[id].pid()))
+                .map(|&id| cpu_seconds(cluster[id].pid()))
                 .collect()
         };
         [
             writes,
             cpu(&workers),
             cpu(&fronts),
-            vec![cpu_micros(postgres)],
+            vec![cpu_seconds(postgres)],
         ]
     };
     // The extra seconds keep the read-back out of the measurement.
@@ -276,84 +241,15 @@ async fn cost(count: usize, rate: u32) -> Cost {
     let [writes, cpu @ ..] = deltas;
     assert!(sum(&writes) > 0.0, "no writes were counted");
     let (write_shares, cpu_shares) = (shares(&writes), shares(&cpu[0]));
-    let [workers, fronts, postgres] = cpu.map(|micros| sum(&micros) / sum(&writes));
-    println!(
+    let [workers, fronts, postgres] = cpu.map(|seconds| 1e6 * sum(&seconds) / sum(&writes));
+    eprintln!(
         "  {count} worker(s), µs per write: workers {workers:.0}, front-ends {fronts:.0}, Postgres {postgres:.0}"
     );
-    println!("  % of writes {write_shares:.1?}, % of CPU {cpu_shares:.1?}");
+    eprintln!("  % of writes {write_shares:.1?}, % of CPU {cpu_shares:.1?}");
     Cost {
         holdfast: workers + fronts,
         postgres,
         write_shares,
         cpu_shares,
     }
-}
-
-/// The CPU time of a process and its children, running or exited.
-fn cpu_micros(pid: u32) -> f64 {
-    let pid = pid.to_string();
-    let ticks = std::fs::read_dir("/proc")
-        .unwrap()
-        .flatten()
-        .filter_map(|entry| {
-            let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-            // From the third field of proc_pid_stat(5).
-            let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-            let times = fields[11..15]
-                .iter()
-                .map(|ticks| ticks.parse::<f64>().unwrap());
-            (entry.file_name() == *pid || fields[1] == pid).then(|| times.sum::<f64>())
-        });
-    ticks.sum::<f64>() * 1e4
-}
-
-async fn idle_socket_kib() -> f64 {
-    let (cluster, fronts, workers) = start(3).await;
-    let account = Account::new(&mut SystemRandomness).unwrap();
-    let spaces: Vec<_> = (0..SPACES)
-        .map(|_| devices::create_space(&account, Visibility::Public))
-        .collect();
-    let front = &cluster[fronts[0]];
-    let client =
-        HostClient::new(&hosting::device::origin(&format!("http://{}", front.address())).unwrap());
-    let (host, timeout) = (client.describe().await.unwrap(), Duration::from_secs(120));
-    Trial::start(client, &host, &front.url(), &account, &spaces, timeout)
-        .await
-        .unwrap();
-
-    let (mut sockets, mut resident) = (Vec::new(), Vec::new());
-    // The first round opens every space and session, so that the second adds only sockets.
-    for count in [SPACES, IDLE_SOCKETS] {
-        for n in 0..count {
-            let device = account.new_device(&mut SystemRandomness).unwrap();
-            let (address, space) = (cluster[fronts[n % 2]].address(), spaces[n % SPACES].id());
-            sockets.push(devices::admit(address, &device, &space.to_string()).await);
-        }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let kib = |ids: &[NodeId]| {
-            ids.iter()
-                .map(|&id| anonymous_kib(cluster[id].pid()))
-                .sum::<f64>()
-        };
-        resident.push([kib(&fronts), kib(&workers)]);
-    }
-    let open = front.metric("minca_host_sockets").await
-        + cluster[fronts[1]].metric("minca_host_sockets").await;
-    assert!(
-        open as usize >= sockets.len(),
-        "only {open} sockets are still open"
-    );
-    let [front, worker] =
-        [0, 1].map(|role| (resident[1][role] - resident[0][role]) / IDLE_SOCKETS as f64);
-    println!("  KiB per socket: front-end {front:.1}, worker {worker:.1}");
-    assert!(
-        front > 0.0 && worker > 0.0,
-        "memory shrank, so the baseline is invalid"
-    );
-    front + worker
-}
-
-/// Heap and stacks. `VmRSS` also counts the executable's pages, which the kernel may evict.
-fn anonymous_kib(pid: u32) -> f64 {
-    memory_kib(pid, "RssAnon") + memory_kib(pid, "VmSwap")
 }
