@@ -1,6 +1,6 @@
 //! The throughput of one file to and from a host with a folder bucket.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clock::UnixTime;
@@ -35,8 +35,17 @@ pub(crate) async fn file(run: Run, report: &mut Report) {
     let speed = |started: Instant| file.size as f64 / 1e6 / started.elapsed().as_secs_f64();
     eprintln!("  measuring: pid {}", host.pid());
     let started = Instant::now();
-    writer.upload(&host.url, file, &record).await.unwrap();
-    report.add("upload, MB/s", speed(started), AtLeast(50.0));
+    // The device itself checks only every two seconds whether the host has the file.
+    let stored = async {
+        let counter = r#"file_fetches_total{result="stored"}"#;
+        while host.metrics().await.sum(counter) == 0.0 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        speed(started)
+    };
+    let upload = async { writer.upload(&host.url, file, &record).await.unwrap() };
+    let (upload_speed, ()) = tokio::join!(stored, upload);
+    report.add("upload, MB/s", upload_speed, AtLeast(50.0));
 
     let started = Instant::now();
     FullDevice::new(&tenant)

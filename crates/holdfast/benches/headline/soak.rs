@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use testkit::raw_client::RawFrame;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::Run;
 use crate::client::Request;
 use crate::file::FullDevice;
 use crate::host::{Host, Storage};
@@ -22,9 +21,10 @@ use crate::report::Report;
 use crate::report::Target::{AtLeast, AtMost};
 use crate::tenant::Tenant;
 use crate::usage::{cpu_seconds, memory_kib};
+use crate::{Run, scaled};
 
 const DURATION: Duration = Duration::from_secs(30 * 60);
-const SAMPLES: u32 = 180;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const RECORD_TENANTS: usize = 200;
 const FILE_TENANTS: usize = 4;
 const LIVE_RECORDS: usize = 20;
@@ -68,7 +68,7 @@ pub(crate) async fn soak(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
     let host = storage.serve(&[
         &format!("--bucket-flush-interval={unit}s"),
-        &format!("--bucket-compaction-delay={}s", 3 * unit),
+        &format!("--bucket-compaction-delay={}s", 2 * unit),
         &format!("--space-idle-timeout={unit}s"),
     ]);
     eprintln!(
@@ -84,18 +84,20 @@ pub(crate) async fn soak(run: Run, report: &mut Report) {
         acknowledged: Cell::new(0),
         errors: Cell::new(0),
     };
-    let records = (0..RECORD_TENANTS).map(|number| soak.write_records(number));
-    let files = (0..FILE_TENANTS).map(|number| soak.write_files(RECORD_TENANTS + number));
-    let sampling = soak.record_samples(duration, report);
+    // A shorter run has shorter sessions, so it needs fewer tenants for the same rate of churn.
+    let tenants = |count| 0..scaled(count, run.scale.min(1.0));
+    let records = tenants(RECORD_TENANTS).map(|number| soak.write_records(number));
+    let files = tenants(FILE_TENANTS).map(|number| soak.write_files(RECORD_TENANTS + number));
+    let sampling = soak.record_samples(report);
     let (tenants, _, samples) = tokio::join!(join_all(records), join_all(files), sampling);
 
     for (name, limit) in LEVEL_SERIES {
-        let thirds = samples.chunks(samples.len() / 3);
+        let thirds = samples.rchunks_exact(samples.len() / 3);
         let peaks: Option<Vec<_>> = thirds.map(|third| peak(third, name)).collect();
-        if let Some(peaks) = peaks {
-            report.add(&format!("{name}: late peak"), peaks[2], None);
+        if let Some([late, earlier, ..]) = peaks.as_deref() {
+            report.add(&format!("{name}: late peak"), *late, None);
             let label = format!("{name}: relative to the earlier peak");
-            report.add(&label, peaks[2] / peaks[1], AtMost(limit));
+            report.add(&label, late / earlier, AtMost(limit));
         }
     }
     let metrics = host.metrics().await;
@@ -146,7 +148,7 @@ impl Soak<'_> {
         loop {
             let mut tenant = Tenant::new(number);
             self.host.add(&tenant.space).await;
-            let (departure, mut in_flight) = (self.random_deadline(3 * self.unit), None);
+            let (departure, mut in_flight) = (self.random_deadline(4 * self.unit), None);
             while Instant::now() < departure {
                 sleep_until(self.random_deadline(self.unit * 3 / 4)).await;
                 self.count_error(self.session(&mut tenant, &mut in_flight).await);
@@ -194,7 +196,7 @@ impl Soak<'_> {
         Ok(())
     }
 
-    /// Uploads a file of up to 6 MiB about every 10 s, downloads it, and deletes an older one.
+    /// Repeatedly uploads a file of up to 6 MiB, downloads it, and deletes an older one.
     async fn write_files(&self, number: usize) {
         let tenant = Tenant::new(number);
         self.host.add(&tenant.space).await;
@@ -208,15 +210,15 @@ impl Soak<'_> {
             if records.len() > 2 {
                 writer.delete(&records.pop_front().unwrap());
             }
-            sleep_until(self.random_deadline(Duration::from_secs(10))).await;
+            sleep_until(self.random_deadline(self.unit / 6)).await;
         }
     }
 
-    async fn record_samples(&self, duration: Duration, report: &Report) -> Vec<Sample> {
+    async fn record_samples(&self, report: &Report) -> Vec<Sample> {
         let (mut samples, mut csv) = (Vec::new(), String::new());
-        for number in 1..=SAMPLES {
-            let elapsed = duration * number / SAMPLES;
-            sleep_until(self.end - duration + elapsed).await;
+        let started = Instant::now();
+        while Instant::now() + SAMPLE_INTERVAL < self.end {
+            sleep(SAMPLE_INTERVAL).await;
             let sample = self.sample().await;
             let (names, values): (Vec<_>, Vec<_>) = sample
                 .iter()
@@ -225,7 +227,7 @@ impl Soak<'_> {
             if csv.is_empty() {
                 writeln!(csv, "seconds,{}", names.join(",")).unwrap();
             }
-            writeln!(csv, "{},{}", elapsed.as_secs_f64(), values.join(",")).unwrap();
+            writeln!(csv, "{},{}", started.elapsed().as_secs(), values.join(",")).unwrap();
             std::fs::write(report.path("-series"), &csv).unwrap();
             samples.push(sample);
         }

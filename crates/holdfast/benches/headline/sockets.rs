@@ -54,7 +54,10 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     let hellos = 2.0 * count;
     let queries = space_queries(&after) - space_queries(&before);
     report.add("database queries per hello", queries / hellos, AtMost(0.0));
-    report.add("host CPU per socket and 30 s, µs", cpu * 1e6 / hellos, None);
+    let seconds = 2.0 * HELLO_INTERVAL.as_secs_f64();
+    let rate = after.since(&before, "database_operations_total") / seconds;
+    report.add("all store operations per second", rate, None);
+    report.add("host CPU, % of a core", 100.0 * cpu / seconds, None);
     let kib = (memory_kib(host.pid(), "RssAnon") - empty_kib) / count;
     report.add("memory per socket, with half a space, KiB", kib, None);
 }
