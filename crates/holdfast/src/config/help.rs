@@ -30,7 +30,13 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ),
     (
         "Tuning: backups and files",
-        &["bucket.flush-", "bucket.segment-", "bucket.pull-", "files."],
+        &[
+            "bucket.flush-",
+            "bucket.compaction-",
+            "bucket.segment-",
+            "bucket.pull-",
+            "files.",
+        ],
     ),
     ("Tuning: connections", &["limits."]),
     ("Tuning: sync", &["sync."]),
