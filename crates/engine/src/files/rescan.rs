@@ -49,9 +49,6 @@ impl RescanTimer {
 
     /// Records that a pending file cannot be fetched now.
     pub(super) fn defer(&mut self, reason: Deferred) {
-        if self.deferred.is_none() {
-            self.rescan_at = None;
-        }
         self.deferred = self.deferred.max(Some(reason));
     }
 
@@ -72,19 +69,15 @@ impl RescanTimer {
         }
     }
 
-    /// Schedules the next rescan, with backoff while files are deferred. Rescans continue otherwise
-    /// too, because a stored file may turn out to be damaged.
+    /// Schedules the next rescan, with backoff, if files are deferred.
     pub(super) fn schedule(&mut self, now: Millis) {
-        if self.rescan_at.is_some() && !std::mem::take(&mut self.has_new_files) {
+        if !std::mem::take(&mut self.has_new_files) && self.rescan_at.is_some() {
             return;
         }
         let delay = match self.deferred {
             Some(Deferred::OverQuota) => self.backoff.next_delay(QUOTA_POLL_INTERVAL),
             Some(Deferred::Unavailable) => self.backoff.next_delay(self.max_interval),
-            None => {
-                self.backoff.reset();
-                self.max_interval
-            }
+            None => return,
         };
         self.rescan_by(now + delay);
     }
@@ -120,6 +113,8 @@ mod tests {
     fn rescans_back_off_but_poll_the_quota_regularly() {
         let mut timer = RescanTimer::new(&EngineConfig::default());
         for seconds in [30, 60, 120, 240, 480, 600, 600] {
+            // The scan has not found the files yet.
+            timer.schedule(0);
             timer.defer(Deferred::OverQuota);
             timer.defer(Deferred::Unavailable);
             timer.schedule(0);

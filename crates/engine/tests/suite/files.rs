@@ -241,6 +241,20 @@ fn an_unavailable_file_blocks_nothing_and_is_retried() {
 }
 
 #[test]
+fn retries_of_an_unavailable_file_back_off_to_one_an_hour() {
+    let mut fixture = Fixture::new(EngineConfig::default());
+    fixture.push("a", &[named_file(b"lost")]);
+    let requests_in_two_hours = [(); 2].map(|()| {
+        let requests = (0..240).map(|_| {
+            fixture.advance(30_000);
+            fixture.serve(7, &[], intact)
+        });
+        requests.sum::<usize>()
+    });
+    assert_eq!(requests_in_two_hours, [8, 2]);
+}
+
+#[test]
 fn new_files_do_not_postpone_the_retry_of_an_unavailable_file() {
     let lost = file_content(300_000, 3);
     let mut fixture = Fixture::new(EngineConfig::default());
@@ -539,21 +553,4 @@ fn a_fetch_is_dropped_when_no_version_names_the_file() {
     assert!(fixture.host.files.stored.is_empty());
     assert!(fixture.host.files.is_idle());
     assert!(fixture.serve(7, &[&file], intact) == 0);
-}
-
-#[test]
-fn a_damaged_file_is_fetched_again_within_an_hour() {
-    let file = file_content(300_000, 1);
-    let mut fixture = Fixture::new(EngineConfig::default());
-    fixture.push("a", &[named_file(&file)]);
-    fixture.serve(7, &[&file], intact);
-    assert!(fixture.has_file(&file));
-    // A scrub finds the damage without notifying the engine.
-    fixture.host.files.stored.clear();
-    assert_eq!(fixture.serve(7, &[&file], intact), 0);
-    fixture.host.now += 3_600_000;
-    fixture.host.event(Event::Tick);
-    fixture.run();
-    fixture.serve(7, &[&file], intact);
-    assert!(fixture.has_file(&file));
 }

@@ -2,7 +2,8 @@
 
 use engine::{EngineConfig, Event, Millis, PeerMessage};
 use minca_record::json::Object;
-use minca_sync::message::{Message, RequestId, Want};
+use minca_sync::message::{Holds, Message, RequestId, Want};
+use minca_sync::shallow::Depth;
 use testkit::signer::{Draft, version_id};
 
 use crate::support::client::Client;
@@ -156,4 +157,31 @@ fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
     assert_eq!(hellos(&mut host), [false]);
     advance(&mut host, 500);
     assert_eq!(hellos(&mut host), [true]);
+}
+
+#[test]
+fn idle_peers_of_every_kind_cause_no_store_operation_for_a_day() {
+    for (initiates, depth, holds) in [true, false].into_iter().flat_map(|initiates| {
+        [
+            (initiates, Depth::Full, Holds::All),
+            (initiates, Depth::Shallow, Holds::All),
+            (initiates, Depth::Full, Holds::Only(Default::default())),
+        ]
+    }) {
+        let (mut host, mut signer) = host_and_signer(EngineConfig::default());
+        host.push(1, &signer.write(&Draft::first("a", "one")));
+        host.settle();
+        let mut client = Client::connect(&mut host, 2, initiates);
+        client.holds = holds;
+        client.set_depth(depth);
+        client.run(&mut host, 2_000);
+        assert!(client.is_synced);
+        for _ in 0..2 * 60 * 24 {
+            host.now += 30_000;
+            host.event(Event::ReleaseMemory);
+            (0..3).for_each(|_| client.step(&mut host));
+            assert!(!host.has_pending(|_| true));
+        }
+        assert!(client.messages_received > 2 * 60 * 24);
+    }
 }

@@ -48,6 +48,11 @@ impl RouterHandle {
         restored.await.ok()
     }
 
+    /// Makes a space look for pending files, if it is open.
+    pub(crate) async fn rescan_files(&self, space: ContentId) {
+        let _ = self.commands.send((space, Input::RescanFiles)).await;
+    }
+
     pub(crate) fn connection_count(&self) -> usize {
         self.connection_count.load(Ordering::Relaxed)
     }
@@ -200,12 +205,13 @@ impl Router {
         tokio::spawn(async move { to_front.send(message).await });
     }
 
-    /// A restore opens the space. A disconnect concerns only a space that is already open.
+    /// A restore opens the space. Other commands concern only a space that is already open.
     fn handle_command(&mut self, space: ContentId, input: Input) {
         match input {
             Input::Disconnect { done, .. } if !self.spaces.contains_key(&space) => {
                 let _ = done.send(());
             }
+            Input::RescanFiles if !self.spaces.contains_key(&space) => {}
             input => {
                 let task = self.ensure_task(space);
                 tokio::spawn(async move { task.send(input).await.is_ok() });

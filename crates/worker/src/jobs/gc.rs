@@ -13,6 +13,7 @@ use super::locks::SpaceLocks;
 use super::metadata::MetadataRepair;
 use super::pause::Pause;
 use super::scan::{ScanQueue, ScanResult, SpaceJob, scan_interval};
+use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
 
 /// How soon a deletion that a guard blocked is considered again.
@@ -31,6 +32,7 @@ pub(super) struct GarbageCollector {
     pub(super) store: Arc<dyn Store>,
     pub(super) bucket: Bucket,
     pub(super) leases: LeaseWatch,
+    pub(super) router: RouterHandle,
     pub(super) locks: SpaceLocks,
     pub(super) pause: Arc<Pause>,
     pub(super) retention: Arc<RetentionClock>,
@@ -165,7 +167,13 @@ impl SpaceJob for FileDeletion {
             return Ok(Next::Continue);
         };
         let cutoff = gc.file_cutoff().await?;
-        let has_more = delete_dropped_files(&*gc.store, &gc.bucket, lease, &space, cutoff).await?;
-        Ok(if has_more { Next::Continue } else { Next::Done })
+        let has_more = delete_dropped_files(&*gc.store, &gc.bucket, lease, &space, cutoff).await;
+        // A deleted file that is still referenced is now pending.
+        gc.router.rescan_files(space).await;
+        Ok(if has_more? {
+            Next::Continue
+        } else {
+            Next::Done
+        })
     }
 }

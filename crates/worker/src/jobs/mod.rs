@@ -186,6 +186,7 @@ impl Jobs {
             locks: locks.clone(),
             pause: pause.clone(),
             retention: retention.clone(),
+            router: router.clone(),
             repairs,
             compact_after: config.compact_after,
             spaces: queues.delete_space.clone(),

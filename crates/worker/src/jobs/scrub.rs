@@ -148,9 +148,11 @@ impl Scrubber {
             return Ok(success);
         };
         let repaired = match self.leases.for_space(space) {
-            Some(lease) => repair_files(store, bucket, &lease, space, &report).await?,
-            None => 0,
+            Some(lease) => repair_files(store, bucket, &lease, space, &report).await,
+            None => Ok(0),
         };
+        self.restorer.router.rescan_files(*space).await;
+        let repaired = repaired?;
         if repaired > 0 {
             tracing::warn!(
                 files = repaired,

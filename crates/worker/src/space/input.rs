@@ -40,6 +40,8 @@ pub(crate) enum Input {
     Restore {
         done: oneshot::Sender<RestoreOutcome>,
     },
+    /// A job may have made files pending. An open space does not poll for that.
+    RescanFiles,
     /// Disconnects all peers and closes the space, if `cause` makes the task's state stale.
     Disconnect {
         cause: DisconnectCause,

@@ -242,6 +242,8 @@ impl Waiters {
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
+            // So are the pending files.
+            Input::RescanFiles => {}
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
             ),

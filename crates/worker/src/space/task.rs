@@ -267,6 +267,10 @@ impl SpaceTask {
                 self.bucket_reader.request_restore(done);
                 None
             }
+            Input::RescanFiles => {
+                self.engine.fetch_pending_files();
+                Some(Event::Tick)
+            }
             // The callers handle this input, because it can end the task.
             Input::Disconnect { .. } => None,
         }
@@ -423,6 +427,7 @@ impl SpaceTask {
                     }
                 }
                 Input::Message { .. }
+                | Input::RescanFiles
                 | Input::Barrier(..)
                 | Input::Credit { .. }
                 | Input::Leave { .. } => {}

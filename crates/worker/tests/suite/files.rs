@@ -518,3 +518,29 @@ async fn dropped_files_are_deleted_in_the_background() {
     fixture.write(&Draft::after(&first, Some("two"))).await;
     eventually!(fixture.in_bucket().0.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_or_missing_file_is_fetched_again_from_a_connected_device() {
+    let config = WorkerConfig {
+        scrub_interval: Duration::ZERO,
+        compact_after: Duration::ZERO,
+        ..config()
+    };
+    let contents = [file_contents(1_000, 1)];
+    let file = named_file(&contents[0]);
+    let mut fixture = Fixture::start(config, &contents).await;
+    fixture.reference("a", &[file]).await;
+    for is_missing in [false, true] {
+        fixture.wait_until_stored(&[file]).await;
+        let mut objects = files(fixture.host.folder.path().join("bucket")).into_iter();
+        let object = objects.find(|path| std::fs::read(path).is_ok_and(|it| it == contents[0]));
+        match is_missing {
+            true => std::fs::remove_file(object.unwrap()).unwrap(),
+            false => std::fs::write(object.unwrap(), [0; 1_000]).unwrap(),
+        }
+        let chunks = fixture.source.chunks;
+        let is_done = async |source: &FileSource| source.chunks > chunks;
+        let front = &mut fixture.host.front;
+        fixture.source.serve_until(front, 1, is_done).await;
+    }
+}

@@ -1,9 +1,14 @@
-//! An idle host makes no bucket requests, because they cost money.
+//! An idle host makes no bucket requests, because they cost money, and an idle socket causes no
+//! database query.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{TestWorker, objects};
+use crate::support::{TestWorker, objects, open};
+use minca_sync::message::{Holds, write_hello};
+use parking_lot::Mutex;
+use store::{Holder, Middleware, Next, Operation, Store, StoreResult};
 use testkit::eventually_eq;
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
 use testkit::signer::{Draft, VersionSigner, key, space};
@@ -35,4 +40,55 @@ async fn an_idle_host_makes_no_bucket_requests() {
         counted.during(Duration::from_millis(300)).await,
         RequestCounts::default()
     );
+}
+
+/// The groups of operations that background jobs run per worker or shard, with or without sockets.
+const BACKGROUND: [&str; 6] = [
+    "backup",
+    "cluster",
+    "control",
+    "maintenance",
+    "probe",
+    "recovery",
+];
+
+/// Records the names of all other store operations.
+#[derive(Default)]
+struct Recorder(Mutex<BTreeSet<&'static str>>);
+
+#[async_trait::async_trait]
+impl Middleware for Recorder {
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+        if !BACKGROUND.contains(&operation.group) {
+            self.0.lock().insert(operation.name);
+        }
+        next.await
+    }
+}
+
+#[tokio::test]
+async fn hours_of_hellos_cause_no_store_operation() {
+    let (folder, recorder) = (tempfile::tempdir().unwrap(), Arc::new(Recorder::default()));
+    let store = open(&folder, "db").await.with_middleware(recorder.clone());
+    let config = WorkerConfig {
+        verify_threads: 1,
+        lease: Duration::from_secs(86_400),
+        ..WorkerConfig::default()
+    };
+    let mut host = TestWorker::start_on(config, store, Holder([7; 16])).await;
+    let hosted = space(&[&key(1)], &[]);
+    host.host_space(&hosted).await;
+    host.front.join(1, hosted.id(), key(1).did()).await;
+    host.front.next_hello(1).await;
+    assert!(std::mem::take(&mut *recorder.0.lock()).contains("open_space"));
+
+    for _ in 0..2 * 60 * 2 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(30)).await;
+        tokio::time::resume();
+        let hello = |out: &mut Vec<u8>| write_hello(out, &Holds::All, [], false);
+        host.front.send_sync(1, hello).await;
+        while !host.front.next_hello(1).await.reply {}
+    }
+    assert_eq!(*recorder.0.lock(), BTreeSet::new());
 }
