@@ -51,7 +51,7 @@ impl CpuCosts {
         self.items(notes * 2 * SIGNATURE_ITEMS) / FAIR_QUEUE_DISCOUNT
     }
 
-    /// The charge for one reconciliation round. `bytes` covers both directions.
+    /// The charge for one reconciliation round or file request. `bytes` covers both directions.
     pub(crate) fn round(&self, bytes: usize) -> u64 {
         self.items(ROUND_ITEMS) + self.bytes(bytes)
     }

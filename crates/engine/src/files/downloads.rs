@@ -212,7 +212,7 @@ impl Downloads {
         let (next_wake, now) = (self.next_wake(), io.now());
         self.send_frames(io, config.file_backlog_bytes);
         self.finish_replies(io);
-        self.start_replies(io);
+        self.start_replies(io, config);
         self.read_ahead(io);
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.send_keepalives(io);
@@ -260,7 +260,7 @@ impl Downloads {
         }
     }
 
-    fn start_replies(&mut self, io: &mut PeerIo<'_>) {
+    fn start_replies(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
         let was_throttled = self.throttled_until.take().is_some();
         while self.active.len() < MAX_ACTIVE
             && let Some(mut reply) = self.queued.pop_front()
@@ -276,6 +276,7 @@ impl Downloads {
                 return;
             }
             self.rate.charge(1, io.now());
+            io.charge(config.costs.round(0));
             let open = FileEffect::Open {
                 principal: io.principal(),
                 peer: io.id(),

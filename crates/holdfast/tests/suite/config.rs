@@ -105,7 +105,7 @@ fn the_free_tier_lowers_the_default_sign_up_limit() {
         "--free-tier-enabled=true",
         "--hosting-new-subscriptions-per-day=30",
     ];
-    assert_eq!([1, 2, 3].map(|count| limit(&flags[..count])), [30, 5, 30]);
+    assert_eq!([1, 2, 3].map(|count| limit(&flags[..count])), [300, 5, 30]);
 }
 
 #[test]

@@ -78,7 +78,10 @@ fn buffered_parts_per_file_are_limited() {
 /// Peer 7 withholds the last chunks of the current part while peer 8 is idle. Returns peer 7's
 /// unanswered requests.
 fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
-    let mut fixture = Fixture::new(EngineConfig::default());
+    let mut fixture = Fixture::new(EngineConfig {
+        parts_per_file: 1,
+        ..EngineConfig::default()
+    });
     fixture.push("f", &[named_file(video)]);
     fixture.host.join(8, key(8).did());
     let (one, unanswered) = fixture.serve_with_uploads_stalled(7, video, |index| index % 20 == 19);

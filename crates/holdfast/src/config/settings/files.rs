@@ -25,7 +25,7 @@ pub struct FilesConfig {
         id = "files.parts-per-file",
         long = "files-parts-per-file",
         value_name = "COUNT",
-        default_value = "1",
+        default_value = "4",
         value_parser = units::count(1..=8)
     )]
     pub parts_per_file: u32,

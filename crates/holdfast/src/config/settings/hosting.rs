@@ -168,13 +168,13 @@ pub struct HostingConfig {
     )]
     pub carry_calls_per_hour: u32,
 
-    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429 [default: 30,
+    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429 [default: 300,
     /// or 5 if `free-tier.enabled` is set]
     #[arg(
         id = "hosting.new-subscriptions-per-day",
         long = "hosting-new-subscriptions-per-day",
         value_name = "COUNT",
-        default_value = "30",
+        default_value = "300",
         value_parser = units::positive(),
         hide_default_value = true
     )]

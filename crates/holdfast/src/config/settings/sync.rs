@@ -90,7 +90,7 @@ pub struct SyncConfig {
         id = "sync.file-wants-per-minute",
         long = "sync-file-wants-per-minute",
         value_name = "COUNT",
-        default_value = "2000",
+        default_value = "10000",
         value_parser = units::positive()
     )]
     pub file_wants_per_minute: u32,
