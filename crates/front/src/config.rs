@@ -53,24 +53,22 @@ pub struct FrontConfig {
 pub struct Limits {
     /// Maximum connections that have not upgraded to WebSocket. Further ones get `503`.
     pub http_connections: usize,
-    /// Maximum HTTP connections per address; further ones get `429`. Behind a trusted proxy it
-    /// limits each client's concurrent requests instead.
+    /// Maximum HTTP connections per address, as a [`limits::Share`]; further ones get `429`. Behind
+    /// a trusted proxy it limits each client's concurrent requests instead.
     pub http_connections_per_address: usize,
-    /// Maximum open sockets. Further upgrades get `503`.
+    /// Maximum open sockets. A further upgrade displaces the oldest pending handshake, or gets
+    /// `503` if there is none.
     pub sockets: usize,
-    /// Maximum pending handshakes; above it the oldest is closed with `4008`. Handshakes that wait
-    /// for an unavailable worker, and redials after a handover, are not counted.
-    pub pending_handshakes: usize,
-    /// Maximum open sockets per address. Further upgrades get `429`.
+    /// Maximum open sockets per address, as a [`limits::Share`]. Further upgrades get `429`.
     pub sockets_per_address: usize,
-    /// Maximum pending handshakes per address. Further upgrades get `429`.
-    pub pending_handshakes_per_address: usize,
+    /// Maximum concurrent handshakes per address; further ones are queued. Handshakes that wait for
+    /// an unavailable worker are not counted.
+    pub handshakes_per_address: usize,
     /// Rate limit on upgrades per address, enforced with `429`.
     pub connection_rate_per_address: Rate,
-    /// Rate limit on bytes per socket, enforced by backpressure.
+    /// Rate limit on bytes per address, enforced by backpressure. Each message and control frame
+    /// counts 4 KiB extra.
     pub read_bytes: Rate,
-    /// Rate limit on messages and control frames per socket, enforced by backpressure.
-    pub read_messages: Rate,
     /// Maximum message size in bytes before admission. A larger one closes with `1009`.
     pub handshake_message: usize,
     /// Maximum message size in bytes after admission, at most [`link::MAX_MESSAGE_BYTES`]. A larger
@@ -86,8 +84,6 @@ pub struct Limits {
     pub message_memory_per_address: usize,
     /// Maximum concurrent signature verifications.
     pub signature_threads: usize,
-    /// Maximum pending handshakes queued for verification. Further upgrades get `503`.
-    pub signature_queue: usize,
 }
 
 /// Timeouts and intervals of a front-end.
@@ -100,8 +96,8 @@ pub struct Timeouts {
     pub http: Duration,
     /// Time from the challenge until a socket that has sent no hello is closed with `4008`.
     pub hello: Duration,
-    /// Time from the upgrade until a handshake that is still waiting for the space's owner is
-    /// closed with `1013`. Must exceed the lease TTL, so that a handshake outlasts a failover.
+    /// Time that a handshake may wait in its address's queue, and then for the space's owner,
+    /// before it is closed with `1013`. Must exceed the lease TTL, to outlast a failover.
     pub hold: Duration,
     /// Time allowed for work in flight before a socket is closed with `1001`. Applies to the
     /// previous owner's output after a shard moves, and to accepted handshakes at shutdown.
@@ -126,31 +122,24 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             http_connections: 4096,
-            http_connections_per_address: 256,
+            http_connections_per_address: 2048,
             sockets: 20_000,
-            pending_handshakes: 4096,
-            sockets_per_address: 2048,
-            pending_handshakes_per_address: 256,
+            sockets_per_address: 13_333,
+            handshakes_per_address: 256,
             connection_rate_per_address: Rate {
-                per_second: 50,
-                burst: 256,
+                per_second: 100,
+                burst: 20_000,
             },
             read_bytes: Rate {
-                per_second: 4 << 20,
+                per_second: 128 << 20,
                 burst: 32 << 20,
-            },
-            read_messages: Rate {
-                per_second: 200,
-                // A first sync takes about four messages per collection.
-                burst: 10_000,
             },
             handshake_message: 65_536,
             message: link::MAX_MESSAGE_BYTES,
             min_send_rate: 4096,
             message_memory: 1 << 30,
-            message_memory_per_address: 128 << 20,
+            message_memory_per_address: 512 << 20,
             signature_threads: 2,
-            signature_queue: 1024,
         }
     }
 }

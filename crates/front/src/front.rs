@@ -145,19 +145,16 @@ async fn accept<L>(
             .trusted_proxy
             .as_ref()
             .is_some_and(|proxy| proxy.trusts(from.ip()));
-        let max = match is_proxy {
-            true => usize::MAX,
-            false => shared.limits.http_connections_per_address,
-        };
         let address = AddressKey::of(from.ip());
-        let Some(address_permit) = shared.http_per_address.try_acquire(address, max) else {
+        let address_permit = (!is_proxy).then(|| shared.try_acquire_http(address));
+        if matches!(address_permit, Some(None)) {
             let limit = "http_connections_per_address";
             shared.metrics.record_limit(limit);
             if let Some(rejector) = &rejector {
                 rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
             }
             continue;
-        };
+        }
         let (shared, router) = (Arc::clone(&shared), router.clone());
         let accepted = Accepted {
             from,

@@ -2,15 +2,15 @@
 
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::http::proxy::TrustedProxy;
-use crate::limits::address::AddressHasher;
-use crate::limits::concurrency::AddressLimiter;
+use crate::limits::address::{AddressHasher, AddressKey};
+use crate::limits::concurrency::{AddressLimiter, AddressPermit};
 use crate::limits::memory::MemoryBudget;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
-use crate::limits::verifier::Verifier;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
+use limits::Share;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::{Semaphore, watch};
@@ -37,10 +37,11 @@ pub(crate) struct Shared {
     pub(crate) metrics: FrontMetrics,
     pub(crate) sockets: Arc<SocketRegistry>,
     pub(crate) memory: Arc<MemoryBudget>,
-    pub(crate) verifier: Verifier,
+    /// One permit per concurrent signature verification.
+    pub(crate) signature_threads: Semaphore,
     /// One permit per HTTP connection.
     pub(crate) http_connections: Arc<Semaphore>,
-    pub(crate) http_per_address: Arc<AddressLimiter>,
+    http_per_address: Arc<AddressLimiter>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
@@ -74,13 +75,25 @@ impl Shared {
                 metrics.clone(),
             )),
             memory: Arc::new(MemoryBudget::new(&limits, metrics.clone())),
-            verifier: Verifier::new(limits.signature_threads, limits.signature_queue),
+            signature_threads: Semaphore::new(limits.signature_threads.max(1)),
             http_connections: Arc::new(Semaphore::new(limits.http_connections)),
             http_per_address: Arc::default(),
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),
             metrics,
         }
+    }
+
+    /// Counts an HTTP connection or a proxied request, which already holds a permit of
+    /// `http_connections`, against the share of `address`. `None` if that is used up.
+    pub(crate) fn try_acquire_http(&self, address: AddressKey) -> Option<AddressPermit> {
+        let share = Share {
+            capacity: self.limits.http_connections,
+            max: self.limits.http_connections_per_address,
+        };
+        let used = share.capacity - self.http_connections.available_permits();
+        let allows = |own| share.allows(own, used.saturating_sub(own + 1));
+        self.http_per_address.try_acquire(address, allows)
     }
 
     /// Waits for shutdown, and then for the time that an accepted handshake has to finish.

@@ -1,5 +1,5 @@
-//! Building blocks that bound the use of a resource: a rate limiter, a backoff, a cache and a fair
-//! scheduler.
+//! Building blocks that bound the use of a resource: a rate limiter, a backoff, a cache, a fair
+//! scheduler and a share of a pool.
 //!
 //! Nothing here reads a clock or does I/O. Time is an argument, so the engine can use these types
 //! and tests can drive them without waiting.
@@ -8,11 +8,13 @@ mod backoff;
 mod cache;
 mod rate;
 mod scheduler;
+mod share;
 
 pub use backoff::Backoff;
 pub use cache::Cache;
 pub use rate::{KeyedRateLimiter, Quota, RateLimiter};
 pub use scheduler::FairScheduler;
+pub use share::Share;
 
 /// Milliseconds on a monotonic clock. The caller chooses the origin.
 pub type Millis = u64;

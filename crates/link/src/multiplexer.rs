@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures::Stream;
+use limits::Share;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Permit};
@@ -23,7 +24,7 @@ use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, ToFront, ToWorker, Worker
 pub struct Limits {
     /// Open connections.
     pub connections: usize,
-    /// Open connections of one client address.
+    /// Open connections of one client address, as the maximum of a [`Share`].
     pub connections_per_address: usize,
     /// Bytes of unprocessed messages. Applies only while a remote front-end is connected, because
     /// a local front-end enforces the same budget by backpressure.
@@ -270,13 +271,17 @@ impl State {
                     .connections_by_address
                     .get(&address)
                     .map_or(0, |count| *count);
-                if count >= self.limits.connections_per_address {
-                    self.enqueue(origin, ToFront::Limited { connection });
-                    return None;
-                }
                 if self.connections.len() >= self.limits.connections {
                     let code = TRY_AGAIN_LATER;
                     self.enqueue(origin, ToFront::Refused { connection, code });
+                    return None;
+                }
+                let share = Share {
+                    capacity: self.limits.connections,
+                    max: self.limits.connections_per_address,
+                };
+                if !share.allows(count, self.connections.len() - count) {
+                    self.enqueue(origin, ToFront::Limited { connection });
                     return None;
                 }
                 self.connections_by_address.insert(address, count + 1);

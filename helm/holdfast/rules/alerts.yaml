@@ -372,7 +372,7 @@ groups:
       # Capacity limits only. Limits on a single client need no action.
       - alert: HoldfastFrontEndSaturated
         expr: |
-          sum by (job, instance, limit) (rate(minca_host_connection_limit_hits_total{job=~"holdfast.*", limit=~"sockets|http_connections|message_memory|signature_queue|pending_handshakes|waiting_handshakes"}[2m])) > 0
+          sum by (job, instance, limit) (rate(minca_host_connection_limit_hits_total{job=~"holdfast.*", limit=~"sockets|http_connections|message_memory"}[2m])) > 0
         for: 10m
         labels:
           severity: warning

@@ -11,7 +11,7 @@ use minca_record::constitution::Visibility;
 use minca_record::signing::SigningKey;
 use minca_sync::handshake::Nonce;
 use testkit::eventually;
-use testkit::raw_client::{RawFrame, RawHello, RawOpenError, RawSocket, UpgradeRequest};
+use testkit::raw_client::{RawFrame, RawHello, RawSocket, UpgradeRequest};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{
@@ -141,20 +141,12 @@ async fn clients_cannot_exhaust_descriptors() {
     assert!(log(data).contains("256 open file descriptors; `limits.sockets` is 103 "));
 
     let (mut sockets, mut idle) = (Vec::new(), Vec::new());
+    // Each socket over the limit displaces an earlier handshake.
     for client in 0..256 {
-        match RawSocket::open_on(
-            connect(host.address, client).await,
-            &UpgradeRequest::for_space("x"),
-            WAIT,
-        )
-        .await
-        {
-            Ok(socket) => sockets.push(socket),
-            Err(RawOpenError::Rejected(response)) => assert_eq!(response.status, 503),
-            Err(error) => panic!("{error}"),
-        }
+        let stream = connect(host.address, client).await;
+        let request = UpgradeRequest::for_space("x");
+        sockets.push(RawSocket::open_on(stream, &request, WAIT).await.unwrap());
     }
-    assert_eq!(sockets.len(), 103);
     for client in 0..160 {
         idle.push(connect(host.address, client).await);
         idle.push(connect(host.metrics_address, client).await);

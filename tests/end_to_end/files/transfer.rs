@@ -228,12 +228,7 @@ async fn the_largest_file_round_trips() {
     if !slow_tests_enabled() {
         return;
     }
-    // Effectively disables the read rate limits.
-    let flags = [
-        "--limits-read-bytes-per-second=4GB",
-        "--limits-read-messages-per-second=1000000",
-    ];
-    let mut fixture = FileFixture::start(&flags).await;
+    let mut fixture = FileFixture::start(&[]).await;
     let folder = tempfile::tempdir().unwrap();
     let store_files_in = |device: &mut Replica, name: &str| {
         let files = DiskFileStore::open(folder.path().join(name)).unwrap();

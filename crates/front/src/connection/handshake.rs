@@ -19,17 +19,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop::unconstrained;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::Instrument;
 
 /// A handshake is *held* (waiting for an unavailable worker) once one reply has taken this long.
 const HOLD_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The state of a handshake that its metrics need.
+/// The state of a running handshake.
 struct Progress {
-    /// The start time, advanced to exclude the wait for the client's hello.
+    /// The start time, advanced to exclude the waits that the client causes.
     started: Instant,
+    /// One of the address's concurrent handshakes.
+    slot: Option<OwnedSemaphorePermit>,
     /// Whether the handshake is being held for a worker.
     is_held: bool,
 }
@@ -44,6 +48,7 @@ where
     let span = span!(None, "handshake");
     let mut progress = Progress {
         started: Instant::now(),
+        slot: None,
         is_held: false,
     };
     let result = tokio::select! {
@@ -88,7 +93,18 @@ where
 {
     let shared = Arc::clone(&peer.shared);
     let router = &shared.router;
-    let deadline = Instant::now() + shared.timeouts.hold;
+
+    // Queueing instead of refusing spares a reconnecting office its clients' exponential backoff.
+    let (slot, deadline) = (
+        peer.permit.handshake_slot(),
+        progress.started + shared.timeouts.hold,
+    );
+    progress.slot = drive(peer, slot, true, deadline).await?.flatten();
+    if progress.slot.is_none() {
+        return Ok(Err(Refusal::Limited));
+    }
+    progress.started = Instant::now();
+    let deadline = progress.started + shared.timeouts.hold;
 
     // Steps 1 and 2.
     let Target::Peer { space: requested } = Target::parse(target) else {
@@ -96,13 +112,14 @@ where
     };
     let nonce = generate_nonce().ok_or(Disconnect::close(Close::InternalError))?;
     let space = lookup_id(&requested);
-    let mut read_key = None;
-    if !shared.hide_read_key
-        && let ReadPolicy::Private { read_key: key } =
-            hold(peer, progress, deadline, router.lookup(space)).await?
-    {
-        read_key = Some(key);
-    }
+    let policy = match shared.hide_read_key {
+        true => None,
+        false => Some(hold(peer, progress, deadline, router.lookup(space)).await?),
+    };
+    let read_key = match policy {
+        Some(ReadPolicy::Private { read_key }) => Some(read_key),
+        _ => None,
+    };
     let challenge = write_challenge(&shared.identity.did, &nonce, read_key.as_ref());
     peer.socket.queue_text(challenge);
 
@@ -114,16 +131,23 @@ where
     };
     progress.started += challenge_sent_at.elapsed();
 
-    // Steps 5 and 6. The key may have changed since the challenge.
+    // Steps 5 and 6. If the key has changed since the lookup, the worker refuses the peer.
     let claim = Claim {
         hello: hello.map_err(Disconnect::close)?,
         space: requested,
         nonce,
-        policy: hold(peer, progress, deadline, router.lookup(space)).await?,
+        policy: match policy {
+            Some(policy) => policy,
+            None => hold(peer, progress, deadline, router.lookup(space)).await?,
+        },
     };
     let host = Arc::clone(&shared);
-    let verify = move || claim.verify(&host.identity);
-    let verify = shared.verifier.run(peer.permit.is_pending(), verify);
+    let verify = async {
+        let _thread = shared.signature_threads.acquire().await.ok()?;
+        spawn_blocking(move || claim.verify(&host.identity))
+            .await
+            .ok()
+    };
     let proof = drive(peer, verify, false, deadline).await?;
     let proof = proof
         .ok_or(Disconnect::close(Close::TryAgainLater))?
@@ -181,10 +205,8 @@ where
     if let Some(value) = drive(peer, &mut reply, false, held_at).await? {
         return Ok(value);
     }
-    // Held handshakes accumulate during a failover, and must not displace those of healthy shards.
-    if !peer.permit.try_hold() {
-        return Err(Disconnect::close(Close::TryAgainLater));
-    }
+    // Held handshakes accumulate during a failover, and must not delay those of healthy shards.
+    progress.slot = None;
     let _gauge = GaugeGuard::new(peer.shared.metrics.waiting_handshakes.clone());
     progress.is_held = true;
     // Reading detects a device that gave up. Admitting it later would replace its newer socket.

@@ -2,7 +2,6 @@
 
 use crate::config::Timeouts;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
-use crate::limits::rate::Throttle;
 use crate::limits::receive_timer::ReceiveTimer;
 use crate::limits::send_timer::SendTimer;
 use crate::limits::sockets::SocketPermit;
@@ -24,6 +23,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// How often a socket rechecks an exhausted memory budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The fixed cost of a message or control frame, in bytes of the rate limit.
+const MESSAGE_COST: usize = 4 << 10;
 
 /// Why a socket ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,10 +131,9 @@ pub(crate) struct Peer<S> {
     receive_timer: Option<(Instant, ReceiveTimer)>,
     /// Set while output is queued.
     send_timer: Option<SendTimer>,
-    read_bytes: Throttle,
-    read_messages: Throttle,
-    /// The rate limit currently exceeded, so that the metric counts each episode once.
-    exceeded_limit: Option<&'static str>,
+    /// Set if the socket's last input overdrew its address's rate limit. Later input of other
+    /// sockets does not extend it, so a busy neighbour cannot starve this one.
+    throttled_until: Option<Instant>,
     memory: MemoryShare,
 }
 
@@ -147,9 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             heartbeat: Heartbeat::new(now, shared.timeouts.ping),
             receive_timer: None,
             send_timer: None,
-            read_bytes: Throttle::new(limits.read_bytes, now),
-            read_messages: Throttle::new(limits.read_messages, now),
-            exceeded_limit: None,
+            throttled_until: None,
             memory: shared.memory.share(
                 permit.connection,
                 permit.address,
@@ -272,7 +271,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             self.update_receive_timer(now);
             return Ok(Decoded::Incomplete);
         };
-        self.read_messages.charge(now, 1);
+        self.charge(now, MESSAGE_COST);
         let metrics = &self.shared.metrics.messages;
         match incoming {
             Incoming::Ping(payload) => {
@@ -302,9 +301,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     fn record_read(&mut self, now: Instant, bytes: usize) {
         self.heartbeat.record_activity(now);
-        self.read_bytes.charge(now, bytes);
+        self.charge(now, bytes);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
             receive_timer.record_read(bytes);
+        }
+    }
+
+    fn charge(&mut self, now: Instant, bytes: usize) {
+        let was_throttled = self.throttled_until.is_some();
+        self.throttled_until = self.permit.charge_read(now, bytes);
+        if self.throttled_until.is_some() && !was_throttled {
+            self.shared.metrics.record_limit("read_bytes");
         }
     }
 
@@ -379,20 +386,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     /// When to try reading again, if a rate limit or the memory budget forbids it now.
-    fn reading_paused_until(&mut self, now: Instant) -> Option<Instant> {
-        let over_rate = [
-            ("read_bytes", self.read_bytes.wait(now)),
-            ("read_messages", self.read_messages.wait(now)),
-        ];
-        let mut over_rate = over_rate.into_iter();
-        let over_rate = over_rate.find_map(|(limit, wait)| Some((limit, wait?)));
-        let previous_limit =
-            std::mem::replace(&mut self.exceeded_limit, over_rate.map(|(limit, _)| limit));
-        if let Some((limit, wait)) = over_rate {
-            if previous_limit.is_none() {
-                self.shared.metrics.record_limit(limit);
-            }
-            return Some(now + wait);
+    fn reading_paused_until(&self, now: Instant) -> Option<Instant> {
+        if self.throttled_until.is_some_and(|until| until > now) {
+            return self.throttled_until;
         }
         if !self.memory.may_read() {
             return Some(now + MEMORY_POLL_INTERVAL);

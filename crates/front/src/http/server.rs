@@ -224,8 +224,7 @@ impl Connection {
         }
         // Direct clients were counted when their connection was accepted.
         let is_proxied = address != AddressKey::of(self.accepted.from.ip());
-        let max = shared.limits.http_connections_per_address;
-        let permit = is_proxied.then(|| shared.http_per_address.try_acquire(address, max));
+        let permit = is_proxied.then(|| shared.try_acquire_http(address));
         if matches!(permit, Some(None)) {
             return self.too_many_requests("http_connections_per_address");
         }
@@ -264,16 +263,11 @@ impl Connection {
                 return response;
             }
         };
-        let full = [
-            ("message_memory", shared.memory.is_full()),
-            ("signature_queue", shared.verifier.is_full()),
-        ];
-        for (limit, is_full) in full {
-            if is_full {
-                shared.metrics.record_limit(limit);
-            }
+        let is_full = shared.memory.is_full();
+        if is_full {
+            shared.metrics.record_limit("message_memory");
         }
-        if !self.accepted.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
+        if !self.accepted.predates_shutdown || is_full {
             return self.reject_upgrade(Rejection::Full);
         }
         let address = self.client_address(&request.headers);

@@ -19,15 +19,15 @@ pub(crate) struct AddressPermit {
 }
 
 impl AddressLimiter {
-    /// `None` if the address already has `limit` permits.
+    /// `None` unless `allows` accepts the number of permits that the address already has.
     pub(crate) fn try_acquire(
         self: &Arc<Self>,
         address: AddressKey,
-        limit: usize,
+        allows: impl FnOnce(usize) -> bool,
     ) -> Option<AddressPermit> {
         let mut counts = self.counts.lock();
         let count = counts.get(&address).copied().unwrap_or(0);
-        if count >= limit {
+        if !allows(count) {
             return None;
         }
         counts.insert(address, count + 1);
@@ -58,13 +58,13 @@ mod tests {
     fn addresses_are_counted_separately_and_removed_when_idle() {
         let limiter = Arc::new(AddressLimiter::default());
         let [one, two] = [1, 2].map(|last| AddressKey::of([192, 0, 2, last].into()));
-        let first = limiter.try_acquire(one, 1);
+        let first = limiter.try_acquire(one, |count| count < 1);
         assert!(first.is_some());
-        assert!(limiter.try_acquire(one, 1).is_none());
-        let second = limiter.try_acquire(two, 1);
+        assert!(limiter.try_acquire(one, |count| count < 1).is_none());
+        let second = limiter.try_acquire(two, |count| count < 1);
         assert!(second.is_some());
         drop((first, second));
         assert!(limiter.counts.lock().is_empty());
-        assert!(limiter.try_acquire(one, 0).is_none());
+        assert!(limiter.try_acquire(one, |_| false).is_none());
     }
 }

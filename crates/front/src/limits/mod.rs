@@ -8,4 +8,3 @@ pub(crate) mod receive_timer;
 pub(crate) mod send_timer;
 pub(crate) mod sockets;
 pub(crate) mod suspended;
-pub(crate) mod verifier;

@@ -32,19 +32,15 @@ impl Throttle {
         }
     }
 
-    pub(crate) fn charge(&mut self, now: Instant, amount: usize) {
+    /// Records usage. If that overdraws the limit, returns when the overdraft is repaid.
+    pub(crate) fn charge(&mut self, now: Instant, amount: usize) -> Option<Instant> {
         self.limiter.charge(amount as u64, self.millis(now));
+        let until = self.limiter.overdrawn_until();
+        (until > self.millis(now)).then(|| self.epoch + Duration::from_millis(until))
     }
 
     pub(crate) fn try_acquire(&mut self, now: Instant) -> bool {
         self.limiter.try_acquire(self.millis(now))
-    }
-
-    /// How long until the limit is no longer overdrawn; `None` if it is not.
-    pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
-        let until = self.limiter.overdrawn_until();
-        let wait = until.saturating_sub(self.millis(now));
-        (wait > 0).then(|| Duration::from_millis(wait))
     }
 
     pub(crate) fn is_refilled(&self, now: Instant) -> bool {
@@ -84,12 +80,10 @@ mod tests {
     fn an_overdrawn_throttle_reports_the_delay() {
         let start = Instant::now();
         let mut throttle = Throttle::new(RATE, start);
-        throttle.charge(start, 100);
-        assert_eq!(throttle.wait(start), None);
-        throttle.charge(start, 20);
-        let wait = throttle.wait(start).unwrap();
-        assert!(wait >= Duration::from_secs(2) && wait < Duration::from_millis(2010));
-        assert_eq!(throttle.wait(start + wait), None);
+        assert_eq!(throttle.charge(start, 100), None);
+        let repaid_at = start + Duration::from_secs(2);
+        assert_eq!(throttle.charge(start, 20), Some(repaid_at));
+        assert_eq!(throttle.charge(repaid_at, 0), None);
     }
 
     #[test]

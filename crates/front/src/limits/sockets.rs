@@ -1,4 +1,7 @@
 //! The registry of open sockets, which enforces the socket limits of 04 §7.2.
+//!
+//! A pending handshake has proved nothing, so it only borrows spare capacity: it does not reduce the
+//! share of other addresses, and a new socket displaces it when the process is full.
 
 use crate::config::Limits;
 use crate::limits::address::AddressKey;
@@ -6,11 +9,13 @@ use crate::limits::rate::Throttle;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
+use limits::Share;
 use link::ConnectionId;
 use minca_sync::close::Close;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Why an upgrade is refused.
@@ -36,8 +41,7 @@ struct Inner {
     connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
     /// Pending handshakes that have not been evicted, oldest first.
     pending: BTreeMap<ConnectionId, Arc<Mailbox>>,
-    /// Handshakes that are held: they are waiting for a worker and no longer count as pending.
-    held: usize,
+    admitted: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
     prune_threshold: usize,
@@ -46,11 +50,19 @@ struct Inner {
 #[derive(Debug)]
 struct AddressUsage {
     open: usize,
-    pending: usize,
+    admitted: usize,
     upgrade_rate: Throttle,
-    /// New sockets that are exempt from the handshake limits: one for each socket that the host
-    /// closed through no fault of the client.
+    /// New sockets that are exempt from `upgrade_rate`: one for each socket that the host closed
+    /// through no fault of the client.
     redials: usize,
+    shared: Arc<AddressResources>,
+}
+
+/// The limits that an address's sockets apply without locking the registry.
+#[derive(Debug)]
+struct AddressResources {
+    handshakes: Arc<Semaphore>,
+    read_bytes: Mutex<Throttle>,
 }
 
 /// A socket's registration, released on drop.
@@ -60,8 +72,8 @@ pub(crate) struct SocketPermit {
     pub(crate) connection: ConnectionId,
     pub(crate) address: AddressKey,
     pub(crate) mailbox: Arc<Mailbox>,
-    is_pending: bool,
-    is_held: bool,
+    shared: Arc<AddressResources>,
+    is_admitted: bool,
 }
 
 /// Smaller address maps are never pruned.
@@ -94,7 +106,8 @@ impl SocketRegistry {
             self.metrics.record_limit("suspended");
             return Err(Rejection::Address);
         }
-        if inner.connections.len() >= limits.sockets {
+        let admitted = inner.admitted;
+        if admitted >= limits.sockets {
             self.metrics.record_limit("sockets");
             return Err(Rejection::Full);
         }
@@ -102,20 +115,14 @@ impl SocketRegistry {
         let per_address = inner
             .addresses
             .entry(address)
-            .or_insert_with(|| AddressUsage {
-                open: 0,
-                pending: 0,
-                redials: 0,
-                upgrade_rate: Throttle::new(limits.connection_rate_per_address, now),
-            });
-        let is_redial = per_address.redials > 0;
-        let exceeded_limit = if per_address.open >= limits.sockets_per_address {
+            .or_insert_with(|| AddressUsage::new(limits, now));
+        let share = Share {
+            capacity: limits.sockets,
+            max: limits.sockets_per_address,
+        };
+        let exceeded_limit = if !share.allows(per_address.open, admitted - per_address.admitted) {
             Some("sockets_per_address")
-        } else if is_redial {
-            None
-        } else if per_address.pending >= limits.pending_handshakes_per_address {
-            Some("pending_handshakes_per_address")
-        } else if !per_address.upgrade_rate.try_acquire(now) {
+        } else if per_address.redials == 0 && !per_address.upgrade_rate.try_acquire(now) {
             Some("connection_rate_per_address")
         } else {
             None
@@ -125,29 +132,28 @@ impl SocketRegistry {
             return Err(Rejection::Address);
         }
         per_address.open += 1;
-        per_address.redials -= usize::from(is_redial);
-        per_address.pending += usize::from(!is_redial);
+        per_address.redials = per_address.redials.saturating_sub(1);
+        let shared = Arc::clone(&per_address.shared);
         inner.last_id += 1;
         let connection = ConnectionId(inner.last_id);
         let mailbox = Arc::new(Mailbox::default());
         let entry = (address, Arc::clone(&mailbox));
         inner.connections.insert(connection, entry);
-        if !is_redial {
-            inner.pending.insert(connection, Arc::clone(&mailbox));
-        }
-        if inner.pending.len() > limits.pending_handshakes
+        inner.pending.insert(connection, Arc::clone(&mailbox));
+        if admitted + inner.pending.len() > limits.sockets
             && let Some((_, oldest)) = inner.pending.pop_first()
         {
-            oldest.close(CloseCommand::Immediate(Close::NoHello.code()));
-            self.metrics.record_limit("pending_handshakes");
+            // A closing handshake would keep the descriptor for seconds.
+            oldest.close(CloseCommand::Drop);
+            self.metrics.record_limit("sockets");
         }
         Ok(SocketPermit {
             sockets: Arc::clone(self),
             connection,
             address,
             mailbox,
-            is_pending: !is_redial,
-            is_held: false,
+            shared,
+            is_admitted: false,
         })
     }
 
@@ -191,14 +197,40 @@ impl Inner {
     }
 }
 
+impl AddressUsage {
+    fn new(limits: &Limits, now: Instant) -> Self {
+        Self {
+            open: 0,
+            admitted: 0,
+            upgrade_rate: Throttle::new(limits.connection_rate_per_address, now),
+            redials: 0,
+            shared: Arc::new(AddressResources {
+                handshakes: Arc::new(Semaphore::new(limits.handshakes_per_address)),
+                read_bytes: Mutex::new(Throttle::new(limits.read_bytes, now)),
+            }),
+        }
+    }
+}
+
 impl SocketPermit {
-    /// Whether the socket counts against the limits on pending handshakes.
-    pub(crate) fn is_pending(&self) -> bool {
-        self.is_pending
+    /// Waits, in arrival order, until the address may run another handshake.
+    pub(crate) fn handshake_slot(
+        &self,
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let handshakes = Arc::clone(&self.shared.handshakes);
+        if handshakes.available_permits() == 0 {
+            self.sockets.metrics.record_limit("handshakes_per_address");
+        }
+        async move { handshakes.acquire_owned().await.ok() }
     }
 
-    /// Exempts the address's next socket from the handshake limits. A handover closes many
-    /// sockets behind one NAT at once, and they all redial within a second.
+    /// Charges input to the address. If that overdraws its limit, returns when to read again.
+    pub(crate) fn charge_read(&self, now: Instant, bytes: usize) -> Option<Instant> {
+        self.shared.read_bytes.lock().charge(now, bytes)
+    }
+
+    /// Exempts the address's next socket from the rate limit. A rolling restart of the workers
+    /// closes the sockets behind one NAT several times.
     pub(crate) fn allow_redial(&self) {
         if let Some(per_address) = self.sockets.inner.lock().addresses.get_mut(&self.address) {
             per_address.redials =
@@ -206,38 +238,14 @@ impl SocketPermit {
         }
     }
 
-    /// Counts the handshake as held instead of pending. Fails if held handshakes outnumber the free
-    /// sockets, so that half of the spare capacity remains for healthy shards.
-    pub(crate) fn try_hold(&mut self) -> bool {
-        if !self.is_held {
-            let mut inner = self.sockets.inner.lock();
-            if inner.held + inner.connections.len() > self.sockets.limits.sockets {
-                self.sockets.metrics.record_limit("waiting_handshakes");
-                return false;
-            }
-            inner.held += 1;
-            self.is_held = true;
-        }
-        self.clear_pending();
-        true
-    }
-
-    /// Stops counting the socket as a handshake.
+    /// Stops counting the socket as a pending handshake.
     pub(crate) fn mark_admitted(&mut self) {
-        self.clear_pending();
-        if std::mem::take(&mut self.is_held) {
-            self.sockets.inner.lock().held -= 1;
-        }
-    }
-
-    fn clear_pending(&mut self) {
-        if !std::mem::take(&mut self.is_pending) {
-            return;
-        }
+        self.is_admitted = true;
         let mut inner = self.sockets.inner.lock();
         inner.pending.remove(&self.connection);
+        inner.admitted += 1;
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
-            per_address.pending -= 1;
+            per_address.admitted += 1;
         }
     }
 }
@@ -245,12 +253,12 @@ impl SocketPermit {
 impl Drop for SocketPermit {
     fn drop(&mut self) {
         let mut inner = self.sockets.inner.lock();
-        inner.held -= usize::from(self.is_held);
+        inner.admitted -= usize::from(self.is_admitted);
         inner.connections.remove(&self.connection);
         inner.pending.remove(&self.connection);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
             per_address.open -= 1;
-            per_address.pending -= usize::from(self.is_pending);
+            per_address.admitted -= usize::from(self.is_admitted);
         }
     }
 }
@@ -276,43 +284,66 @@ mod tests {
         Arc::new(SocketRegistry::new(limits, suspended, metrics))
     }
 
+    /// Admits sockets of one address until `count` are open or one is rejected.
+    fn admit(
+        sockets: &Arc<SocketRegistry>,
+        last: u8,
+        count: usize,
+        now: Instant,
+    ) -> Vec<SocketPermit> {
+        let permits = (0..count).map_while(|_| sockets.try_acquire(address(last), now).ok());
+        let mut permits: Vec<_> = permits.collect();
+        permits.iter_mut().for_each(SocketPermit::mark_admitted);
+        permits
+    }
+
     #[test]
     fn the_socket_limit_rejects_until_a_permit_is_released() {
         let sockets = sockets(|limits| limits.sockets = 2);
         let now = Instant::now();
-        let first = sockets.try_acquire(address(1), now).unwrap();
-        let _second = sockets.try_acquire(address(2), now).unwrap();
+        let mut admitted = admit(&sockets, 1, 2, now);
         assert_eq!(
             sockets.try_acquire(address(3), now).unwrap_err(),
             Rejection::Full
         );
-        drop(first);
+        admitted.pop();
         assert!(sockets.try_acquire(address(3), now).is_ok());
     }
 
     #[test]
-    fn addresses_are_limited_separately() {
-        let sockets = sockets(|limits| {
-            limits.sockets_per_address = 3;
-            limits.pending_handshakes_per_address = 2;
-        });
-        let now = Instant::now();
-        let mut first = sockets.try_acquire(address(1), now).unwrap();
-        let _second = sockets.try_acquire(address(1), now).unwrap();
+    fn by_default_a_thousand_devices_behind_one_address_reconnect_at_once() {
+        let (sockets, start) = (sockets(|_| {}), Instant::now());
+        let _others = admit(&sockets, 2, 4_000, start);
+        for minutes in [0, 1, 3] {
+            let now = start + Duration::from_secs(60 * minutes);
+            assert_eq!(admit(&sockets, 1, 10_000, now).len(), 10_000);
+        }
+    }
+
+    #[test]
+    fn by_default_eight_greedy_addresses_leave_sockets_for_another() {
+        let (sockets, now) = (sockets(|_| {}), Instant::now());
+        let greedy: Vec<_> = (0..8).map(|n| admit(&sockets, n, 20_000, now)).collect();
+        assert_eq!((greedy[0].len(), greedy[1].len()), (13_333, 4_445));
+        assert!(sockets.try_acquire(address(9), now).is_ok());
+    }
+
+    #[test]
+    fn by_default_an_address_uploads_at_gigabit_speed_but_no_faster_with_more_sockets() {
+        let (sockets, start) = (sockets(|_| {}), Instant::now());
+        let permits = admit(&sockets, 1, 2, start);
+        let second = |n| start + Duration::from_secs(n);
+        for millis in 0..60_000 {
+            let now = start + Duration::from_millis(millis);
+            assert_eq!(permits[0].charge_read(now, 125_000), None);
+        }
+        assert_eq!(permits[0].charge_read(second(61), 32 << 20), None);
         assert_eq!(
-            sockets.try_acquire(address(1), now).unwrap_err(),
-            Rejection::Address
+            permits[1].charge_read(second(61), 128 << 20),
+            Some(second(62))
         );
-        first.clear_pending();
-        let mut third = sockets.try_acquire(address(1), now).unwrap();
-        third.clear_pending();
-        assert_eq!(
-            sockets.try_acquire(address(1), now).unwrap_err(),
-            Rejection::Address
-        );
-        assert!(sockets.try_acquire(address(2), now).is_ok());
-        drop(first);
-        assert!(sockets.try_acquire(address(1), now).is_ok());
+        let other = sockets.try_acquire(address(2), start).unwrap();
+        assert_eq!(other.charge_read(second(61), 1 << 20), None);
     }
 
     #[test]
@@ -337,21 +368,16 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_pending_handshake_is_evicted() {
-        let sockets = sockets(|limits| limits.pending_handshakes = 2);
+    fn pending_handshakes_give_way_oldest_first() {
+        let sockets = sockets(|limits| (limits.sockets, limits.sockets_per_address) = (4, 3));
         let now = Instant::now();
-        let mut first = sockets.try_acquire(address(1), now).unwrap();
-        first.clear_pending();
-        let second = sockets.try_acquire(address(1), now).unwrap();
-        let third = sockets.try_acquire(address(1), now).unwrap();
-        assert_eq!(second.mailbox.close_command(), None);
-        let _fourth = sockets.try_acquire(address(1), now).unwrap();
-        assert_eq!(
-            second.mailbox.close_command(),
-            Some(CloseCommand::Immediate(Close::NoHello.code()))
-        );
-        assert_eq!(first.mailbox.close_command(), None);
-        assert_eq!(third.mailbox.close_command(), None);
+        let admitted = admit(&sockets, 1, 1, now);
+        let pending = [2, 2, 2].map(|last| sockets.try_acquire(address(last), now).unwrap());
+        assert_eq!(admit(&sockets, 3, 2, now).len(), 2);
+        let dropped = Some(CloseCommand::Drop);
+        let commands = pending.map(|permit| permit.mailbox.close_command());
+        assert_eq!(commands, [dropped, dropped, None]);
+        assert_eq!(admitted[0].mailbox.close_command(), None);
     }
 
     #[test]

@@ -71,7 +71,7 @@ async fn a_pong_echoes_the_ping_payload() {
 
 #[tokio::test]
 async fn fragments_interleaved_with_pings_are_reassembled() {
-    let mut host = Host::start(|config| config.limits.read_messages.burst = 5000).await;
+    let mut host = Host::start(|_| {}).await;
     let (mut client, _) = host.admitted(2).await;
     let mut bytes = frame(BINARY, &[0]);
     for n in 1..4095u32 {
@@ -237,7 +237,7 @@ fn sizes(count: u64) -> impl Iterator<Item = usize> {
 #[tokio::test]
 async fn echoed_messages_keep_their_order() {
     const MESSAGES: u64 = 400;
-    let mut host = Host::start(|config| config.limits.read_messages.burst = 1000).await;
+    let mut host = Host::start(|_| {}).await;
     let (client, connection) = host.admitted(2).await;
     let (mut client, mut writer) = client.writer();
     let writing = tokio::spawn(async move {

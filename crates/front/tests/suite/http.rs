@@ -204,17 +204,9 @@ async fn the_socket_limit_gets_503_with_retry_after() {
 }
 
 #[tokio::test]
-async fn a_full_signature_queue_refuses_upgrades() {
-    let host = Host::start(|config| config.limits.signature_queue = 0).await;
-    let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    assert_eq!(host.limit_hits("signature_queue"), 1);
-}
-
-#[tokio::test]
 async fn only_the_address_over_its_limit_gets_429() {
     let host = Host::start(|config| {
-        config.limits.pending_handshakes_per_address = 1;
+        config.limits.sockets_per_address = 1;
         config.trusted_proxy = Some(TrustedProxy {
             addresses: vec!["127.0.0.1".parse().unwrap()],
             header: http::HeaderName::from_static("x-forwarded-for"),

@@ -174,37 +174,18 @@ async fn backpressure_pauses_timeouts() {
 }
 
 #[tokio::test]
-async fn the_message_rate_limit_loses_no_messages() {
-    let mut host = Host::start(|config| {
-        config.limits.read_messages = Rate {
-            per_second: 40,
-            burst: 20,
-        };
-    })
-    .await;
-    let (mut client, _) = host.admitted(2).await;
-    for n in 0..40u8 {
-        client.send(FIN | BINARY, &[n]).await;
-    }
-    for n in 0..40 {
-        assert_eq!(host.worker.message().await[0], n);
-    }
-    assert!(host.limit_hits("read_messages") > 0);
-}
-
-#[tokio::test]
-async fn the_byte_rate_limit_loses_no_messages() {
-    for (messages, is_over) in [(4, false), (8, true)] {
+async fn the_rate_limit_counts_bytes_and_messages_and_loses_nothing() {
+    for (messages, size, is_over) in [(4, 10_000, false), (2, 60_000, true), (30, 1, true)] {
         let mut host = Host::start(|config| {
             config.limits.read_bytes = Rate {
                 per_second: 20_000,
-                burst: 50_000,
+                burst: 100_000,
             };
         })
         .await;
         let (mut client, _) = host.admitted(2).await;
         for n in 0..messages {
-            client.send(FIN | BINARY, &[n; 10_000]).await;
+            client.send(FIN | BINARY, &vec![n; size]).await;
         }
         for n in 0..messages {
             assert_eq!(host.worker.message().await[0], n);
@@ -214,26 +195,34 @@ async fn the_byte_rate_limit_loses_no_messages() {
 }
 
 #[tokio::test]
-async fn the_pending_limit_evicts_the_oldest_handshake() {
-    let mut host = Host::start(|config| config.limits.pending_handshakes = 2).await;
+async fn a_full_host_drops_the_oldest_handshake() {
+    let mut host = Host::start(|config| config.limits.sockets = 3).await;
     let (_admitted, _) = host.admitted(2).await;
     let mut oldest = host.dial(&public_space().to_string()).await;
     oldest.challenge().await;
     let mut second = host.dial(&public_space().to_string()).await;
     let mut third = host.dial(&public_space().to_string()).await;
-    assert_eq!(oldest.closed().await, Some(4008));
+    assert_eq!(oldest.read_frame().await, None);
     second.log_in(&public_space(), 3, None).await;
     third.log_in(&public_space(), 4, None).await;
-    assert_eq!(host.limit_hits("pending_handshakes"), 1);
+    assert_eq!(host.limit_hits("sockets"), 1);
+}
+
+#[tokio::test]
+async fn handshakes_over_an_address_limit_are_queued_and_look_up_the_space_once() {
+    let mut host = Host::start(|config| config.limits.handshakes_per_address = 1).await;
+    let mut first = host.dial(&public_space().to_string()).await;
+    assert!(matches!(host.worker.recv().await, ToWorker::Lookup { .. }));
+    let mut second = host.dial(&public_space().to_string()).await;
+    eventually_eq!(host.limit_hits("handshakes_per_address"), 1);
+    first.log_in(&public_space(), 2, None).await;
+    assert!(matches!(host.worker.recv().await, ToWorker::Admit { .. }));
+    second.log_in(&public_space(), 3, None).await;
 }
 
 #[tokio::test]
 async fn half_open_sockets_do_not_delay_a_handshake() {
-    let mut host = Host::start(|config| {
-        config.limits.pending_handshakes_per_address = 500;
-        config.limits.connection_rate_per_address.burst = 500;
-    })
-    .await;
+    let mut host = Host::start(|_| {}).await;
     let mut half_open = Vec::new();
     for _ in 0..200 {
         half_open.push(host.dial(&public_space().to_string()).await);

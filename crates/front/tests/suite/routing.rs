@@ -119,7 +119,7 @@ async fn one_handshake_survives_every_transient_failure() {
         let private = ReadPolicy::Private {
             read_key: read_key().did(),
         };
-        for policy in [ReadPolicy::Unavailable, private].repeat(2) {
+        for policy in [ReadPolicy::Unavailable, private] {
             let ToWorker::Lookup { request, .. } = a.recv().await else {
                 panic!("expected a lookup");
             };
@@ -176,12 +176,8 @@ async fn an_outage_closes_1013_whether_or_not_the_space_exists() {
 }
 
 #[tokio::test]
-async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
-    let (cluster, _a, _b) = two_workers(|config| {
-        config.limits.pending_handshakes = 3;
-        config.limits.pending_handshakes_per_address = 3;
-    })
-    .await;
+async fn held_handshakes_free_their_slot_and_notice_a_disconnect() {
+    let (cluster, _a, _b) = two_workers(|config| config.limits.handshakes_per_address = 3).await;
     let space = public_space();
     let mut pipelining = cluster.dial(space).await;
     let (node, nonce) = pipelining.challenge().await;
@@ -204,29 +200,21 @@ async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
 }
 
 #[tokio::test]
-async fn held_handshakes_leave_sockets_for_healthy_shards() {
+async fn held_handshakes_give_way_to_healthy_shards() {
     let (cluster, _a, _b) = two_workers(|config| config.limits.sockets = 2).await;
     let space = public_space();
     cluster.assign(space, None);
     let mut held = cluster.dial(space).await;
     eventually_eq!(cluster.metrics.waiting_handshakes.get(), 1);
-    assert_eq!(cluster.dial(space).await.closed().await, Some(1013));
-    cluster.assign(space, Some("a"));
-    held.log_in(&space, 2, None).await;
-
-    // Admission releases the held handshake's slot.
-    cluster.assign(space, None);
-    let _next = cluster.dial(space).await;
-    eventually_eq!(cluster.metrics.waiting_handshakes.get(), 1);
+    let _newer = cluster.dial(space).await;
+    cluster.join(private_space()).await;
+    assert_eq!(held.read_frame().await, None);
 }
 
 #[tokio::test]
-async fn redials_after_a_handover_skip_the_handshake_limits_and_share_one_session() {
+async fn redials_after_a_handover_skip_the_rate_limit_and_share_one_session() {
     let (cluster, _a, _b) = two_workers(|config| {
         config.timeouts.grace = Duration::ZERO;
-        config.limits.pending_handshakes = 1;
-        config.limits.pending_handshakes_per_address = 1;
-        config.limits.signature_queue = 1;
         config.limits.connection_rate_per_address = Rate {
             per_second: 0,
             burst: 8,

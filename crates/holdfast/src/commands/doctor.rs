@@ -199,7 +199,7 @@ async fn check_ports(config: &Config) -> Result<Finding> {
     addresses.extend(config.role.has_front().then_some(config.listen));
     addresses.extend(config.has_link_port().then_some(config.link.listen));
     for address in addresses {
-        match listen(address).await {
+        match listen(address) {
             Ok(listener) => bound.push(listener),
             Err(HostError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {
                 drop(bound);

@@ -90,13 +90,10 @@ fn trusted_proxy(proxy: &ProxyConfig) -> Option<TrustedProxy> {
 fn limits(limits: &LimitsConfig) -> Limits {
     Limits {
         http_connections: count(limits.http_connections),
-        http_connections_per_address: Limits::default()
-            .http_connections_per_address
-            .min(count(limits.http_connections.div_ceil(2))),
+        http_connections_per_address: count(limits.http_connections.div_ceil(2)),
         sockets: count(limits.sockets),
-        pending_handshakes: count(limits.pending_handshakes),
         sockets_per_address: count(limits.sockets_per_address),
-        pending_handshakes_per_address: count(limits.pending_handshakes_per_address),
+        handshakes_per_address: count(limits.handshakes_per_address),
         connection_rate_per_address: Rate {
             per_second: limits.new_sockets_per_second,
             burst: limits.new_sockets_burst,
@@ -105,14 +102,9 @@ fn limits(limits: &LimitsConfig) -> Limits {
             per_second: saturate(limits.read_bytes_per_second),
             burst: saturate(limits.read_bytes_burst),
         },
-        read_messages: Rate {
-            per_second: limits.read_messages_per_second,
-            burst: limits.read_messages_burst,
-        },
         message_memory: count(limits.message_memory),
         message_memory_per_address: count(limits.message_memory_per_address),
         signature_threads: count(limits.signature_threads),
-        signature_queue: count(limits.signature_queue),
         // The protocol fixes the remaining limits.
         ..Limits::default()
     }

@@ -296,9 +296,12 @@ impl LoadedConfig {
 
     /// Keeps one address or space from taking all of a lowered budget.
     fn fit_tenant_shares(&mut self) {
-        if self.is_default("limits.sockets-per-address") && self.is_default("limits.sockets") {
-            let limits = &mut self.config.limits;
-            limits.sockets_per_address = limits.sockets_per_address.min(limits.sockets / 4 * 3);
+        let sockets = self.config.limits.sockets;
+        if self.is_default("limits.sockets-per-address") {
+            self.config.limits.sockets_per_address = saturate(u64::from(sockets) * 2 / 3).max(1);
+        }
+        if self.is_default("limits.new-sockets-burst") {
+            self.config.limits.new_sockets_burst = sockets;
         }
         if self.is_default("limits.message-memory-per-address") {
             let limits = &mut self.config.limits;

@@ -22,7 +22,7 @@ use backon::{ExponentialBuilder, Retryable};
 use minca_record::did::Did;
 use process::ProcessState;
 use store::{Control, Holder};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use worker::Worker;
 
 use crate::admin::access::{self, AdminFiles};
@@ -94,7 +94,7 @@ impl Host {
         process: ProcessState,
         port: Arc<MetricsPort>,
     ) -> Result<Host, HostError> {
-        let operator = OperatorPorts::bind(config, port).await?;
+        let operator = OperatorPorts::bind(config, port)?;
         let tls = config.tls()?;
         let api = api::hosting::Settings {
             payments: config.payments()?,
@@ -107,12 +107,12 @@ impl Host {
         // behind.
         let (public, address) = match metrics.front.clone() {
             Some(metrics) => {
-                let (listener, address) = listen(config.listen).await?;
+                let (listener, address) = listen(config.listen)?;
                 (Some((listener, metrics)), address)
             }
             None => (None, config.listen),
         };
-        let link_port = LinkPort::bind(config, process.link()).await?;
+        let link_port = LinkPort::bind(config, process.link())?;
 
         operator.set_unready("waiting for the bucket");
         let (policy, smtp) = (config.hosting()?, config.smtp()?);
@@ -260,9 +260,21 @@ impl Host {
 }
 
 /// Binds `address` and returns the bound address too.
-pub(crate) async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), HostError> {
+pub(crate) fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), HostError> {
     let failed = |source| HostError::Listen { address, source };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let listener = bind(address).map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     Ok((listener, bound))
+}
+
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    // The kernel caps this at `somaxconn`. The default of 128 overflows when devices reconnect at
+    // once, and each dropped SYN costs a second or more.
+    socket.listen(u16::MAX.into())
 }

@@ -92,11 +92,11 @@ impl MetricsPort {
 
 impl OperatorPorts {
     /// Binds the ports. `/ready` and the admin API answer 503 until [`OperatorPorts::set_started`].
-    pub(super) async fn bind(
+    pub(super) fn bind(
         config: &Config,
         metrics: Arc<MetricsPort>,
     ) -> Result<OperatorPorts, HostError> {
-        let (admin, admin_address) = listen(config.admin_listen).await?;
+        let (admin, admin_address) = listen(config.admin_listen)?;
         let (registry, admin_routes) = (Registry::new(), DeferredRoutes::default());
         metrics.registry.send_replace(registry.clone());
         metrics.set_unready("waiting for the database");

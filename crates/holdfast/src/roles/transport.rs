@@ -42,14 +42,11 @@ pub(super) struct LinkPort {
 
 impl LinkPort {
     /// `None` if this process needs no link port.
-    pub(super) async fn bind(
-        config: &Config,
-        kind: LinkKind,
-    ) -> Result<Option<LinkPort>, HostError> {
+    pub(super) fn bind(config: &Config, kind: LinkKind) -> Result<Option<LinkPort>, HostError> {
         if !config.has_link_port() && kind == LinkKind::Channel {
             return Ok(None);
         }
-        let (listener, bound) = listen(config.link.listen).await?;
+        let (listener, bound) = listen(config.link.listen)?;
         let advertised = config.link.advertised(bound)?;
         Ok(Some(LinkPort {
             listener,

@@ -34,7 +34,7 @@ pub const SHARDS: u32 = 64;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const DEFAULT_FLAGS: [&str; 8] = [
+const DEFAULT_FLAGS: [&str; 7] = [
     "--lease-ttl=5s",
     "--bucket-allow-http=true",
     "--hosting-enabled=true",
@@ -42,7 +42,6 @@ const DEFAULT_FLAGS: [&str; 8] = [
     // All devices of a test share one address.
     "--limits-new-sockets-per-second=10000",
     "--limits-new-sockets-burst=10000",
-    "--limits-pending-handshakes-per-address=2048",
     "--hosting-new-subscriptions-per-day=10000",
 ];
 

@@ -75,8 +75,6 @@ impl Deployment {
             format!("--lease-ttl={lease_seconds}s"),
             format!("--log-filter={LOG_FILTER}"),
             "--hosting-enabled=true".to_owned(),
-            // Tests poll by dialling.
-            "--limits-new-sockets-per-second=1000".to_owned(),
         ];
         let flags = flags.each_ref().map(String::as_str);
         Process::start(&self.folder.path().join(name), &flags)

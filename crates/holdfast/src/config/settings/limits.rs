@@ -24,7 +24,8 @@ pub struct LimitsConfig {
     )]
     pub http_connections: u32,
 
-    /// Maximum open WebSockets. Further ones get HTTP 503, or close code 1013 from a worker
+    /// Maximum open WebSockets. A further one displaces the oldest unfinished handshake, or else
+    /// gets HTTP 503, or close code 1013 from a worker
     #[arg(
         id = "limits.sockets",
         long = "limits-sockets",
@@ -34,68 +35,61 @@ pub struct LimitsConfig {
     )]
     pub sockets: u32,
 
-    /// Maximum open WebSockets per client address. Further ones get HTTP 429
+    /// Maximum open WebSockets per client address, reduced by the fraction of `limits.sockets` that
+    /// other addresses use. Further ones get HTTP 429 [default: two thirds of `limits.sockets`]
     #[arg(
         id = "limits.sockets-per-address",
         long = "limits-sockets-per-address",
         value_name = "COUNT",
-        default_value = "2048",
+        default_value = "13333",
+        hide_default_value = true,
         value_parser = units::positive()
     )]
     pub sockets_per_address: u32,
 
-    /// Maximum WebSockets that have not completed the handshake. Above it, the oldest is closed
-    /// with code 4008
+    /// Maximum concurrent handshakes per client address. Further ones are queued
     #[arg(
-        id = "limits.pending-handshakes",
-        long = "limits-pending-handshakes",
-        value_name = "COUNT",
-        default_value = "4096",
-        value_parser = units::positive()
-    )]
-    pub pending_handshakes: u32,
-
-    /// Maximum pending handshakes per client address. Further WebSockets get HTTP 429
-    #[arg(
-        id = "limits.pending-handshakes-per-address",
-        long = "limits-pending-handshakes-per-address",
+        id = "limits.handshakes-per-address",
+        long = "limits-handshakes-per-address",
         value_name = "COUNT",
         default_value = "256",
         value_parser = units::positive()
     )]
-    pub pending_handshakes_per_address: u32,
+    pub handshakes_per_address: u32,
 
     /// Rate limit on new WebSockets per client address. Further ones get HTTP 429
     #[arg(
         id = "limits.new-sockets-per-second",
         long = "limits-new-sockets-per-second",
         value_name = "COUNT",
-        default_value = "50",
+        default_value = "100",
         value_parser = units::positive()
     )]
     pub new_sockets_per_second: u32,
 
-    /// New WebSockets that one client address may open in a burst
+    /// New WebSockets that one client address may open in a burst [default: `limits.sockets`]
     #[arg(
         id = "limits.new-sockets-burst",
         long = "limits-new-sockets-burst",
         value_name = "COUNT",
-        default_value = "256",
+        default_value = "20000",
+        hide_default_value = true,
         value_parser = units::positive()
     )]
     pub new_sockets_burst: u32,
 
-    /// Rate limit on the bytes read from one WebSocket, enforced by backpressure
+    /// Rate limit on the bytes read from the WebSockets of one client address, enforced by
+    /// backpressure. Each message counts 4KiB extra
     #[arg(
         id = "limits.read-bytes-per-second",
         long = "limits-read-bytes-per-second",
         value_name = "SIZE",
-        default_value = "4MiB",
+        default_value = "128MiB",
         value_parser = units::size(KIB..=MAX_READ_BYTES)
     )]
     pub read_bytes_per_second: u64,
 
-    /// Bytes that one WebSocket may send in a burst
+    /// Bytes that one client address may send in a burst
     #[arg(
         id = "limits.read-bytes-burst",
         long = "limits-read-bytes-burst",
@@ -104,26 +98,6 @@ pub struct LimitsConfig {
         value_parser = units::size(KIB..=MAX_READ_BYTES)
     )]
     pub read_bytes_burst: u64,
-
-    /// Rate limit on the messages read from one WebSocket, enforced by backpressure
-    #[arg(
-        id = "limits.read-messages-per-second",
-        long = "limits-read-messages-per-second",
-        value_name = "COUNT",
-        default_value = "200",
-        value_parser = units::positive()
-    )]
-    pub read_messages_per_second: u32,
-
-    /// Messages that one WebSocket may send in a burst
-    #[arg(
-        id = "limits.read-messages-burst",
-        long = "limits-read-messages-burst",
-        value_name = "COUNT",
-        default_value = "10000",
-        value_parser = units::positive()
-    )]
-    pub read_messages_burst: u32,
 
     /// Memory budget for buffered inbound and outbound messages. Above it, reading pauses, new
     /// WebSockets get HTTP 503, and peers with incomplete or unread messages are disconnected
@@ -141,7 +115,7 @@ pub struct LimitsConfig {
         id = "limits.message-memory-per-address",
         long = "limits-message-memory-per-address",
         value_name = "SIZE",
-        default_value = "128MiB",
+        default_value = "512MiB",
         value_parser = units::budget()
     )]
     pub message_memory_per_address: u64,
@@ -155,16 +129,6 @@ pub struct LimitsConfig {
         value_parser = units::positive()
     )]
     pub signature_threads: u32,
-
-    /// Maximum handshakes queued for signature verification. Further WebSockets get HTTP 503
-    #[arg(
-        id = "limits.signature-queue",
-        long = "limits-signature-queue",
-        value_name = "COUNT",
-        default_value = "1024",
-        value_parser = units::positive()
-    )]
-    pub signature_queue: u32,
 
     /// Timeout for receiving the headers of an HTTP request, which then gets HTTP 408
     #[arg(
