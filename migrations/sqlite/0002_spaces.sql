@@ -1,6 +1,7 @@
 -- Spaces and their versions. See ../postgres/0002_spaces.sql for the meaning of each column.
 
--- Unlike on Postgres, the row contains the constitution, and numbers are allocated with max().
+-- Unlike on Postgres, the row contains the constitution, and version numbers follow the last
+-- row of `versions`.
 CREATE TABLE spaces (
     space                  INTEGER PRIMARY KEY,
     id                     BLOB    NOT NULL UNIQUE CHECK (length(id) = 32),
@@ -16,6 +17,9 @@ CREATE TABLE spaces (
     reviewed_bytes         INTEGER NOT NULL DEFAULT 0,
     file_refs              INTEGER NOT NULL DEFAULT 0,
     created_at             INTEGER NOT NULL DEFAULT (unixepoch()),
+    last_collection        INTEGER NOT NULL DEFAULT 0,
+    last_account           INTEGER NOT NULL DEFAULT 0,
+    last_note              INTEGER NOT NULL DEFAULT 0,
 
     -- The queues of the background jobs.
     unflushed_since        INTEGER,
@@ -61,7 +65,6 @@ CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, 
 CREATE TABLE collections (
     space      INTEGER NOT NULL REFERENCES spaces,
     collection INTEGER NOT NULL,
-    -- Not escaped.
     name       TEXT    NOT NULL,
     items      INTEGER NOT NULL,
     sum        BLOB    NOT NULL CHECK (length(sum) = 32),

@@ -41,6 +41,10 @@ pub enum BatchError {
     /// The space is not hosted.
     #[error("the space is not hosted here")]
     NotHosted,
+    /// [`try_commit`](crate::VersionStore::try_commit) could not lock the space's row, because
+    /// another transaction holds it or there is none.
+    #[error("the space is locked by another transaction")]
+    Busy,
     /// The batch contradicts the stored state. None of it was written.
     #[error("the batch conflicts with the stored state: {0}")]
     Conflict(String),

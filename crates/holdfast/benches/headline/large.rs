@@ -97,7 +97,9 @@ async fn commit_flushed(store: &dyn Store, lease: &Lease, space: ContentId, batc
         versions: batch.inserts.iter().map(|row| row.id).collect(),
     };
     let batch = Arc::new(batch);
-    let results = store.commit(lease, &[SpaceBatch { space, batch }]).await;
+    let results = store
+        .commit(&[*lease], &[SpaceBatch { space, batch }])
+        .await;
     results.unwrap().remove(0).unwrap();
     store.record_segment(lease, &space, &segment).await.unwrap();
 }

@@ -9,7 +9,7 @@ use sqlx::Error;
 
 use super::OpenError;
 use crate::error::{StoreError, driver_error};
-use crate::sql::commit::batch::ALREADY_STORED;
+use crate::sql::backend::WriteError;
 use Kind::{Configuration, Data, Operation, Transient};
 
 pub(super) const READ_ONLY: &str = "Postgres is a standby or read-only; connect to the primary, or \
@@ -19,7 +19,6 @@ pub(super) const TRANSACTION_POOLING: &str = "a connection pooler such as PgBoun
 pub(super) const NO_ANSWER: &str = "Postgres did not answer in time; check the server's load, its synchronous standbys and the network";
 const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
 const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
-const VALUE_REFUSED: &str = "Postgres rejected a value in the batch";
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -109,9 +108,9 @@ pub(super) fn connect_failed(error: Error) -> OpenError {
 pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     let error = error.as_database_error()?;
     match error.code()?.get(..2)? {
-        _ if error.is_unique_violation() => Some(ALREADY_STORED),
+        _ if error.is_unique_violation() => Some(WriteError::ALREADY_STORED),
         // Data exception, constraint violation, size limit.
-        "22" | "23" | "54" => Some(VALUE_REFUSED),
+        "22" | "23" | "54" => Some(WriteError::VALUE_REFUSED),
         _ => None,
     }
 }

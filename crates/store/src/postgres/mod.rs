@@ -4,10 +4,11 @@
 //! few statements for any number of batches.
 
 mod cluster;
-mod commit;
 mod connect;
+mod copy;
 mod error;
 mod fence;
+mod list;
 mod migrate;
 mod notifications;
 mod open;
@@ -26,13 +27,15 @@ use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
+use sqlx::PgConnection;
 use tokio::time::timeout;
 
-use crate::error::{BatchError, StoreResult, unavailable};
+use crate::error::{StoreResult, unavailable};
 use crate::middleware::Next;
-use crate::model::{Lease, RollbackDetector, SpaceBatch};
+use crate::model::RollbackDetector;
 use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
+use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
 use notifications::Notifications;
@@ -107,12 +110,9 @@ impl Backend for PostgresBackend {
         ))
     }
 
-    async fn commit(
-        &self,
-        lease: &Lease,
-        batches: &[SpaceBatch],
-    ) -> StoreResult<Vec<Result<(), BatchError>>> {
-        commit::commit(&self.pool, lease, batches).await
+    async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
+        let fetch = async |connection: &mut PgConnection| list::fetch(connection, statement).await;
+        self.pool.with_connection(Traffic::General, fetch).await
     }
 
     async fn runs(

@@ -10,7 +10,7 @@ use backon::{ExponentialBuilder, Retryable};
 use futures::TryFutureExt;
 use instrumentation::GaugeGuard;
 use parking_lot::Mutex;
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, SqlSafeStr};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, SqlSafeStr};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
@@ -20,8 +20,9 @@ use super::open::check_settings;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::metrics::PoolMetrics;
-use crate::model::{RollbackDetector, Shard};
+use crate::model::RollbackDetector;
 use crate::sql::operations::recovery::COUNTERS;
+use crate::sql::row::Row;
 
 /// How long a caller waits for a free connection.
 const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -135,7 +136,6 @@ impl Pool {
     pub(super) async fn begin(&self, setup: &str) -> StoreResult<PooledTransaction<'_>> {
         let mut transaction = PooledTransaction {
             pooled: self.checkout(Traffic::General).await?,
-            detector: &self.detector,
         };
         // A stricter default isolation would use one snapshot, older than the locks it waits for.
         // No READ WRITE: it would override the setting that fences a demoted primary.
@@ -313,7 +313,6 @@ impl PoolConnection<'_> {
 /// reused inside the open transaction, and later writes would never be committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
-    detector: &'pool RollbackDetector,
 }
 
 impl PooledTransaction<'_> {
@@ -322,30 +321,14 @@ impl PooledTransaction<'_> {
         self.end("COMMIT").await
     }
 
-    /// Increments the shard's write count and commits.
-    pub(super) async fn commit_counted(self, shard: Shard) -> StoreResult<()> {
-        let sql = format!(
-            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes",
-            shard.0
-        );
-        let detector = self.detector;
-        detector.record_writes(shard, self.increment_and_commit(&sql).await?);
-        Ok(())
-    }
-
-    /// Runs the trusted statement `increment`, commits, and returns the counter's new value. It all
-    /// takes one round trip, so a stalled client cannot keep the counter's row locked.
-    pub(super) async fn increment_and_commit(mut self, increment: &str) -> StoreResult<i64> {
-        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{increment}; COMMIT")));
-        let rows = self
-            .pooled
-            .connection
-            .fetch_all(sql)
-            .await
-            .map_err(store_error)?;
+    /// Runs the trusted statement `last`, commits, and returns the statement's rows. It all takes
+    /// one round trip, so a stalled client cannot keep the rows that it updates locked.
+    pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
+        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{last}; COMMIT")));
+        let rows = self.pooled.connection.fetch_all(sql).await;
+        let rows = rows.map_err(store_error)?;
         self.pooled.release();
-        let row = rows.first().ok_or(sqlx::Error::RowNotFound);
-        row.and_then(|row| row.try_get(0)).map_err(store_error)
+        Ok(rows.into_iter().map(Row::Postgres).collect())
     }
 
     pub(super) async fn roll_back(self) -> StoreResult<()> {

@@ -11,7 +11,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::{Param, Params, Repeated, SqlType, Value, column};
 use crate::sql::row::Row;
 
-type PgQuery = Query<'static, Postgres, PgArguments>;
+pub(super) type PgQuery = Query<'static, Postgres, PgArguments>;
 
 pub(super) async fn fetch(
     connection: &mut PgConnection,
@@ -59,8 +59,8 @@ pub(super) async fn execute_pooled(
     .await
 }
 
-/// Every integer is sent as a `bigint`. Postgres compares it with narrower indexed columns, and
-/// casts it on assignment.
+/// Every integer but an `i32` is sent as a `bigint`. Postgres compares it with narrower indexed
+/// columns, and casts it on assignment.
 fn build(sql: Sql, params: Params<'_>) -> PgQuery {
     let query = sqlx::query(sql.for_postgres());
     params
@@ -70,12 +70,24 @@ fn build(sql: Sql, params: Params<'_>) -> PgQuery {
             Param::Scalar(SqlType::Integer, value) => query.bind(as_integer(&value)),
             Param::Scalar(SqlType::Text, value) => query.bind(as_text(&value)),
             Param::Scalar(SqlType::Bytes, value) => query.bind(as_bytes(&value)),
-            Param::Array(SqlType::Bool, values) => query.bind(column(&values, as_bool)),
-            Param::Array(SqlType::Integer, values) => query.bind(column(&values, as_integer)),
-            Param::Array(SqlType::Text, values) => query.bind(column(&values, as_text)),
-            Param::Array(SqlType::Bytes, values) => query.bind(column(&values, as_bytes)),
+            Param::Scalar(SqlType::Int32, value) => query.bind(as_int32(&value)),
+            Param::Array(sql_type, values) => bind_array(query, sql_type, &values),
             Param::Repeated(Repeated { space, count }) => query.bind(vec![space; count]),
         })
+}
+
+pub(super) fn bind_array(query: PgQuery, sql_type: SqlType, values: &[Value<'_>]) -> PgQuery {
+    match sql_type {
+        SqlType::Bool => query.bind(column(values, as_bool)),
+        SqlType::Int32 => query.bind(column(values, as_int32)),
+        SqlType::Integer => query.bind(column(values, as_integer)),
+        SqlType::Text => query.bind(column(values, as_text)),
+        SqlType::Bytes => query.bind(column(values, as_bytes)),
+    }
+}
+
+pub(super) fn as_int32(value: &Value<'_>) -> Option<i32> {
+    as_integer(value)?.try_into().ok()
 }
 
 fn as_bool(value: &Value<'_>) -> Option<bool> {

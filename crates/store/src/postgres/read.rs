@@ -11,14 +11,13 @@ use minca_sync::shallow::Depth;
 
 use super::pool::{Pool, Traffic};
 use super::query;
-use crate::codec::{decode_item_key, item, span_bounds, sums, to_limit};
+use crate::codec::{decode_item_key, item, span_bounds, to_limit};
 use crate::error::StoreResult;
 use crate::sql::collection_name::escape;
-use crate::sql::commit::runs::group_by_position;
-use crate::sql::dialect::Sql;
+use crate::sql::dialect::{Sql, postgres_span_items};
 use crate::sql::operations::versions::decode_version;
 use crate::sql::param::{Params, column};
-use crate::sql::row::Row;
+use crate::sql::row::{Row, group_by_position};
 
 const RUNS: &str = "SELECT requested.position - 1, r.first, r.items, r.sum, r.shallow
     FROM spaces s
@@ -27,31 +26,7 @@ const RUNS: &str = "SELECT requested.position - 1, r.first, r.items, r.sum, r.sh
     JOIN runs r ON r.space = c.space AND r.collection = c.collection
     WHERE s.id = $1";
 
-/// Joins the items of each span in `requested` with three index-only range scans: the first second,
-/// the seconds in between, and the last second.
-///
-/// With a single row comparison, Postgres would scan to the end of a second, which can contain
-/// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space
-/// for each span. Only a statement that uses `is_shallow` reads the table.
-pub(super) const SPAN_ITEMS: &str = "CROSS JOIN LATERAL (
-        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
-        WHERE space = requested.space AND collection = requested.collection
-            AND timestamp = requested.from_time AND id >= requested.from_id
-            AND id < CASE WHEN requested.from_time = requested.to_time THEN requested.to_id
-                WHEN requested.from_time < requested.to_time THEN decode(repeat('ff', 33), 'hex')
-                ELSE '' END
-        UNION ALL
-        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
-        WHERE space = requested.space AND collection = requested.collection
-            AND timestamp > requested.from_time AND timestamp < requested.to_time
-        UNION ALL
-        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
-        WHERE space = requested.space AND collection = requested.collection
-            AND timestamp = requested.to_time AND id < requested.to_id
-            AND requested.from_time < requested.to_time
-    ) v";
-
-/// Followed by [`SPAN_ITEMS`].
+/// Followed by [`postgres_span_items`].
 const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
     FROM (
         SELECT c.space, c.collection, spans.*
@@ -130,7 +105,7 @@ pub(super) async fn runs(
     let runs = rows.iter().map(|row| {
         let run = Run {
             first: decode_item_key(row.get(1)?)?,
-            sum: sums(row.get(2)?, row.get(3)?, row.get(4)?)?.at(depth),
+            sum: row.sums(2)?.at(depth),
         };
         Ok((row.get(0)?, run))
     });
@@ -148,7 +123,7 @@ pub(super) async fn items(
         Depth::Full => "",
         Depth::Shallow => "WHERE v.is_shallow",
     };
-    let sql = Sql::generated(format!("{ITEMS} {SPAN_ITEMS} {filter}"));
+    let sql = Sql::generated(format!("{ITEMS} {} {filter}", postgres_span_items!()));
     let bounds = column(spans, span_bounds);
     let params: Params = &[
         space,

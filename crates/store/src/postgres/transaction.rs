@@ -3,18 +3,17 @@
 use std::collections::HashSet;
 
 use async_trait::async_trait;
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 
-use super::fence::{self, LockedSpaces};
 use super::pool::{Pool, PooledTransaction};
-use super::{commit, query};
+use super::{fence, list, query};
 use crate::error::StoreResult;
-use crate::model::{Lease, Shard, SpaceBatch};
-use crate::sql::backend::{BackendTransaction, Fence, TransactionKind};
+use crate::model::{Lease, RollbackDetector};
+use crate::sql::backend::{BackendTransaction, Fence, LockedSpaces, TransactionKind, WriteError};
 use crate::sql::dialect::Sql;
+use crate::sql::list::ListStatement;
 use crate::sql::param::{Params, column};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{self, FromRow, Row};
 
 /// Every transaction locks spaces in id order, to avoid deadlocks.
 const LOCK_SPACES: &str = "SELECT s.id FROM unnest($1::bytea[]) AS requested (id)
@@ -26,6 +25,7 @@ const LOCK_CARRY_SPACES: &str =
 pub(super) struct PgTransaction<'a> {
     inner: PooledTransaction<'a>,
     fenced_spaces: LockedSpaces,
+    detector: &'a RollbackDetector,
 }
 
 impl<'a> PgTransaction<'a> {
@@ -38,6 +38,7 @@ impl<'a> PgTransaction<'a> {
         Ok(PgTransaction {
             inner,
             fenced_spaces,
+            detector: pool.detector(),
         })
     }
 }
@@ -56,11 +57,16 @@ impl BackendTransaction for PgTransaction<'_> {
         self.execute(sql, params).await
     }
 
-    async fn fenced_space(&mut self, space: &ContentId) -> StoreResult<Option<(i64, Shard)>> {
-        Ok(self
-            .fenced_spaces
-            .get(space)
-            .map(|row| (row.space, row.shard)))
+    async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
+        list::fetch(&mut self.inner, statement).await
+    }
+
+    async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError> {
+        list::write(&mut self.inner, statements).await
+    }
+
+    async fn fenced_spaces(&mut self, _: &[ContentId]) -> StoreResult<LockedSpaces> {
+        Ok(self.fenced_spaces.clone())
     }
 
     async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>> {
@@ -83,25 +89,25 @@ impl BackendTransaction for PgTransaction<'_> {
         Ok(())
     }
 
-    async fn write_batch(
-        &mut self,
-        lease: &Lease,
-        space: &ContentId,
-        batch: Batch,
-    ) -> StoreResult<()> {
-        let batch = SpaceBatch {
-            space: *space,
-            batch: batch.into(),
-        };
-        commit::write_in_transaction(&mut self.inner, lease, &mut self.fenced_spaces, batch).await
-    }
-
     async fn commit(self: Box<Self>) -> StoreResult<()> {
         self.inner.commit().await
     }
 
+    async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
+        // The index yields the shards in order, so concurrent commits cannot deadlock.
+        let increment = format!(
+            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = ANY ({})
+             RETURNING shard, writes",
+            fence::shard_array(leases)?
+        );
+        for (shard, writes) in row::all(self.inner.commit_after(&increment).await?)? {
+            self.detector.record_writes(shard, writes);
+        }
+        Ok(())
+    }
+
     async fn increment_and_commit(self: Box<Self>, increment: &'static str) -> StoreResult<i64> {
-        self.inner.increment_and_commit(increment).await
+        row::required(self.inner.commit_after(increment).await?.pop())?.get(0)
     }
 
     async fn roll_back(self: Box<Self>) -> StoreResult<()> {

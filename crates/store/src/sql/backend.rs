@@ -1,23 +1,24 @@
 //! The interface that each database implements: connections, locks, and the few operations whose
 //! algorithms differ.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use engine::rows::{Batch, StoredVersion};
+use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 
 use super::dialect::Sql;
+use super::list::ListStatement;
 use super::param::Params;
-use super::row::Row;
-use crate::error::{BatchError, StoreResult};
+use super::row::{FromRow, Row};
+use crate::error::{StoreError, StoreResult};
 use crate::middleware::Next;
 use crate::model::{
-    Holder, Lease, Listener, RollbackDetector, Shard, SpaceBatch, Topic, WorkerInfo, WorkerLoad,
+    Holder, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
 };
 
 /// The connection that a single statement needs.
@@ -52,11 +53,77 @@ pub(crate) enum TransactionKind {
     DeleteVersions,
 }
 
-/// The lease that a transaction depends on, and the spaces whose rows it locks.
+/// The leases that a transaction depends on, and the spaces whose rows it locks.
 #[derive(Clone, Copy)]
 pub(crate) struct Fence<'a> {
-    pub(crate) lease: &'a Lease,
+    pub(crate) leases: &'a [Lease],
     pub(crate) spaces: &'a [ContentId],
+    pub(crate) on_locked: OnLocked,
+}
+
+/// How a [`Fence`] treats a space whose row another transaction has locked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnLocked {
+    Wait,
+    /// Treats it as missing.
+    Skip,
+}
+
+/// A space's row, locked for the rest of the transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct LockedSpace {
+    pub(crate) id: ContentId,
+    pub(crate) space: i64,
+    pub(crate) shard: Shard,
+    pub(crate) is_hosted: bool,
+    pub(crate) is_carry_space: bool,
+    /// No number in use is higher than these.
+    pub(crate) last_version: i64,
+    pub(crate) last_collection: i32,
+    pub(crate) last_account: i32,
+    pub(crate) last_note: i32,
+    /// The number of its rows in `file_refs`.
+    pub(crate) file_refs: i64,
+}
+
+/// The locked rows, by space id. Spaces without a row are absent.
+pub(crate) type LockedSpaces = HashMap<ContentId, LockedSpace>;
+
+impl FromRow for LockedSpace {
+    fn from_row(row: Row) -> StoreResult<LockedSpace> {
+        Ok(LockedSpace {
+            id: row.get(0)?,
+            space: row.get(1)?,
+            shard: row.get(2)?,
+            is_hosted: row.get(3)?,
+            is_carry_space: row.get(4)?,
+            last_version: row.get(5)?,
+            last_collection: row.get(6)?,
+            last_account: row.get(7)?,
+            last_note: row.get(8)?,
+            file_refs: row.get(9)?,
+        })
+    }
+}
+
+/// The failure of [`BackendTransaction::write_lists`].
+pub(crate) enum WriteError {
+    /// The rows were at fault, for this reason.
+    Rejected(&'static str),
+    Store(StoreError),
+}
+
+impl WriteError {
+    /// The reason for a violated unique constraint.
+    pub(crate) const ALREADY_STORED: &str = "an inserted version already exists";
+    /// The reason for any other rejected row.
+    pub(crate) const VALUE_REFUSED: &str = "the database rejected a value in the batch";
+}
+
+impl From<StoreError> for WriteError {
+    fn from(error: StoreError) -> WriteError {
+        WriteError::Store(error)
+    }
 }
 
 /// A database.
@@ -71,8 +138,8 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
 
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>>;
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;
-    /// Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) unless the fence's lease is
-    /// current.
+    async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>>;
+    /// Fails with [`StoreError::Fenced`] unless all of the fence's leases are current.
     async fn begin<'a>(
         &'a self,
         kind: TransactionKind,
@@ -81,11 +148,6 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
 
     // These implement the store methods of the same names.
 
-    async fn commit(
-        &self,
-        lease: &Lease,
-        batches: &[SpaceBatch],
-    ) -> StoreResult<Vec<Result<(), BatchError>>>;
     async fn runs(
         &self,
         space: &ContentId,
@@ -153,23 +215,22 @@ pub(crate) trait BackendTransaction: Send {
     /// Writes many rows, given as one array parameter per column. Postgres runs its statement once,
     /// with the arrays. SQLite runs its statement once per row, with one element of each array.
     async fn execute_batch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;
+    async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>>;
+    /// Runs the statements whose lists are not empty. SQLite runs them in order and Postgres all at
+    /// once, so none may read or change a row that another writes.
+    async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError>;
 
-    /// The number and shard of one of the [`Fence`]'s spaces, if it has a row.
-    async fn fenced_space(&mut self, space: &ContentId) -> StoreResult<Option<(i64, Shard)>>;
+    /// The rows of the [`Fence`]'s `spaces`. Call this before changing them.
+    async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces>;
     /// Locks the rows of spaces in id order, and returns those that were locked. SQLite locks none.
     async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>>;
     /// Locks carry spaces, whether or not they are attached.
     async fn lock_carry_spaces(&mut self, carry_spaces: &[ContentId]) -> StoreResult<()>;
-    /// Writes a batch to one of the [`Fence`]'s spaces. A conflict is reported as corruption.
-    async fn write_batch(
-        &mut self,
-        lease: &Lease,
-        space: &ContentId,
-        batch: Batch,
-    ) -> StoreResult<()>;
 
     /// An error does not imply that the transaction was rolled back.
     async fn commit(self: Box<Self>) -> StoreResult<()>;
+    /// Increments the write counts of the leases' shards, and commits.
+    async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()>;
     /// Runs `increment`, which returns a counter's new value, and commits without a round trip in
     /// between.
     async fn increment_and_commit(self: Box<Self>, increment: &'static str) -> StoreResult<i64>;

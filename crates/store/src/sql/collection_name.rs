@@ -1,5 +1,4 @@
-//! Escaping of collection names on Postgres. A name may contain NUL although Postgres `text`
-//! cannot.
+//! Escaping of collection names. A name may contain NUL although Postgres `text` cannot.
 //!
 //! The escapes are those of a `bytea` literal, so `name::bytea` is the original name.
 

@@ -25,6 +25,11 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     (" FOR UPDATE", ""),
     // In SQLite, `constitution` is a column of `spaces`.
     (" JOIN constitutions USING (space)", ""),
+    // SQLite finds the last version number in `versions`.
+    ("last_version = requested.last_version,", ""),
+    // Only Postgres indexes a collection's name by its digest.
+    ("sha256(c.name::bytea) = sha256(requested.name::bytea)", "c.name = requested.name"),
+    ("= ANY (ARRAY[version, current])", "IN (version, current)"),
     ("NOT starts_with(c.name, 'sys.')", "c.name NOT GLOB 'sys.*'"),
     ("starts_with(c.name, 'sys.')", "c.name GLOB 'sys.*'"),
     // Arrays of ids, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
@@ -39,6 +44,35 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("/*sqlite ", ""),
     ("*/", ""),
 ];
+
+/// Joins the items of each span in `requested` with three index-only range scans: the first second,
+/// the seconds in between, and the last second.
+///
+/// With a single row comparison, Postgres would scan to the end of a second, which can contain
+/// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space
+/// for each span. Only a statement that uses `is_shallow` reads the table.
+macro_rules! postgres_span_items {
+    () => {
+"CROSS JOIN LATERAL (
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
+        WHERE space = requested.space AND collection = requested.collection
+            AND timestamp = requested.from_time AND id >= requested.from_id
+            AND id < CASE WHEN requested.from_time = requested.to_time THEN requested.to_id
+                WHEN requested.from_time < requested.to_time THEN decode(repeat('ff', 33), 'hex')
+                ELSE '' END
+        UNION ALL
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
+        WHERE space = requested.space AND collection = requested.collection
+            AND timestamp > requested.from_time AND timestamp < requested.to_time
+        UNION ALL
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
+        WHERE space = requested.space AND collection = requested.collection
+            AND timestamp = requested.to_time AND id < requested.to_id
+            AND requested.from_time < requested.to_time
+    ) v"
+    };
+}
+pub(crate) use postgres_span_items;
 
 /// A statement. It never contains input, which is always bound as parameters.
 #[derive(Clone, Debug)]

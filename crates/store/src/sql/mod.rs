@@ -7,6 +7,7 @@ pub(crate) mod backend;
 pub(crate) mod collection_name;
 pub(crate) mod commit;
 pub(crate) mod dialect;
+pub(crate) mod list;
 pub(crate) mod operations;
 pub(crate) mod param;
 pub(crate) mod row;
@@ -21,7 +22,7 @@ use tokio::sync::RwLock;
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::middleware::{Middleware, Next, Operation};
 use crate::model::{LeaderLease, Lease};
-use backend::{Access, Backend, Fence, TransactionKind};
+use backend::{Access, Backend, Fence, OnLocked, TransactionKind};
 use dialect::Sql;
 use param::Params;
 use row::FromRow;
@@ -127,8 +128,12 @@ impl SqlStore {
         lease: &Lease,
         spaces: &[ContentId],
     ) -> StoreResult<Transaction<'_>> {
-        let fence = Some(Fence { lease, spaces });
-        let inner = self.backend.begin(kind, fence).await?;
+        let fence = Fence {
+            leases: &[*lease],
+            spaces,
+            on_locked: OnLocked::Wait,
+        };
+        let inner = self.backend.begin(kind, Some(fence)).await?;
         Ok(Transaction::new(inner, self.backend.shards()))
     }
 
@@ -149,10 +154,10 @@ impl SqlStore {
         space: &ContentId,
     ) -> StoreResult<(Transaction<'_>, i64)> {
         let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
-        let error = match tx.fenced_space(space).await? {
+        let error = match tx.fenced_spaces(&[*space]).await?.remove(space) {
             None => StoreError::NotHosted,
-            Some((_, shard)) if shard != lease.shard => StoreError::Fenced,
-            Some((number, _)) => return Ok((tx, number)),
+            Some(row) if row.shard != lease.shard => StoreError::Fenced,
+            Some(row) => return Ok((tx, row.space)),
         };
         tx.roll_back().await?;
         Err(error)

@@ -17,6 +17,7 @@ pub(crate) type Params<'a> = &'a [&'a dyn ToParam];
 #[derive(Clone, Copy)]
 pub(crate) enum SqlType {
     Bool,
+    Int32,
     Integer,
     Text,
     Bytes,
@@ -108,6 +109,14 @@ impl<T: Scalar + ?Sized> Scalar for &T {
     }
 }
 
+impl Scalar for i32 {
+    const TYPE: SqlType = SqlType::Int32;
+
+    fn value(&self) -> Value<'_> {
+        Value::Integer(i64::from(*self))
+    }
+}
+
 macro_rules! impl_scalar {
     ($($type:ty => $variant:ident, |$value:ident| $convert:expr;)*) => {$(
         impl Scalar for $type {
@@ -137,6 +146,7 @@ impl_scalar! {
     Vec<u8> => Bytes, |bytes| bytes;
     [u8; 16] => Bytes, |bytes| bytes;
     [u8; 32] => Bytes, |bytes| bytes;
+    [u8; 40] => Bytes, |bytes| bytes;
     ContentId => Bytes, |id| id.digest();
     FileId => Bytes, |id| id.as_bytes();
     Holder => Bytes, |holder| &holder.0;

@@ -4,6 +4,7 @@ use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;
+use minca_sync::shallow::Sums;
 use sqlx::postgres::{PgRow, Postgres};
 use sqlx::sqlite::{Sqlite, SqliteRow};
 use sqlx::{Decode, Row as _, Type, ValueRef};
@@ -26,10 +27,24 @@ impl Row {
 
     /// Decodes a value of `collections.name`.
     pub(crate) fn collection_name(&self, index: usize) -> StoreResult<String> {
-        match self {
-            Row::Postgres(_) => self.get(index).map(unescape),
-            Row::Sqlite(_) => self.get(index),
-        }
+        self.get(index).map(unescape)
+    }
+
+    /// Decodes the columns `items`, `sum` and `shallow`, starting at `index`.
+    pub(crate) fn sums(&self, index: usize) -> StoreResult<Sums> {
+        codec::sums(self.get(index)?, self.get(index + 1)?, self.get(index + 2)?)
+    }
+
+    /// Decodes the first column as a position in a list of `len` rows.
+    pub(crate) fn position(&self, len: usize) -> StoreResult<usize> {
+        let position = usize::try_from(self.integer(0)?).ok();
+        let position = position.filter(|position| *position < len);
+        position.ok_or_else(|| corrupt("a query returned a row that was not requested"))
+    }
+
+    /// The element of `list` at the position in the first column.
+    pub(crate) fn requested<'a, T>(&self, list: &'a [T]) -> StoreResult<&'a T> {
+        Ok(&list[self.position(list.len())?])
     }
 
     pub(crate) fn is_null(&self, index: usize) -> StoreResult<bool> {
@@ -147,6 +162,27 @@ pub(crate) fn all<T: FromRow>(rows: Vec<Row>) -> StoreResult<Vec<T>> {
     rows.into_iter().map(T::from_row).collect()
 }
 
-pub(super) fn required<T>(row: Option<T>) -> StoreResult<T> {
+pub(crate) fn required<T>(row: Option<T>) -> StoreResult<T> {
     row.ok_or_else(|| driver_error(&sqlx::Error::RowNotFound))
+}
+
+/// Groups rows by their 0-based position among `count` requests, and sorts each group by `key`.
+pub(crate) fn group_by_position<T, K: Ord>(
+    rows: impl Iterator<Item = StoreResult<(i64, T)>>,
+    count: usize,
+    key: impl Fn(&T) -> K,
+) -> StoreResult<Vec<Vec<T>>> {
+    let mut found: Vec<Vec<T>> = (0..count).map(|_| Vec::new()).collect();
+    for row in rows {
+        let (index, row) = row?;
+        let index = usize::try_from(index).ok();
+        let found = index.and_then(|index| found.get_mut(index));
+        found
+            .ok_or_else(|| corrupt("a query returned a row that was not requested"))?
+            .push(row);
+    }
+    for found in &mut found {
+        found.sort_by_key(&key);
+    }
+    Ok(found)
 }

@@ -6,10 +6,11 @@ use minca_record::content_id::ContentId;
 
 use super::backend::{BackendTransaction, shard_of};
 use super::dialect::Sql;
+use super::list::ListStatement;
 use super::param::Params;
-use super::row::{self, FromRow};
+use super::row::{self, FromRow, Row};
 use crate::error::StoreResult;
-use crate::model::Shard;
+use crate::model::{Lease, Shard};
 
 /// An open transaction. End it explicitly unless an error occurred: dropping it rolls it back, but
 /// costs a Postgres connection. The locking methods are available through `Deref`.
@@ -51,6 +52,17 @@ impl<'a> Transaction<'a> {
         row::required(self.fetch_optional(sql, params).await?)
     }
 
+    /// Makes no call for an empty list.
+    pub(super) async fn fetch_rows(
+        &mut self,
+        statement: &ListStatement<'_>,
+    ) -> StoreResult<Vec<Row>> {
+        match statement.len {
+            0 => Ok(Vec::new()),
+            _ => self.inner.fetch_list(statement).await,
+        }
+    }
+
     /// Returns the number of affected rows.
     pub(super) async fn execute(
         &mut self,
@@ -73,6 +85,10 @@ impl<'a> Transaction<'a> {
 
     pub(super) async fn commit(self) -> StoreResult<()> {
         self.inner.commit().await
+    }
+
+    pub(super) async fn commit_counted(self, leases: &[Lease]) -> StoreResult<()> {
+        self.inner.commit_counted(leases).await
     }
 
     pub(super) async fn increment_and_commit(self, increment: &'static str) -> StoreResult<i64> {

@@ -5,15 +5,19 @@
 use sqlx::Error;
 
 use crate::error::{StoreError, driver_error};
+use crate::sql::backend::WriteError;
 
 /// Translates the failure of a statement.
 pub(super) fn store_error(error: Error) -> StoreError {
     extended_code(&error).map_or_else(|| driver_error(&error), describe_code)
 }
 
-/// Whether a statement violated a constraint.
-pub(super) fn is_constraint(error: &Error) -> bool {
-    extended_code(error).is_some_and(|code| code & 0xff == 19)
+/// Why SQLite rejected the rows of a batch, or `None` if the rows were not at fault.
+pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
+    match error.as_database_error()?.is_unique_violation() {
+        true => Some(WriteError::ALREADY_STORED),
+        false => (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REFUSED),
+    }
 }
 
 fn extended_code(error: &Error) -> Option<i32> {

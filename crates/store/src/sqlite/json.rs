@@ -1,7 +1,6 @@
 //! Encodes lists as JSON parameters for `json_each`, because SQLite has no arrays.
 
 use minca_record::content_id::ContentId;
-use minca_record::files::FileRef;
 use minca_record::hex;
 use minca_sync::run::Span;
 
@@ -46,13 +45,6 @@ pub(super) fn values_json(values: &[Value<'_>]) -> String {
         Value::Bytes(bytes) => hex::encode(bytes).into(),
     });
     serde_json::Value::Array(values.collect()).to_string()
-}
-
-/// A JSON array of `[hex id, size]` pairs.
-pub(super) fn files_json(files: &[FileRef]) -> String {
-    let files = files.iter();
-    let files = files.map(|file| serde_json::json!([hex::encode(file.id.as_bytes()), file.size]));
-    serde_json::Value::Array(files.collect()).to_string()
 }
 
 /// A JSON array with the timestamp and hex id of each span's lower and upper bound.

@@ -4,9 +4,11 @@
 //! connections read concurrently, each statement from its own WAL snapshot.
 
 mod cluster;
-mod commit;
 mod error;
+#[cfg(test)]
+mod full_disk_tests;
 mod json;
+mod list;
 mod open;
 #[cfg(test)]
 mod plans;
@@ -25,11 +27,12 @@ use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use sqlx::SqlitePool;
 
-use crate::error::{BatchError, StoreResult};
+use crate::error::StoreResult;
 use crate::middleware::Next;
-use crate::model::{Lease, Notifier, RollbackDetector, SpaceBatch};
+use crate::model::{Notifier, RollbackDetector};
 use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
+use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
 use error::store_error;
@@ -95,16 +98,14 @@ impl Backend for SqliteBackend {
         kind: TransactionKind,
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>> {
-        let lease = fence.map(|fence| fence.lease);
-        Ok(Box::new(SqliteTransaction::begin(self, kind, lease).await?))
+        let leases = fence.map_or(&[][..], |fence| fence.leases);
+        Ok(Box::new(
+            SqliteTransaction::begin(self, kind, leases).await?,
+        ))
     }
 
-    async fn commit(
-        &self,
-        lease: &Lease,
-        batches: &[SpaceBatch],
-    ) -> StoreResult<Vec<Result<(), BatchError>>> {
-        commit::commit(&self.writer, &self.detector, lease, batches).await
+    async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
+        list::fetch(&self.readers, statement).await
     }
 
     async fn runs(

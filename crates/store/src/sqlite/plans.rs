@@ -3,7 +3,8 @@
 
 use sqlx::{AssertSqlSafe, Row, SqlitePool};
 
-use super::{SqliteBackend, commit, read};
+use super::{SqliteBackend, list, read, transaction};
+use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
     attachments, audit, backup, compaction, files, hosting_state, ledger, line, passes, prune,
@@ -52,7 +53,18 @@ fn is_unbounded(step: &str) -> bool {
     // No statement needs all of a space's rows in these tables. The partial indexes of `files` are
     // exempt, because only their first entry is read.
     let large_tables = [
-        "versions", "v", "r", "runs", "current", "first", "f", "k", "n",
+        "versions",
+        "v",
+        "r",
+        "runs",
+        "m",
+        "first",
+        "f",
+        "k",
+        "n",
+        "file_refs",
+        "files",
+        "dropped_bodies",
     ];
     let reads_whole_space = step.ends_with("(space=?)")
         && !step.contains("files_to_fetch")
@@ -75,21 +87,6 @@ async fn statements_read_only_the_requested_rows() {
         audit::PAGE,
         backup::PENDING_METADATA_OF_SHARD,
         backup::TO_FLUSH,
-        commit::SPACE,
-        commit::files::ADD_REFS,
-        commit::files::DELETE,
-        commit::files::REMOVE_REFS,
-        commit::files::TOUCHED,
-        commit::passes::QUEUE_CHANGED,
-        commit::runs::BETWEEN,
-        commit::runs::TOUCHED,
-        commit::versions::COUNT_BODIES,
-        commit::versions::DROP,
-        commit::versions::LOCATE,
-        commit::waiting::DELETE,
-        commit::withheld::DELETE,
-        commit::withheld::INSERT,
-        commit::withheld::SELECT,
         compaction::DROPPED_BODIES,
         compaction::REMOVED_VERSIONS,
         files::SPACES_WITH_DROPPED_FILES,
@@ -154,6 +151,7 @@ async fn statements_read_only_the_requested_rows() {
         subscriptions::UPDATE,
         suspensions::PAGE,
         suspensions::SPACES_OF_ACCOUNT,
+        transaction::SPACES,
         versions::BODIES,
         versions::BYTES_USED,
         versions::WAITING_VERSIONS,
@@ -176,27 +174,17 @@ async fn statements_read_only_the_requested_rows() {
         scrub::TO_SCRUB,
         subscriptions::DELETE_EXPIRED_REQUESTS,
         versions::OPEN,
-        versions::READ,
     ];
-    let multi_row = [
-        (
-            commit::versions::FILL_START,
-            "(?1, ?2, ?3), (?4, ?5, ?6)",
-            commit::versions::FILL_END,
-        ),
-        (
-            commit::heads::START,
-            "(?1, ?2, ?3, ?4), (?5, ?6, ?7, ?8)",
-            commit::heads::END,
-        ),
-    ];
-    let multi_row =
-        multi_row.map(|(start, rows, end)| Sql::generated(format!("{start}VALUES {rows}{end}")));
+    let mut lists = commit::map_statements(list::text);
+    // A plain insert reads nothing. Its plan lists a search for the table's children, which runs
+    // only while a foreign key is violated.
+    lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
+    lists.push(list::text(&versions::read_statement(&[])));
     for sql in single_text
         .map(Sql::from)
         .into_iter()
         .chain(per_database)
-        .chain(multi_row)
+        .chain(lists.into_iter().map(Sql::generated))
     {
         assert_eq!(
             unbounded_steps(&backend.writer, sql.clone()).await,

@@ -11,7 +11,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::{Param, Params, Value, column};
 use crate::sql::row::Row;
 
-type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
+pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
 
 pub(super) async fn fetch(
     executor: impl SqliteExecutor<'_>,

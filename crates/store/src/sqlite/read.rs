@@ -19,9 +19,9 @@ use super::json::{ids_json, spans_json, texts_json};
 use super::open::ROWS_READ_AHEAD;
 use crate::codec::{decode_item_key, item, sums};
 use crate::error::{StoreError, StoreResult, corrupt};
-use crate::sql::commit::runs::group_by_position;
+use crate::sql::collection_name::escape;
 use crate::sql::operations::versions::decode_version;
-use crate::sql::row::Row;
+use crate::sql::row::{Row, group_by_position};
 
 pub(super) const RUNS: &str = "SELECT requested.key, (
         SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
@@ -78,7 +78,7 @@ pub(super) async fn runs(
 ) -> StoreResult<Vec<Vec<Run>>> {
     let rows: Vec<ListRow> = sqlx::query_as(RUNS)
         .bind(space.digest().as_slice())
-        .bind(texts_json(collections))
+        .bind(texts_json(collections.iter().map(|name| escape(name))))
         .fetch_all(readers)
         .await
         .map_err(store_error)?;
@@ -103,7 +103,7 @@ pub(super) async fn items(
 ) -> StoreResult<Vec<Vec<Item>>> {
     let rows: Vec<ListRow> = sqlx::query_as(ITEMS)
         .bind(space.digest().as_slice())
-        .bind(collection)
+        .bind(escape(collection))
         .bind(spans_json(spans))
         .bind(depth == Depth::Full)
         .fetch_all(readers)

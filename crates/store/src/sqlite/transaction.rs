@@ -3,19 +3,27 @@
 use std::collections::HashSet;
 
 use async_trait::async_trait;
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::pool::PoolConnection;
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
 use super::error::store_error;
-use super::{SqliteBackend, commit, query};
+use super::{SqliteBackend, list, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::{Lease, RollbackDetector, Shard};
-use crate::sql::backend::{BackendTransaction, TransactionKind};
+use crate::sql::backend::{
+    BackendTransaction, LockedSpace, LockedSpaces, TransactionKind, WriteError,
+};
 use crate::sql::dialect::Sql;
+use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{self, Row};
+
+/// Selects [`LockedSpace`]s.
+pub(super) const SPACES: &str = "SELECT s.id, space, shard, is_hosted, is_carry_space,
+        (SELECT coalesce(max(no), 0) FROM versions), last_collection, last_account, last_note,
+        file_refs
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
 
 /// Takes the write lock at once. Upgrading a read transaction would fail after any other write.
 pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'static, Sqlite>> {
@@ -23,23 +31,6 @@ pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'stati
         .begin_with("BEGIN IMMEDIATE")
         .await
         .map_err(store_error)
-}
-
-/// Begins a transaction during which `lease` stays current.
-pub(super) async fn begin_fenced(
-    writer: &SqlitePool,
-    lease: &Lease,
-) -> StoreResult<Transaction<'static, Sqlite>> {
-    let mut transaction = begin(writer).await?;
-    let sql = "SELECT term FROM leases WHERE shard = $1 AND holder = $2 AND term = $3";
-    let params: Params = &[&lease.shard, &lease.holder, &lease.term];
-    match query::fetch(&mut *transaction, sql.into(), params)
-        .await?
-        .is_empty()
-    {
-        true => Err(StoreError::Fenced),
-        false => Ok(transaction),
-    }
 }
 
 /// Increments the shard's write count and commits, unless the database was rolled back.
@@ -60,18 +51,20 @@ pub(super) async fn commit_counted(
     Ok(())
 }
 
-pub(super) struct SqliteTransaction {
+pub(super) struct SqliteTransaction<'a> {
     inner: Transaction<'static, Sqlite>,
+    detector: &'a RollbackDetector,
     /// The regular writer, reserved while `inner` runs on the unchecked one.
     _idle_writer: Option<PoolConnection<Sqlite>>,
 }
 
-impl SqliteTransaction {
+impl<'a> SqliteTransaction<'a> {
+    /// Begins a transaction during which `leases` stay current.
     pub(super) async fn begin(
-        backend: &SqliteBackend,
+        backend: &'a SqliteBackend,
         kind: TransactionKind,
-        lease: Option<&Lease>,
-    ) -> StoreResult<SqliteTransaction> {
+        leases: &[Lease],
+    ) -> StoreResult<SqliteTransaction<'a>> {
         let (pool, _idle_writer) = match kind {
             TransactionKind::DeleteVersions => {
                 let writer = backend.writer.acquire().await.map_err(store_error)?;
@@ -79,19 +72,27 @@ impl SqliteTransaction {
             }
             _ => (&backend.writer, None),
         };
-        let inner = match lease {
-            Some(lease) => begin_fenced(pool, lease).await?,
-            None => begin(pool).await?,
-        };
+        let mut inner = begin(pool).await?;
+        for lease in leases {
+            let sql = "SELECT term FROM leases WHERE shard = $1 AND holder = $2 AND term = $3";
+            let params: Params = &[&lease.shard, &lease.holder, &lease.term];
+            if query::fetch(&mut *inner, sql.into(), params)
+                .await?
+                .is_empty()
+            {
+                return Err(StoreError::Fenced);
+            }
+        }
         Ok(SqliteTransaction {
             inner,
+            detector: &backend.detector,
             _idle_writer,
         })
     }
 }
 
 #[async_trait]
-impl BackendTransaction for SqliteTransaction {
+impl BackendTransaction for SqliteTransaction<'_> {
     async fn fetch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
         query::fetch(&mut *self.inner, sql, params).await
     }
@@ -104,10 +105,17 @@ impl BackendTransaction for SqliteTransaction {
         query::execute_batch(&mut self.inner, sql, params).await
     }
 
-    async fn fenced_space(&mut self, space: &ContentId) -> StoreResult<Option<(i64, Shard)>> {
-        let sql = "SELECT space, shard FROM spaces WHERE id = $1";
-        let mut rows = self.fetch(sql.into(), &[space]).await?;
-        rows.pop().map(FromRow::from_row).transpose()
+    async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
+        list::fetch(&mut *self.inner, statement).await
+    }
+
+    async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError> {
+        list::write(&mut self.inner, statements).await
+    }
+
+    async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces> {
+        let rows: Vec<LockedSpace> = row::all(self.fetch(SPACES.into(), &[&spaces]).await?)?;
+        Ok(rows.into_iter().map(|row| (row.id, row)).collect())
     }
 
     async fn lock_spaces(&mut self, _: &[ContentId]) -> StoreResult<HashSet<ContentId>> {
@@ -118,13 +126,12 @@ impl BackendTransaction for SqliteTransaction {
         Ok(())
     }
 
-    async fn write_batch(
-        &mut self,
-        lease: &Lease,
-        space: &ContentId,
-        batch: Batch,
-    ) -> StoreResult<()> {
-        commit::write_in_transaction(&mut self.inner, lease, space, &batch).await
+    /// SQLite has one shard.
+    async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
+        match leases.first() {
+            Some(lease) => commit_counted(self.inner, self.detector, lease.shard).await,
+            None => self.commit().await,
+        }
     }
 
     async fn commit(self: Box<Self>) -> StoreResult<()> {

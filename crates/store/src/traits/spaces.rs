@@ -60,7 +60,14 @@ pub trait VersionStore: Send + Sync {
     async fn open_space(&self, space: &ContentId) -> StoreResult<Option<OpenedSpace>>;
 
     /// Looks up the stored versions, record heads and bodies that an inbound batch refers to.
-    async fn read(&self, space: &ContentId, query: &RowQuery) -> StoreResult<RowSet>;
+    async fn read(&self, space: &ContentId, query: &RowQuery) -> StoreResult<RowSet> {
+        let mut found = self.read_many(&[(*space, query)]).await?;
+        Ok(found.pop().unwrap_or_default())
+    }
+
+    /// Like [`VersionStore::read`] for several spaces, with a result for each query, in order. All
+    /// versions and heads are read in one statement.
+    async fn read_many(&self, queries: &[(ContentId, &RowQuery)]) -> StoreResult<Vec<RowSet>>;
 
     /// The runs of each collection, in order and from one snapshot. Both depths have the same
     /// boundaries, so a shallow run may be empty.
@@ -93,12 +100,20 @@ pub trait VersionStore: Send + Sync {
     /// `sys.*` if it is hosted just as a carry space. 0 if it is not hosted.
     async fn bytes_used(&self, space: &ContentId) -> StoreResult<u64>;
 
-    /// Commits batches for spaces of the lease's shard in one transaction, and returns a result for
-    /// each, in order. A rejected batch does not affect the others. The outer error applies to all
-    /// batches.
+    /// Commits batches for spaces of the leases' shards in one transaction, and returns a result
+    /// for each, in order. A rejected batch does not affect the others. The outer error applies to
+    /// all batches, and is [`Fenced`](crate::StoreError::Fenced) unless every lease is current.
     async fn commit(
         &self,
-        lease: &Lease,
+        leases: &[Lease],
+        batches: &[SpaceBatch],
+    ) -> StoreResult<Vec<Result<(), BatchError>>>;
+
+    /// Like [`VersionStore::commit`], but rejects a batch with [`BatchError::Busy`] instead of
+    /// making the others wait for a lock on its space.
+    async fn try_commit(
+        &self,
+        leases: &[Lease],
         batches: &[SpaceBatch],
     ) -> StoreResult<Vec<Result<(), BatchError>>>;
 }

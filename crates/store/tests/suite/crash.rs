@@ -125,7 +125,7 @@ pub(crate) async fn commit_until_killed(store: &dyn Store) {
                 batch: Arc::new(nth_batch(batch)),
             })
             .collect();
-        for result in store.commit(&lease, &batches).await.unwrap() {
+        for result in store.commit(&[lease], &batches).await.unwrap() {
             result.unwrap();
         }
         assert_eq!(

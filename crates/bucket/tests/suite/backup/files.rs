@@ -113,7 +113,7 @@ async fn commit_references(host: &Host, files: &[&TestFile]) {
         space: host.space,
         batch: Arc::new(batch),
     }];
-    for result in host.store.commit(&host.lease, &batches).await.unwrap() {
+    for result in host.store.commit(&[host.lease], &batches).await.unwrap() {
         result.unwrap();
     }
 }

@@ -167,7 +167,7 @@ impl Host {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        for result in self.store.commit(&self.lease, &batches).await.unwrap() {
+        for result in self.store.commit(&[self.lease], &batches).await.unwrap() {
             result.unwrap();
         }
     }
@@ -183,7 +183,7 @@ impl Host {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        for result in self.store.commit(&self.lease, &batches).await.unwrap() {
+        for result in self.store.commit(&[self.lease], &batches).await.unwrap() {
             result.unwrap();
         }
         self.dropped.extend(numbers);

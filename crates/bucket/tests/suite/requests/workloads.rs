@@ -99,7 +99,7 @@ impl Host {
             space: self.space,
             batch: Arc::new(batch),
         }];
-        let results = self.store.commit(&self.lease, &batches).await.unwrap();
+        let results = self.store.commit(&[self.lease], &batches).await.unwrap();
         results.into_iter().for_each(Result::unwrap);
         version
     }

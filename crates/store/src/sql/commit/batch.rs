@@ -1,4 +1,4 @@
-//! Validation and accounting of commit batches, shared by both databases.
+//! Validation and accounting of commit batches.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,15 +9,14 @@ use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
 
+use super::runs::ItemSums;
 use crate::error::BatchError;
-use crate::sql::commit::runs::ItemSums;
 
-pub(crate) const OTHER_SHARD: &str = "the space is not in the lease's shard";
-pub(crate) const ALREADY_STORED: &str = "an inserted version already exists";
-pub(crate) const NO_STUB_TO_FILL: &str =
+pub(super) const OTHER_SHARD: &str = "the space is not in a leased shard";
+pub(super) const NO_STUB_TO_FILL: &str =
     "a body was supplied for a version that is not stored as a stub";
-pub(crate) const NO_BODY_TO_DROP: &str = "a body to drop is not stored";
-pub(crate) const HEAD_NOT_STORED: &str =
+pub(super) const NO_BODY_TO_DROP: &str = "a body to drop is not stored";
+pub(super) const HEAD_NOT_STORED: &str =
     "a head refers to a version that is not stored for its record";
 const DUPLICATE_VERSION: &str = "a version is listed twice";
 const FILES_WITHOUT_BODY: &str = "files are listed for a version that is not stored whole";
@@ -27,30 +26,30 @@ const NUMBER_TOO_LARGE: &str = "a timestamp or seq exceeds 2^63 - 1";
 
 /// A batch's changes to a space's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CounterChanges {
-    pub(crate) bytes_added: u64,
-    pub(crate) bytes_removed: u64,
-    pub(crate) versions: u64,
+pub(super) struct CounterChanges {
+    pub(super) bytes_added: u64,
+    pub(super) bytes_removed: u64,
+    pub(super) versions: u64,
 }
 
 /// The error for a batch that contradicts itself or the stored state.
-pub(crate) fn conflict(reason: &str) -> BatchError {
+pub(super) fn conflict(reason: &str) -> BatchError {
     BatchError::Conflict(reason.to_owned())
 }
 
 /// Whether a batch needs a flush even while its space is being restored.
-pub(crate) fn needs_flush(batch: &Batch) -> bool {
+pub(super) fn needs_flush(batch: &Batch) -> bool {
     batch.inserts.len() > batch.in_bucket.len() || !batch.add_bodies.is_empty()
 }
 
 /// Whether a batch inserts a version of an access collection.
-pub(crate) fn changes_access(batch: &Batch) -> bool {
+pub(super) fn changes_access(batch: &Batch) -> bool {
     let mut collections = batch.inserts.iter().map(|row| row.collection.as_str());
     collections.any(|name| ACCESS_COLLECTIONS.contains(&name))
 }
 
 /// Rejects a batch that is invalid regardless of the stored state.
-pub(crate) fn validate(batch: &Batch) -> Result<(), BatchError> {
+pub(super) fn validate(batch: &Batch) -> Result<(), BatchError> {
     let mut seen = HashSet::new();
     let inserted = batch.inserts.iter().map(|row| &row.id);
     let filled = batch.add_bodies.iter().map(|(id, _)| id);
@@ -104,7 +103,7 @@ fn validate_files(batch: &Batch) -> Result<(), BatchError> {
 
 /// A batch's changes to the sums, by collection. `locate` gives the collection and item of a stored
 /// version, unless that version is always shallow.
-pub(crate) fn changes_by_collection<'a>(
+pub(super) fn changes_by_collection<'a>(
     batch: &'a Batch,
     locate: impl Fn(&ContentId) -> Option<&'a (String, Item)>,
 ) -> BTreeMap<&'a str, ItemSums> {

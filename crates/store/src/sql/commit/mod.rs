@@ -1,7 +1,256 @@
-//! The parts of a commit that do no I/O, shared by both databases. The statements are in each
-//! backend's `commit` module.
+//! Group commit: writes the batches of many spaces in one transaction.
+//!
+//! The spaces' rows are locked first, so the state read afterwards cannot change. Conflicts are
+//! detected by comparing each batch with that state. The valid batches are then written together,
+//! with as many statements as a single batch needs. If the database rejects a row, the transaction
+//! is retried with a savepoint per batch to isolate the one at fault.
 
-pub(crate) mod batch;
+mod batch;
+mod file_refs;
 pub(crate) mod files;
-pub(crate) mod runs;
+mod lookup;
+mod plan;
+mod runs;
 pub(crate) mod waiting;
+mod write;
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use engine::rows::Batch;
+use minca_record::content_id::ContentId;
+
+use super::SqlStore;
+use super::backend::{Fence, LockedSpace, LockedSpaces, OnLocked, TransactionKind, WriteError};
+use super::operations::passes::queue_all;
+use super::param::column;
+use super::transaction::Transaction;
+use crate::error::{BatchError, StoreError, StoreResult};
+use crate::model::{Lease, SpaceBatch};
+
+type BatchResult = Result<(), BatchError>;
+
+/// The most batch bytes per statement, unless a single batch is larger. Neither database accepts a
+/// value over 1 GiB, and both allocate several times the input size.
+const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
+
+/// Implements [`VersionStore::commit`](crate::VersionStore::commit) and `try_commit`.
+pub(super) async fn commit(
+    store: &SqlStore,
+    leases: &[Lease],
+    batches: &[SpaceBatch],
+    on_locked: OnLocked,
+) -> StoreResult<Vec<BatchResult>> {
+    let fence = Fence {
+        leases,
+        spaces: &column(batches, |batch| batch.space),
+        on_locked,
+    };
+    let (mut tx, mut locked) = begin(store, fence).await?;
+    let mut results = Vec::with_capacity(batches.len());
+    for wave in waves(batches) {
+        match write_wave(&mut tx, fence, &mut locked, &batches[wave]).await {
+            Ok(wave_results) => results.extend(wave_results),
+            Err(WriteError::Rejected(_)) => {
+                tx.roll_back().await?;
+                return commit_with_savepoints(store, fence, batches).await;
+            }
+            Err(WriteError::Store(error)) => return Err(error),
+        }
+    }
+    tx.commit_counted(leases).await?;
+    Ok(results)
+}
+
+async fn begin<'a>(
+    store: &'a SqlStore,
+    fence: Fence<'_>,
+) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
+    let inner = store.backend.begin(TransactionKind::Plain, Some(fence));
+    let mut tx = Transaction::new(inner.await?, store.backend.shards());
+    let locked = tx.fenced_spaces(fence.spaces).await?;
+    Ok((tx, locked))
+}
+
+async fn commit_with_savepoints(
+    store: &SqlStore,
+    fence: Fence<'_>,
+    batches: &[SpaceBatch],
+) -> StoreResult<Vec<BatchResult>> {
+    let (mut tx, mut locked) = begin(store, fence).await?;
+    let mut results = Vec::with_capacity(batches.len());
+    for batch in batches {
+        let before = locked.get(&batch.space).cloned();
+        tx.execute("SAVEPOINT one", &[]).await?;
+        match write_wave(&mut tx, fence, &mut locked, std::slice::from_ref(batch)).await {
+            Ok(wave_results) => results.extend(wave_results),
+            Err(WriteError::Rejected(reason)) => {
+                tx.execute("ROLLBACK TO SAVEPOINT one", &[]).await?;
+                // Release the numbers that were allocated to the batch.
+                locked.extend(before.map(|before| (batch.space, before)));
+                results.push(Err(batch::conflict(reason)));
+            }
+            Err(WriteError::Store(error)) => return Err(error),
+        }
+        tx.execute("RELEASE SAVEPOINT one", &[]).await?;
+    }
+    tx.commit_counted(fence.leases).await?;
+    Ok(results)
+}
+
+/// Writes a batch as the first change to one of the transaction's fenced spaces. A conflict is
+/// reported as corruption.
+pub(super) async fn write_batch(
+    tx: &mut Transaction<'_>,
+    lease: &Lease,
+    space: ContentId,
+    batch: Batch,
+) -> StoreResult<()> {
+    let fence = Fence {
+        leases: &[*lease],
+        spaces: &[space],
+        on_locked: OnLocked::Wait,
+    };
+    let mut locked = tx.fenced_spaces(fence.spaces).await?;
+    let batch = batch.into();
+    let rejection = match write_wave(tx, fence, &mut locked, &[SpaceBatch { space, batch }]).await {
+        Ok(results) => results.into_iter().find_map(Result::err),
+        Err(WriteError::Rejected(reason)) => Some(batch::conflict(reason)),
+        Err(WriteError::Store(error)) => return Err(error),
+    };
+    rejection.map_or(Ok(()), |error| Err(StoreError::Corrupt(error.to_string())))
+}
+
+/// Splits batches into waves of bounded size. A wave has at most one batch per space, so its
+/// batches are independent.
+fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
+    let mut waves = Vec::new();
+    let (mut start, mut bytes, mut spaces) = (0, 0, HashSet::new());
+    for (index, SpaceBatch { space, batch }) in batches.iter().enumerate() {
+        let inserted: u64 = batch.inserts.iter().map(|row| row.stored_bytes()).sum();
+        let filled: usize = batch.add_bodies.iter().map(|(_, body)| body.len()).sum();
+        let batch_bytes = inserted + filled as u64;
+        if !spaces.is_empty() && (spaces.contains(space) || bytes + batch_bytes > STATEMENT_BYTES) {
+            waves.push(start..index);
+            (start, bytes) = (index, 0);
+            spaces.clear();
+        }
+        bytes += batch_bytes;
+        spaces.insert(*space);
+    }
+    if start < batches.len() {
+        waves.push(start..batches.len());
+    }
+    waves
+}
+
+/// Writes one wave, skipping the batches that conflict.
+async fn write_wave(
+    tx: &mut Transaction<'_>,
+    fence: Fence<'_>,
+    locked: &mut LockedSpaces,
+    batches: &[SpaceBatch],
+) -> Result<Vec<BatchResult>, WriteError> {
+    let mut results = column(batches, |entry| {
+        check(fence, locked.get(&entry.space), entry)
+    });
+    let valid = batches.iter().zip(&results);
+    let valid: Vec<_> = (valid.filter(|(_, result)| result.is_ok()))
+        .filter_map(|(entry, _)| Some((locked.get(&entry.space)?, &*entry.batch)))
+        .collect();
+
+    let mut lookup = lookup::Lookup::default();
+    for (space, batch) in &valid {
+        lookup.add(space.space, batch);
+    }
+    let mut stored = lookup.fetch(tx).await?;
+    let mut file_lookup = file_refs::FileLookup::default();
+    for (space, batch) in &valid {
+        file_lookup.add(space, batch, &stored);
+    }
+    stored.files = file_lookup.fetch(tx).await?;
+
+    let last_version = locked.values().map(|space| space.last_version).max();
+    let mut writes = plan::Writes {
+        last_version: last_version.unwrap_or(0),
+        ..plan::Writes::default()
+    };
+    for (entry, result) in batches.iter().zip(&mut results) {
+        if let (Ok(()), Some(space)) = (&result, locked.get_mut(&entry.space)) {
+            *result = plan::add(&mut writes, space, &entry.batch, &stored);
+        }
+    }
+    writes.runs.resolve(tx).await?;
+    tx.write_lists(&writes.statements()).await?;
+    tx.write_lists(&writes.follow_up_statements()).await?;
+    for carry_space in &writes.changed_carry_spaces {
+        queue_all(tx, *carry_space).await?;
+    }
+    Ok(results)
+}
+
+/// The checks that need no stored state besides the space's row.
+fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> BatchResult {
+    if space.is_none() && fence.on_locked == OnLocked::Skip {
+        return Err(BatchError::Busy);
+    }
+    let Some(space) = space.filter(|space| space.is_hosted) else {
+        return Err(BatchError::NotHosted);
+    };
+    if !fence.leases.iter().any(|lease| lease.shard == space.shard) {
+        return Err(batch::conflict(batch::OTHER_SHARD));
+    }
+    batch::validate(&batch.batch)
+}
+
+/// Maps every statement of a commit, for the tests of query plans.
+#[cfg(test)]
+pub(crate) fn map_statements<T>(map: fn(&super::list::ListStatement<'_>) -> T) -> Vec<T> {
+    let (lookup, file_lookup, writes): (lookup::Lookup, file_refs::FileLookup, plan::Writes) =
+        Default::default();
+    let mut statements = writes.statements();
+    statements.extend(writes.follow_up_statements());
+    statements.extend([lookup.statement(), file_lookup.statement()]);
+    statements.extend(runs::queries());
+    statements.iter().map(map).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    fn batch(space: u8, bytes: u64) -> SpaceBatch {
+        let body = vec![0; usize::try_from(bytes).unwrap()];
+        SpaceBatch {
+            space: ContentId::of(&[space]),
+            batch: Arc::new(Batch {
+                add_bodies: vec![(ContentId::of(b"version"), body)],
+                ..Batch::default()
+            }),
+        }
+    }
+
+    #[test]
+    fn batches_of_one_space_go_into_separate_waves() {
+        let batches = [1, 2, 1, 3, 3, 2].map(|space| batch(space, 1));
+        assert_eq!(waves(&batches), [0..2, 2..4, 4..6]);
+        assert_eq!(waves(&batches[1..3]).len(), 1);
+        assert_eq!(waves(&[]), [0..0; 0]);
+    }
+
+    #[test]
+    fn waves_are_limited_in_size() {
+        let half = STATEMENT_BYTES / 2;
+        let batches = [
+            (1, half),
+            (2, half),
+            (3, 1),
+            (4, STATEMENT_BYTES + 1),
+            (5, 1),
+        ]
+        .map(|(space, bytes)| batch(space, bytes));
+        assert_eq!(waves(&batches), [0..2, 2..3, 3..4, 4..5]);
+    }
+}

@@ -1,4 +1,7 @@
-//! Computes how a collection's runs change when items are added. The backends do the I/O.
+//! Updates the runs of collections (ranges of consecutive items, with their sums) during a commit.
+//!
+//! An item belongs to the last run that starts at or before it, or else to the first run. New
+//! versions nearly always belong to the last run, which the commit's lookup has read already.
 
 use std::collections::BTreeMap;
 
@@ -6,128 +9,240 @@ use minca_sync::item::Item;
 use minca_sync::run::{self, MAX_RUN_ITEMS, Span};
 use minca_sync::shallow::{Depth, Sums};
 
+use super::write::with_sums;
+use crate::codec::{decode_item_key, item, item_key, span_bounds};
 use crate::error::{StoreResult, corrupt};
+use crate::sql::dialect::Sql;
+use crate::sql::list::{List, ListStatement};
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+
+/// A space number and a collection number.
+pub(super) type CollectionNumber = (i64, i32);
 
 /// Items, each with its contribution to the sums or a change to that contribution.
-pub(crate) type ItemSums = BTreeMap<Item, Sums>;
+pub(super) type ItemSums = BTreeMap<Item, Sums>;
 
 /// A row of `runs`. The full set determines the boundaries, and the shallow set shares them.
-pub(crate) struct StoredRun {
-    pub(crate) first: Item,
-    pub(crate) sums: Sums,
+#[derive(Clone, Copy)]
+pub(super) struct StoredRun {
+    first: Item,
+    sums: Sums,
 }
 
-/// A run whose sums change.
-pub(crate) struct TouchedRun {
-    pub(crate) run: StoredRun,
-    /// The collection's first run also covers all items before its start.
-    pub(crate) is_first: bool,
-    /// The start of the next run.
-    pub(crate) next: Option<Item>,
-}
-
-/// The result of [`grow`].
-pub(crate) struct RunUpdate {
-    /// Runs that can be written as they are.
-    pub(crate) written: Vec<StoredRun>,
-    /// Runs that must be read and split.
-    pub(crate) long: Vec<LongRun>,
-}
-
-/// A run that has exceeded [`MAX_RUN_ITEMS`]. It is replaced by the result of [`split`] for its
-/// span.
-pub(crate) struct LongRun {
-    pub(crate) first: Item,
-    pub(crate) span: Span,
-}
-
-/// How many runs to read after the first of `items` items. Reading a few extra is cheaper than one
-/// search per item.
-pub(crate) fn lookahead(items: usize) -> usize {
-    4 * items + 1
-}
-
-/// Selects the runs that contain `items`. Both lists are sorted. `nearby` starts with the last run
-/// at or before the first item, if any, and continues for [`lookahead`] runs or to the end of the
-/// collection. Returns `None` if that does not reach past the last item.
-pub(crate) fn select_touched(
-    mut nearby: Vec<TouchedRun>,
-    items: &[Item],
-) -> Option<Vec<TouchedRun>> {
-    let (smallest, largest) = items.first().zip(items.last())?;
-    let nexts: Vec<Item> = nearby
-        .iter()
-        .skip(1)
-        .map(|touched| touched.run.first)
-        .collect();
-    let following = nearby
-        .iter()
-        .filter(|touched| touched.run.first > *smallest)
-        .count();
-    if following >= lookahead(items.len()) && nexts.last().is_some_and(|last| last <= largest) {
-        return None;
+impl StoredRun {
+    /// Decodes the columns `first`, `items`, `sum` and `shallow`, starting at `index`.
+    pub(super) fn decode(row: &Row, index: usize) -> StoreResult<StoredRun> {
+        Ok(StoredRun {
+            first: decode_item_key(row.get(index)?)?,
+            sums: row.sums(index + 1)?,
+        })
     }
-    for (index, touched) in nearby.iter_mut().enumerate() {
-        touched.next = nexts.get(index).copied();
-        // No run precedes this one, so it also covers the earlier items.
-        touched.is_first |= index == 0 && touched.run.first > *smallest;
-    }
-    let gains_items = |touched: &TouchedRun| {
-        let from = match touched.is_first {
-            true => 0,
-            false => items.partition_point(|item| *item < touched.run.first),
-        };
-        let next = items.get(from);
-        next.is_some_and(|item| touched.next.is_none_or(|next| *item < next))
-    };
-    nearby.retain(gains_items);
-    Some(nearby)
 }
 
-/// Adds `items` to the sorted runs that contain them. `touched` is empty for a new collection.
-pub(crate) fn grow(mut touched: Vec<TouchedRun>, items: &ItemSums) -> RunUpdate {
-    if touched.is_empty() {
-        return RunUpdate {
-            written: split(items),
-            long: Vec::new(),
-        };
+/// The runs that contain the items, each with whether it is its collection's first and the start
+/// of the next.
+const TOUCHED: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
+        (SELECT b.first FROM runs b
+         WHERE b.space = r.space AND b.collection = r.collection AND b.first < r.first
+         ORDER BY b.first DESC LIMIT 1) IS NULL,
+        (SELECT a.first FROM runs a
+         WHERE a.space = r.space AND a.collection = r.collection AND a.first > r.first
+         ORDER BY a.first LIMIT 1)
+    FROM (
+        SELECT DISTINCT requested.space, requested.collection, coalesce(
+            (SELECT b.first FROM runs b
+             WHERE b.space = requested.space AND b.collection = requested.collection
+                 AND b.first <= requested.item
+             ORDER BY b.first DESC LIMIT 1),
+            (SELECT a.first FROM runs a
+             WHERE a.space = requested.space AND a.collection = requested.collection
+             ORDER BY a.first LIMIT 1)
+        ) AS first
+        FROM $rows
+    ) AS selected
+    INNER JOIN runs r
+        ON r.space = selected.space AND r.collection = selected.collection AND r.first = selected.first";
+
+/// The items of each span, and whether they are in the shallow set.
+const SPAN_ITEMS: Sql = Sql::PerDatabase {
+    postgres: concat!(
+        "SELECT requested.position, v.timestamp, v.id, v.is_shallow FROM $rows ",
+        crate::sql::dialect::postgres_span_items!()
+    ),
+    sqlite: "SELECT requested.position, v.timestamp, v.id, v.always_shallow OR v.body IS NOT NULL
+        FROM $rows CROSS JOIN versions v INDEXED BY versions_by_item
+        WHERE v.space = requested.space AND v.collection = requested.collection
+            AND (v.timestamp, v.id) >= (requested.from_time, requested.from_id)
+            AND (v.timestamp, v.id) < (requested.to_time, requested.to_id)",
+};
+
+const UPDATE: &str = "UPDATE runs AS r
+    SET items = requested.items, sum = requested.sum, shallow = requested.shallow
+    FROM $rows
+    WHERE r.space = requested.space AND r.collection = requested.collection
+        AND r.first = requested.first";
+
+/// The changes to the runs in one wave.
+#[derive(Default)]
+pub(super) struct RunWrites {
+    /// The existing collections, until [`RunWrites::resolve`].
+    pending: BTreeMap<CollectionNumber, Pending>,
+    /// The items whose runs are not known yet.
+    to_locate: Vec<(CollectionNumber, Item)>,
+    inserted: Vec<(CollectionNumber, StoredRun)>,
+    updated: Vec<(CollectionNumber, StoredRun)>,
+    deleted: Vec<(CollectionNumber, StoredRun)>,
+}
+
+struct Pending {
+    items: ItemSums,
+    /// The runs that contain the items, by their start. A span is known if the run can overflow.
+    runs: BTreeMap<Item, (Sums, Option<Span>)>,
+}
+
+/// A run that has exceeded [`MAX_RUN_ITEMS`].
+struct LongRun {
+    collection: CollectionNumber,
+    run: StoredRun,
+    span: Span,
+}
+
+impl RunWrites {
+    /// Adds the items of a new collection.
+    pub(super) fn add_collection(&mut self, collection: CollectionNumber, items: &ItemSums) {
+        let runs = split(items).into_iter();
+        self.inserted.extend(runs.map(|run| (collection, run)));
     }
-    let mut index = 0;
-    for (item, change) in items {
-        // Items before all runs belong to the first.
-        while touched
-            .get(index + 1)
-            .is_some_and(|after| after.run.first <= *item)
-        {
-            index += 1;
+
+    /// Adds changes to an existing collection, whose last run may be known.
+    pub(super) fn add_items(
+        &mut self,
+        collection: CollectionNumber,
+        last: Option<&StoredRun>,
+        items: ItemSums,
+    ) {
+        let mut runs = BTreeMap::new();
+        let earlier = items.keys();
+        let earlier = earlier.take_while(|item| last.is_none_or(|last| **item < last.first));
+        (self.to_locate).extend(earlier.map(|item| (collection, *item)));
+        if let Some(last) = last.filter(|last| items.range(last.first..).next().is_some()) {
+            runs.insert(last.first, (last.sums, None));
+            if last.sums.at(Depth::Full).count() + items.len() as u64 > MAX_RUN_ITEMS as u64 {
+                self.to_locate.push((collection, last.first));
+            }
         }
-        touched[index].run.sums.merge(change);
+        self.pending.insert(collection, Pending { items, runs });
     }
 
-    let (mut written, mut long) = (Vec::new(), Vec::new());
-    for TouchedRun {
-        run,
-        is_first,
-        next,
-    } in touched
-    {
-        if run.sums.at(Depth::Full).count() <= MAX_RUN_ITEMS as u64 {
-            written.push(run);
-            continue;
+    /// Reads the remaining runs, applies the changes, and splits the runs that overflow. Must
+    /// precede the writes to `versions`.
+    pub(super) async fn resolve(&mut self, tx: &mut Transaction<'_>) -> StoreResult<()> {
+        let mut pending = std::mem::take(&mut self.pending);
+        for row in tx.fetch_rows(&locate(&self.to_locate)).await? {
+            let run = StoredRun::decode(&row, 2)?;
+            let next: Option<&[u8]> = row.get(7)?;
+            let span = Span {
+                from: (!row.get::<bool>(6)?).then_some(run.first),
+                to: next.map(decode_item_key).transpose()?,
+            };
+            if let Some(pending) = pending.get_mut(&(row.get(0)?, row.get(1)?)) {
+                pending.runs.insert(run.first, (run.sums, Some(span)));
+            }
         }
-        long.push(LongRun {
-            first: run.first,
-            span: Span {
-                from: (!is_first).then_some(run.first),
-                to: next,
-            },
-        });
+        let mut long = Vec::new();
+        for (&collection, Pending { items, runs }) in &mut pending {
+            for (item, change) in &*items {
+                let start = runs.range(..=item).next_back().or(runs.first_key_value());
+                let start = start.map(|(start, _)| *start);
+                let run = start.and_then(|start| runs.get_mut(&start));
+                let (sums, _) = run.ok_or_else(|| corrupt("a collection has no runs"))?;
+                sums.merge(change);
+            }
+            for (&first, &(sums, span)) in &*runs {
+                let run = StoredRun { first, sums };
+                match span.filter(|_| sums.at(Depth::Full).count() > MAX_RUN_ITEMS as u64) {
+                    Some(span) => long.push(LongRun {
+                        collection,
+                        run,
+                        span,
+                    }),
+                    None => self.updated.push((collection, run)),
+                }
+            }
+        }
+        let mut contents = vec![ItemSums::new(); long.len()];
+        for row in tx.fetch_rows(&span_items(&long)).await? {
+            let item = item(row.get(1)?, row.get(2)?)?;
+            let sums = Sums::for_version(&item.id, row.get(3)?);
+            contents[row.position(long.len())?].insert(item, sums);
+        }
+        for (long, mut items) in long.iter().zip(contents) {
+            let changes = pending.get(&long.collection).into_iter();
+            let changes = changes.flat_map(|pending| &pending.items);
+            for (item, change) in changes.filter(|(item, _)| long.span.contains(item)) {
+                items.entry(*item).or_default().merge(change);
+            }
+            self.replace(long, split(&items));
+        }
+        Ok(())
     }
-    RunUpdate { written, long }
+
+    fn replace(&mut self, old: &LongRun, new: Vec<StoredRun>) {
+        if new.iter().all(|run| run.first != old.run.first) {
+            self.deleted.push((old.collection, old.run));
+        }
+        for run in new {
+            match run.first == old.run.first {
+                true => self.updated.push((old.collection, run)),
+                false => self.inserted.push((old.collection, run)),
+            }
+        }
+    }
+
+    pub(super) fn statements(&self) -> [ListStatement<'_>; 3] {
+        let keys = |runs| {
+            List::<(CollectionNumber, StoredRun)>::of(runs)
+                .with("space", |((space, _), _)| *space)
+                .with("collection", |((_, collection), _)| *collection)
+                .with("first", |(_, run)| item_key(&run.first))
+        };
+        [
+            keys(&self.deleted).delete_from("runs"),
+            with_sums(keys(&self.updated), |(_, run)| &run.sums).statement(UPDATE),
+            with_sums(keys(&self.inserted), |(_, run)| &run.sums).insert_into("runs"),
+        ]
+    }
+}
+
+fn locate(items: &[(CollectionNumber, Item)]) -> ListStatement<'_> {
+    List::of(items)
+        .with("space", |((space, _), _)| *space)
+        .with("collection", |((_, collection), _)| *collection)
+        .with("item", |(_, item)| item_key(item))
+        .statement(TOUCHED)
+}
+
+fn span_items(runs: &[LongRun]) -> ListStatement<'_> {
+    List::of(runs)
+        .with_position()
+        .with("space", |run| run.collection.0)
+        .with("collection", |run| run.collection.1)
+        .with("from_time", |run| span_bounds(&run.span).0.0)
+        .with("from_id", |run| span_bounds(&run.span).0.1)
+        .with("to_time", |run| span_bounds(&run.span).1.0)
+        .with("to_id", |run| span_bounds(&run.span).1.1)
+        .statement(SPAN_ITEMS)
+}
+
+/// This module's queries, for the tests of query plans.
+#[cfg(test)]
+pub(super) fn queries() -> [ListStatement<'static>; 2] {
+    [locate(&[]), span_items(&[])]
 }
 
 /// Splits items into runs.
-pub(crate) fn split(items: &ItemSums) -> Vec<StoredRun> {
+fn split(items: &ItemSums) -> Vec<StoredRun> {
     let keys: Vec<Item> = items.keys().copied().collect();
     let mut values = items.values();
     let runs = run::split_into_runs(&keys).filter_map(|piece| {
@@ -140,92 +255,4 @@ pub(crate) fn split(items: &ItemSums) -> Vec<StoredRun> {
         Some(StoredRun { first, sums })
     });
     runs.collect()
-}
-
-/// Groups rows by their 0-based position among `count` requests, and sorts each group by `key`.
-pub(crate) fn group_by_position<T, K: Ord>(
-    rows: impl Iterator<Item = StoreResult<(i64, T)>>,
-    count: usize,
-    key: impl Fn(&T) -> K,
-) -> StoreResult<Vec<Vec<T>>> {
-    let mut found: Vec<Vec<T>> = (0..count).map(|_| Vec::new()).collect();
-    for row in rows {
-        let (index, row) = row?;
-        let index = usize::try_from(index).ok();
-        let found = index.and_then(|index| found.get_mut(index));
-        found
-            .ok_or_else(|| corrupt("a query returned a row that was not requested"))?
-            .push(row);
-    }
-    for found in &mut found {
-        found.sort_by_key(&key);
-    }
-    Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::rngs::StdRng;
-    use rand::seq::IteratorRandom;
-    use rand::{RngExt, SeedableRng};
-
-    fn item(timestamp: u64) -> Item {
-        let id = [0; 32];
-        Item { timestamp, id }
-    }
-
-    /// Simulates the query for nearby runs, in a collection whose runs start at `runs`.
-    fn nearby_runs(runs: &[u64], items: &[Item]) -> Vec<TouchedRun> {
-        let least = items[0].timestamp;
-        let before = runs.iter().rposition(|first| *first <= least);
-        let following = runs.partition_point(|first| *first <= least);
-        let indexes = before.into_iter().chain(following..runs.len());
-        let count = lookahead(items.len()) + usize::from(before.is_some());
-        let touched = indexes.take(count).map(|index| TouchedRun {
-            run: StoredRun {
-                first: item(runs[index]),
-                sums: Default::default(),
-            },
-            is_first: before == Some(0) && index == 0,
-            next: None,
-        });
-        touched.collect()
-    }
-
-    #[test]
-    fn each_item_belongs_to_one_of_the_runs_found() {
-        let mut random = StdRng::seed_from_u64(1);
-        let mut scattered = 0;
-        for _ in 0..3_000 {
-            let count = random.random_range(0..12);
-            let mut runs = (0..40).sample(&mut random, count);
-            runs.sort_unstable();
-            let count = random.random_range(1..6);
-            let mut items = (0..40).sample(&mut random, count);
-            items.sort_unstable();
-            let items: Vec<Item> = items.into_iter().map(item).collect();
-            let Some(found) = select_touched(nearby_runs(&runs, &items), &items) else {
-                scattered += 1;
-                continue;
-            };
-            let found: Vec<_> = found
-                .iter()
-                .map(|touched| (touched.run.first, touched.is_first, touched.next))
-                .collect();
-            let mut expected: Vec<_> = items
-                .iter()
-                .filter(|_| !runs.is_empty())
-                .map(|wanted| {
-                    let index = runs.partition_point(|first| item(*first) <= *wanted);
-                    let index = index.saturating_sub(1);
-                    let next = runs.get(index + 1).copied().map(item);
-                    (item(runs[index]), index == 0, next)
-                })
-                .collect();
-            expected.dedup();
-            assert_eq!(found, expected, "{runs:?} {items:?}");
-        }
-        assert!(scattered > 0);
-    }
 }

@@ -223,7 +223,10 @@ pub(super) async fn upsert(
 }
 
 /// Queues all passes of an attached carry space.
-pub(super) async fn queue_all(tx: &mut Transaction<'_>, carry_space: ContentId) -> StoreResult<()> {
+pub(in crate::sql) async fn queue_all(
+    tx: &mut Transaction<'_>,
+    carry_space: ContentId,
+) -> StoreResult<()> {
     tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &PASSES])
         .await?;
     Ok(())

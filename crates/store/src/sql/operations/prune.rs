@@ -8,12 +8,12 @@ use minca_sync::shallow::Sums;
 use crate::codec;
 use crate::error::{StoreError, StoreResult};
 use crate::model::Lease;
-use crate::sql::SqlStore;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
+use crate::sql::{SqlStore, commit};
 
 pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
     WHERE s.shard = $1 AND s.delete_at <= $2 AND s.is_hosted AND s.restore_priority IS NULL AND (
@@ -116,10 +116,10 @@ impl FromRow for FirstRun {
     fn from_row(row: Row) -> StoreResult<FirstRun> {
         Ok(FirstRun {
             collection: row.get(0)?,
-            collection_sums: codec::sums(row.get(1)?, row.get(2)?, row.get(3)?)?,
+            collection_sums: row.sums(1)?,
             first: row.get(4)?,
             items: row.get(5)?,
-            sums: codec::sums(row.get(5)?, row.get(6)?, row.get(7)?)?,
+            sums: row.sums(5)?,
         })
     }
 }
@@ -169,7 +169,7 @@ pub(super) async fn prune_one_run(
         drop_bodies: with_body.map(|version| version.id).collect(),
         ..Batch::default()
     };
-    tx.write_batch(lease, space, batch).await?;
+    commit::write_batch(&mut tx, lease, *space, batch).await?;
     remove_versions(&mut tx, number, &versions).await?;
     // Dropping the bodies changed the shallow sums.
     let run = tx.fetch_one(FIRST_RUN, &[&number, &now]).await?;

@@ -108,10 +108,11 @@ impl RecoveryStore for SqlStore {
             let ids = column(spaces, |backup| backup.space.space);
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let existing = tx.fenced_spaces(&ids).await?;
             let (mut updated, mut deleting) = (Vec::new(), Vec::new());
             for backup in spaces {
                 let id = backup.space.space;
-                if tx.fenced_space(&id).await?.is_none() {
+                if !existing.contains_key(&id) {
                     continue;
                 }
                 let params: Params = &[

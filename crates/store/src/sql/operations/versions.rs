@@ -1,5 +1,5 @@
-//! [`VersionStore`]: opening a space and looking up its versions. Commits and bulk reads are
-//! implemented by each backend.
+//! [`VersionStore`]: opening a space and looking up its versions. Bulk reads are implemented by each
+//! backend.
 
 use std::collections::HashMap;
 
@@ -22,9 +22,10 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Lease, SpaceBatch};
 use crate::sql::SqlStore;
-use crate::sql::commit::waiting;
+use crate::sql::backend::OnLocked;
+use crate::sql::commit::{self, waiting};
 use crate::sql::dialect::Sql;
-use crate::sql::param::Params;
+use crate::sql::list::{List, ListStatement};
 use crate::sql::row::Row;
 use crate::traits::VersionStore;
 
@@ -113,54 +114,43 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
 // looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
 // contains the id.
 
-/// A row with a collection is a version. The others are record heads: the current version's id, the
-/// record's key, and the first version's id in the `genesis` column.
-pub(crate) const READ: Sql = Sql::PerDatabase {
-    postgres: "WITH ids AS MATERIALIZED (
-            SELECT s.space, requested.id
-            FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
-        ), keys AS MATERIALIZED (
-            SELECT s.space, requested.key
-            FROM spaces s CROSS JOIN unnest($3::text[]) AS requested (key) WHERE s.id = $1
-        ), heads AS (
-            SELECT r.space, r.key, r.current, r.first FROM keys JOIN records r USING (space, key)
-        ), selected AS (
-            SELECT v.space, v.no FROM ids JOIN versions v USING (space, id)
-            UNION
-            SELECT space, current FROM heads
-        )
-        SELECT v.id, c.name, v.key, v.seq, v.genesis, a.did, v.retain, v.deleted,
-            v.deleted OR v.body IS NOT NULL
-        FROM selected JOIN versions v ON v.space = selected.space AND v.no = selected.no
-        JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        JOIN accounts a ON a.space = v.space AND a.account = v.account
-        UNION ALL
-        SELECT current.id, NULL, heads.key, NULL, first.id, NULL, NULL, NULL, NULL
-        FROM heads JOIN versions current ON current.space = heads.space AND current.no = heads.current
-        LEFT JOIN versions first ON first.space = heads.space AND first.no = heads.first",
-    sqlite: "WITH target AS (
-            SELECT space FROM spaces WHERE id = $1
-        ), heads AS (
-            SELECT r.space, r.key, r.current, r.first
-            FROM target CROSS JOIN json_each($3) AS requested
-            CROSS JOIN records r ON r.space = target.space AND r.key = requested.value
-        ), selected AS (
-            SELECT v.no
-            FROM target CROSS JOIN json_each($2) AS requested
-            CROSS JOIN versions v ON v.space = target.space AND v.id = unhex(requested.value)
-            UNION
-            SELECT current FROM heads
-        )
-        SELECT v.id, c.name, v.key, v.seq, v.genesis, a.did, v.retain, v.deleted,
-            v.deleted OR v.body IS NOT NULL
-        FROM selected CROSS JOIN versions v ON v.no = selected.no
-        CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        CROSS JOIN accounts a ON a.space = v.space AND a.account = v.account
-        UNION ALL
-        SELECT current.id, NULL, heads.key, NULL, first.id, NULL, NULL, NULL, NULL
-        FROM heads CROSS JOIN versions current ON current.no = heads.current
-        LEFT JOIN versions first ON first.no = heads.first",
-};
+/// Each requested version and the current version of each requested record. The last columns say
+/// whether it is that current version, and give the id of the record's first version.
+const READ: &str = "WITH keys AS MATERIALIZED (
+        SELECT requested.position, s.space, requested.id, requested.key
+        FROM $rows INNER JOIN spaces s ON s.id = requested.space
+    ), found AS MATERIALIZED (
+        SELECT keys.position, keys.space, v.no AS version, r.current, r.first FROM keys
+        LEFT JOIN versions v ON v.space = keys.space AND v.id = keys.id
+        LEFT JOIN records r ON r.space = keys.space AND r.key = keys.key
+        WHERE v.no IS NOT NULL OR r.current IS NOT NULL
+    )
+    SELECT found.position, m.id, c.name, m.key, m.seq, m.genesis, a.did,
+        m.retain, m.deleted, m.deleted OR m.body IS NOT NULL,
+        coalesce(m.no = found.current, false), first.id
+    FROM found
+    INNER JOIN versions m ON m.space = found.space AND m.no = ANY (ARRAY[version, current])
+    INNER JOIN collections c ON c.space = m.space AND c.collection = m.collection
+    INNER JOIN accounts a ON a.space = m.space AND a.account = m.account
+    LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
+
+/// Up to one version and one record of a query. They are unrelated, and share a row so that a query
+/// for a new record needs only one.
+pub(crate) struct RowKeys<'a> {
+    query: usize,
+    space: &'a ContentId,
+    id: Option<&'a ContentId>,
+    key: Option<&'a String>,
+}
+
+pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
+    List::of(keys)
+        .with("position", |keys| keys.query)
+        .with("space", |keys| keys.space)
+        .with("id", |keys| keys.id)
+        .with("key", |keys| keys.key)
+        .statement(READ)
+}
 
 /// The requested versions never lose their bodies, so this need not share a snapshot with [`READ`].
 pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
@@ -216,18 +206,32 @@ impl VersionStore for SqlStore {
         .await
     }
 
-    async fn read(&self, space: &ContentId, query: &RowQuery) -> StoreResult<RowSet> {
+    async fn read_many(&self, queries: &[(ContentId, &RowQuery)]) -> StoreResult<Vec<RowSet>> {
         let op = Operation::new("read", "read").with_kind(Read);
         self.run(op, async {
-            let mut found = RowSet::default();
-            if !query.versions.is_empty() || !query.records.is_empty() {
-                let params: Params = &[space, &query.versions, &query.records];
-                found = decode_row_set(self.read_all(READ, params).await?)?;
+            let mut keys = Vec::new();
+            for (index, (space, query)) in queries.iter().enumerate() {
+                let count = query.versions.len().max(query.records.len());
+                keys.extend((0..count).map(|nth| RowKeys {
+                    query: index,
+                    space,
+                    id: query.versions.get(nth),
+                    key: query.records.get(nth),
+                }));
             }
-            found.bodies = self.read_by_id(BODIES, space, &query.bodies).await?;
-            found.waiting = self
-                .read_by_id(WAITING_VERSIONS, space, &query.waiting)
-                .await?;
+            let mut found = vec![RowSet::default(); queries.len()];
+            if !keys.is_empty() {
+                let mut dids = DidCache::default();
+                for row in self.backend.fetch_list(&read_statement(&keys)).await? {
+                    add_row(&mut found[row.position(queries.len())?], &row, &mut dids)?;
+                }
+            }
+            for ((space, query), found) in queries.iter().zip(&mut found) {
+                found.bodies = self.read_by_id(BODIES, space, &query.bodies).await?;
+                found.waiting = self
+                    .read_by_id(WAITING_VERSIONS, space, &query.waiting)
+                    .await?;
+            }
             Ok(found)
         })
         .await
@@ -274,11 +278,22 @@ impl VersionStore for SqlStore {
 
     async fn commit(
         &self,
-        lease: &Lease,
+        leases: &[Lease],
         batches: &[SpaceBatch],
     ) -> StoreResult<Vec<Result<(), BatchError>>> {
         let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, self.backend.commit(lease, batches)).await
+        self.run(op, commit::commit(self, leases, batches, OnLocked::Wait))
+            .await
+    }
+
+    async fn try_commit(
+        &self,
+        leases: &[Lease],
+        batches: &[SpaceBatch],
+    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+        let op = Operation::new("commit", "commit").with_kind(Commit);
+        self.run(op, commit::commit(self, leases, batches, OnLocked::Skip))
+            .await
     }
 }
 
@@ -313,35 +328,30 @@ fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
     }))
 }
 
-fn decode_row_set(rows: Vec<Row>) -> StoreResult<RowSet> {
-    let mut found = RowSet::default();
-    let mut dids = DidCache::default();
-    for row in rows {
-        let (id, key, genesis): (_, String, _) = (row.get(0)?, row.get(2)?, row.get(4)?);
-        if row.is_null(1)? {
-            let head = RecordRow {
-                key: key.clone(),
-                current: id,
-                first: genesis,
-            };
-            found.records.insert(key, head);
-            continue;
-        }
-        let root = dids.parse(row.get(5)?);
-        let version = VersionMeta {
-            id,
-            collection: row.collection_name(1)?,
-            key,
-            seq: row.get(3)?,
-            genesis,
-            root: root.map_err(|_| corrupt("a DID is malformed"))?,
-            retain: row.get(6)?,
-            deleted: row.get(7)?,
-            whole: row.get(8)?,
+/// Adds a row of [`READ`].
+fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> StoreResult<()> {
+    let root = dids.parse(row.get(6)?);
+    let version = VersionMeta {
+        id: row.get(1)?,
+        collection: row.collection_name(2)?,
+        key: row.get(3)?,
+        seq: row.get(4)?,
+        genesis: row.get(5)?,
+        root: root.map_err(|_| corrupt("a DID is malformed"))?,
+        retain: row.get(7)?,
+        deleted: row.get(8)?,
+        whole: row.get(9)?,
+    };
+    if row.get(10)? {
+        let head = RecordRow {
+            key: version.key.clone(),
+            current: version.id,
+            first: row.get(11)?,
         };
-        found.versions.insert(id, version);
+        found.records.insert(version.key.clone(), head);
     }
-    Ok(found)
+    found.versions.insert(version.id, version);
+    Ok(())
 }
 
 /// Decodes a version's id, collection, key, envelope, note and body, starting at column `first`.

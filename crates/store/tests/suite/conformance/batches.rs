@@ -24,7 +24,7 @@ pub(crate) async fn a_batch_for_an_unhosted_space_is_rejected(store: &dyn Store)
     store.unhost_space(&lease, &stopped).await.unwrap();
     let results = store
         .commit(
-            &lease,
+            &[lease],
             &[
                 batch_for(space(3), insert_batch(vec![version(1)])),
                 batch_for(space_id, insert_batch(vec![version(2)])),
@@ -247,7 +247,7 @@ pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(
         other_model.apply(&elsewhere);
         let results = store
             .commit(
-                &lease,
+                &[lease],
                 &[
                     batch_for(space_id, before),
                     batch_for(space_id, conflicting),
@@ -327,7 +327,7 @@ pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &dy
         model.apply(&batch);
         batches.push(batch_for(space_id, batch));
     }
-    let results = store.commit(&lease, &batches).await.unwrap();
+    let results = store.commit(&[lease], &batches).await.unwrap();
     assert!(results.iter().all(Result::is_ok));
     model.check(store, space_id).await;
 }
@@ -398,7 +398,7 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &dyn Store) {
     };
     let good = batch_for(space_id, keyed(vec![version(1)], 1));
     let bad = batch_for(space_id, keyed(vec![version(1)], 8));
-    let results = store.commit(&lease, &[good, bad]).await.unwrap();
+    let results = store.commit(&[lease], &[good, bad]).await.unwrap();
     assert!(results[0].is_ok() && results[1].is_err());
     let policy = store.read_policy(&space_id).await.unwrap().unwrap();
     assert_eq!(policy.read_key, Some(did(1)));

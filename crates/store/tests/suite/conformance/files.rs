@@ -495,7 +495,7 @@ pub(crate) async fn random_file_operations_match_the_model(store: &dyn Store) {
                             batch: Arc::new(batch),
                         });
                     }
-                    let results = store.commit(&subject.lease, &batches).await.unwrap();
+                    let results = store.commit(&[subject.lease], &batches).await.unwrap();
                     results.into_iter().for_each(Result::unwrap);
                 }
                 3 => drop(

@@ -97,7 +97,7 @@ async fn assert_writes_are_fenced(store: &dyn Store, stale: &Lease) {
     assert!(is_fenced(store.host_space(stale, &changed).await));
     assert!(is_fenced(store.host_space(stale, &new_space(2)).await));
     assert!(is_fenced(store.unhost_space(stale, &space_id).await));
-    assert!(is_fenced(store.commit(stale, &batches).await));
+    assert!(is_fenced(store.commit(&[*stale], &batches).await));
     assert!(is_fenced(
         store.store_writer(stale, &space_id, [9; 16]).await
     ));

@@ -84,6 +84,7 @@ macro_rules! conformance_tests {
             reads::only_whole_versions_return_bodies,
             batches::a_shared_note_is_returned_with_each_version,
             reads::missing_data_reads_as_empty,
+            reads::a_read_of_many_spaces_keeps_their_rows_apart,
             reads::reading_a_record_also_returns_its_current_version,
             reads::versions_are_returned_in_request_order_up_to_a_byte_limit,
             reads::items_are_returned_per_span_in_sync_order,

@@ -338,7 +338,7 @@ pub(crate) async fn commit(
 ) {
     let results = store
         .commit(
-            lease,
+            &[*lease],
             &[SpaceBatch {
                 space,
                 batch: Arc::new(batch),

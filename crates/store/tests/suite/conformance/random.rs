@@ -89,7 +89,7 @@ pub(crate) async fn random_batches_match_the_model(store: &dyn Store) {
                     batch: Arc::new(batch),
                 });
             }
-            let results = store.commit(&lease, &batches).await.unwrap();
+            let results = store.commit(&[lease], &batches).await.unwrap();
             for result in results {
                 result.unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
             }
@@ -210,7 +210,7 @@ pub(crate) async fn a_cancelled_commit_is_atomic(store: &dyn Store) {
             space: space_id,
             batch: Arc::new(batch),
         }];
-        let committing = store.commit(&lease, &batches);
+        let committing = store.commit(std::slice::from_ref(&lease), &batches);
         // Cancel the commit after a varying number of polls.
         tokio::select! {
             biased;

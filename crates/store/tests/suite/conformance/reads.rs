@@ -1,6 +1,6 @@
 //! Point and range reads within one space.
 
-use engine::rows::{RecordRow, RowQuery, VersionRow};
+use engine::rows::{RecordRow, RowQuery, RowSet, VersionRow};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
@@ -272,4 +272,40 @@ pub(crate) async fn opening_a_space_returns_its_access_versions_whole(store: &dy
         .collect();
     expected.sort_by_key(|version| version.id);
     assert_eq!(found, expected);
+}
+
+pub(crate) async fn a_read_of_many_spaces_keeps_their_rows_apart(store: &dyn Store) {
+    // The same record key has a different version in each space.
+    let row = |number| VersionRow {
+        key: "shared".to_owned(),
+        ..version(number)
+    };
+    for number in 1..3 {
+        let (space_id, lease) = host_space(store, number).await;
+        commit(
+            store,
+            &lease,
+            space_id,
+            insert_batch(vec![row(number.into())]),
+        )
+        .await;
+    }
+    let wanted = RowQuery {
+        versions: vec![row(1).id, row(2).id],
+        records: vec![row(1).key],
+        ..RowQuery::default()
+    };
+    let nothing = RowQuery::default();
+    let queries = [(2, &wanted), (3, &wanted), (1, &nothing), (1, &wanted)];
+    let queries = queries.map(|(number, query)| (space(number), query));
+    let rows_of = |row: VersionRow| RowSet {
+        versions: [(row.id, row.meta())].into(),
+        records: [(row.key.clone(), head(&row))].into(),
+        ..RowSet::default()
+    };
+    let empty = RowSet::default;
+    assert_eq!(
+        store.read_many(&queries).await.unwrap(),
+        [rows_of(row(2)), empty(), empty(), rows_of(row(1))]
+    );
 }

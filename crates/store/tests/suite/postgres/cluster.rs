@@ -40,7 +40,7 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
     for number in 0..8 {
         let store = Arc::clone(&store);
         let batches = batch_for(space, insert_batch(vec![version(number)]));
-        tokio::spawn(async move { store.commit(&lease, &batches).await });
+        tokio::spawn(async move { store.commit(&[lease], &batches).await });
     }
     let stuck = "SELECT count(*) = 2 FROM pg_locks WHERE NOT granted";
     session.wait_until(stuck).await;

@@ -220,7 +220,7 @@ async fn cut_commits(existing: u64) {
                 let [one, other] = batches.clone();
                 let both = [batch_for(space(0), one), batch_for(space(1), other)].concat();
                 // Retrying a batch that was committed is rejected as already stored.
-                store.commit(lease, &both).await.map(drop)
+                store.commit(&[*lease], &both).await.map(drop)
             },
             async |store, prepared| {
                 for (number, (model, batch)) in

@@ -28,7 +28,7 @@ async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeed
     let committing = tokio::spawn({
         let store = Arc::clone(&store);
         let batches = batch_for(space_id, insert_batch(vec![version(1)]));
-        async move { store.commit(&lease, &batches).await }
+        async move { store.commit(&[lease], &batches).await }
     });
     session.wait_for_blocked_commit().await;
     session
@@ -73,7 +73,7 @@ async fn commit_with_retry(
     let batches = batch_for(space_id, batch.clone());
     let first = batch.inserts[0].id;
     loop {
-        match store.commit(lease, &batches).await {
+        match store.commit(&[*lease], &batches).await {
             Ok(results) => return results.into_iter().for_each(Result::unwrap),
             Err(error @ StoreError::Unavailable(_)) => on_error(&error).await,
             Err(other) => panic!("expected unavailable, got {other}"),
@@ -151,7 +151,7 @@ async fn an_exhausted_pool_is_a_transient_error() {
     let committing = tokio::spawn({
         let store = Arc::clone(&store);
         let batches = batch_for(space_id, insert_batch(vec![version(1)]));
-        async move { store.commit(&lease, &batches).await }
+        async move { store.commit(&[lease], &batches).await }
     });
     session.wait_for_blocked_commit().await;
     let error = store.host_property("any").await.unwrap_err();
@@ -211,7 +211,7 @@ async fn unresponsive_connections_are_replaced() {
 
     proxy.blackhole_existing();
     let batches = batch_for(space_id, insert_batch(vec![version(1)]));
-    let committing = store.commit(&lease, &batches);
+    let committing = store.commit(std::slice::from_ref(&lease), &batches);
     let (committed, others) = tokio::join!(committing, read(UNRESERVED - 1));
     assert!(is_unavailable(&committed), "{committed:?}");
     assert!(others.iter().all(is_unavailable), "{others:?}");
@@ -259,7 +259,7 @@ async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
         batch_for(space_id, good[2].clone()),
     ]
     .concat();
-    let results = store.commit(&lease, &batches).await.unwrap();
+    let results = store.commit(&[lease], &batches).await.unwrap();
     assert!(results[0].is_ok() && results[2].is_ok() && results[3].is_ok());
     assert!(matches!(results[1], Err(BatchError::Conflict(_))));
     let (mut model, mut other_model) = (Model::default(), Model::default());

@@ -29,7 +29,7 @@ async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never()
         let store = Arc::clone(&fixture.store);
         async move {
             let batches = batch_for(space_id, insert_batch(vec![version(1)]));
-            store.commit(&old, &batches).await
+            store.commit(&[old], &batches).await
         }
     });
     session.wait_for_blocked_commit().await;
@@ -47,7 +47,7 @@ async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never()
     model.check(&*successor, space_id).await;
 
     let late = batch_for(space_id, insert_batch(vec![version(2)]));
-    let refused = fixture.store.commit(&old, &late).await;
+    let refused = fixture.store.commit(&[old], &late).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     let batch = insert_batch(vec![version(3)]);
     model.apply(&batch);
@@ -70,12 +70,15 @@ async fn a_commit_that_starts_during_a_takeover_is_fenced() {
         )
         .await;
     let batches = batch_for(space_id, insert_batch(vec![version(1)]));
-    let (refused, ()) = tokio::join!(fixture.store.commit(&old, &batches), async {
-        session
-            .wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)")
-            .await;
-        session.run("COMMIT").await;
-    });
+    let (refused, ()) = tokio::join!(
+        fixture.store.commit(std::slice::from_ref(&old), &batches),
+        async {
+            session
+                .wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)")
+                .await;
+            session.run("COMMIT").await;
+        }
+    );
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
 
     // An earlier transaction blocks the takeover, which still revokes the lease.
@@ -85,7 +88,7 @@ async fn a_commit_that_starts_during_a_takeover_is_fenced() {
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
     assert_eq!(acquire(&*fixture.store, 2, &[old.shard]).await, []);
-    let refused = fixture.store.commit(&old, &batches).await;
+    let refused = fixture.store.commit(&[old], &batches).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     Model::default().check(&*fixture.store, space_id).await;
 }

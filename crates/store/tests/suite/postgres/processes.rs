@@ -43,7 +43,7 @@ async fn commit_twice(url: &str) {
     let mut out = std::io::stdout();
     for number in [1, 2] {
         let batches = batch_for(space(1), insert_batch(vec![version(number)]));
-        let outcome = match store.commit(&lease, &batches).await {
+        let outcome = match store.commit(&[lease], &batches).await {
             Ok(_) => "committed",
             Err(StoreError::Unavailable(_)) => "unavailable",
             Err(StoreError::Fenced) => "fenced",

@@ -145,7 +145,7 @@ async fn random_operation(store: &dyn Store, lease: &Lease, seed: u64) -> Result
                     )])),
                 })
                 .collect();
-            store.commit(lease, &batches).await?;
+            store.commit(&[*lease], &batches).await?;
         }
     }
     Ok(())

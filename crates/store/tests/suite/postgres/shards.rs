@@ -1,11 +1,12 @@
 //! Sharding: mapping spaces to shards, and isolation between shard leases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use store::{BatchError, Shard, StoreError};
 
-use super::batch_for;
 use super::migrate_and_open;
+use super::{SqlSession, batch_for};
+use crate::conformance::cluster::acquire;
 use crate::conformance::model::{Model, commit, insert_batch, version};
 use crate::conformance::{holder, host_space, lease_for_holder, new_space, space};
 use testkit::postgres_server::Server;
@@ -49,7 +50,7 @@ async fn a_lease_cannot_write_to_another_shard() {
         batch_for(space(elsewhere), batch.clone()),
     ]
     .concat();
-    let results = store.commit(&lease, &batches).await.unwrap();
+    let results = store.commit(&[lease], &batches).await.unwrap();
     assert!(results[0].is_ok());
     assert!(matches!(results[1], Err(BatchError::Conflict(_))));
     Model::default().check(&*store, space(elsewhere)).await;
@@ -65,4 +66,67 @@ async fn a_lease_cannot_write_to_another_shard() {
         let to_flush = store.spaces_to_flush(lease.shard, 10).await.unwrap();
         assert_eq!(to_flush, [space]);
     }
+}
+
+#[tokio::test]
+async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard() {
+    let server = Server::start();
+    let store = migrate_and_open(&server, SHARDS).await;
+    let mut session = SqlSession::connect(&server).await;
+    let batch = insert_batch(vec![version(1)]);
+    // Enough rows for COPY, and several spaces per shard.
+    let (mut leases, mut batches) = (BTreeMap::new(), Vec::new());
+    for number in 0..150 {
+        let (space_id, lease) = host_space(&*store, number).await;
+        leases.insert(lease.shard, lease);
+        batches.extend(batch_for(space_id, batch.clone()));
+    }
+    let leases: Vec<_> = leases.into_values().collect();
+    let mut model = Model::default();
+
+    for index in [0, leases.len() / 2, leases.len() - 1] {
+        let mut with_stale = leases.clone();
+        with_stale[index].term += 1;
+        let refused = store.commit(&with_stale, &batches).await;
+        assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
+    }
+    model.check(&*store, batches[0].space).await;
+
+    let results = store.commit(&leases, &batches).await.unwrap();
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    model.apply(&batch);
+    for batch in batches.iter().step_by(30) {
+        model.check(&*store, batch.space).await;
+    }
+
+    // The store notices that the last shard alone has lost the commit.
+    let last = leases[leases.len() - 1].shard.0;
+    let sql = format!("UPDATE shard_writes SET writes = writes - 1 WHERE shard = {last}");
+    let lost = sqlx::query(sqlx::AssertSqlSafe(sql));
+    lost.execute(&mut session.0).await.unwrap();
+    let refused = store.commit(&leases, &[]).await.unwrap_err();
+    assert!(refused.to_string().contains("rolled back"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_commit_across_shards_blocks_the_takeover_of_each() {
+    let server = Server::start();
+    let store = migrate_and_open(&server, SHARDS).await;
+    let mut session = SqlSession::connect(&server).await;
+    let (mut leases, mut batches) = (Vec::new(), Vec::new());
+    for number in 0..3 {
+        let (space_id, lease) = host_space(&*store, number).await;
+        leases.push(lease);
+        batches.extend(batch_for(space_id, insert_batch(vec![version(1)])));
+    }
+    let shards: Vec<_> = leases.iter().map(|lease| lease.shard).collect();
+    assert_eq!(BTreeSet::from_iter(&shards).len(), 3);
+
+    session.block_commits().await;
+    let _ = tokio::join!(store.commit(&leases, &batches), async {
+        session.wait_for_blocked_commit().await;
+        store.release_leases(&leases).await.unwrap();
+        assert_eq!(acquire(&*store, 2, &shards).await, []);
+        session.unblock_commits().await;
+    });
 }

@@ -90,7 +90,7 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
     for _ in 0..3 {
         // The first batch alone would fit.
         let batches = [large(space, 1, 1), large(space, 10, 5)];
-        let result = store.commit(&lease, &batches).await;
+        let result = store.commit(&[lease], &batches).await;
         assert!(
             matches!(result, Err(StoreError::Unavailable(_))),
             "{result:?}"
@@ -103,7 +103,10 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
     }
 
     allow_pages(&writer, 100_000).await;
-    let results = store.commit(&lease, &[large(space, 10, 5)]).await.unwrap();
+    let results = store
+        .commit(&[lease], &[large(space, 10, 5)])
+        .await
+        .unwrap();
     assert!(results[0].is_ok());
     let after = store.hosted_spaces(None, 1).await.unwrap();
     assert_eq!((after[0].versions, after[0].bytes), (5, 500_000));

@@ -1,44 +1,57 @@
 //! Computes the rows that a batch writes, without I/O.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use engine::rows::{Batch, RecordRow, VersionRow};
+use engine::rows::{Batch, RecordRow, VersionRow, WaitingRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
 
-use super::files;
-use super::lookup::{NoteHash, StoredState};
-use super::runs::CollectionNumber;
-use crate::error::BatchError;
-use crate::postgres::fence::LockedSpace;
-use crate::sql::commit::batch::{
-    CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_by_collection,
-    conflict, needs_flush,
+use super::batch::{
+    CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_access,
+    changes_by_collection, conflict, needs_flush,
 };
-use crate::sql::commit::files::ChangedFiles;
-use crate::sql::commit::runs::ItemSums;
+use super::file_refs::FileWrites;
+use super::files::ChangedFiles;
+use super::lookup::{NoteHash, StoredState};
+use super::runs::{CollectionNumber, RunWrites};
+use crate::error::BatchError;
+use crate::sql::backend::LockedSpace;
 
-/// The rows to write for one wave.
+/// The rows to write for one wave. A tuple starts with the space's number, and a pair of numbers is
+/// a version.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
-    pub(super) collections: Vec<CollectionWrite>,
+    /// The last version number allocated. The spaces share it, because SQLite numbers versions
+    /// across spaces.
+    pub(super) last_version: i64,
+    pub(super) new_collections: Vec<CollectionWrite<'a>>,
+    pub(super) changed_collections: Vec<CollectionWrite<'a>>,
     pub(super) accounts: Vec<(i64, i32, Did)>,
     pub(super) notes: Vec<(i64, i32, NoteHash, &'a [u8])>,
     pub(super) versions: Vec<VersionWrite<'a>>,
-    /// The changes to the sums, by collection.
-    pub(super) items: BTreeMap<CollectionNumber, ItemSums>,
-    pub(super) fills: Vec<FillWrite<'a>>,
+    pub(super) runs: RunWrites,
+    /// The new bodies of the versions in `fills` and `drops`.
+    pub(super) bodies: Vec<(i64, i64, Option<&'a [u8]>)>,
+    pub(super) fills: Vec<(i64, i64)>,
     pub(super) drops: Vec<(i64, i64)>,
     pub(super) heads: Vec<HeadWrite<'a>>,
-    pub(super) files: files::FileWrites,
+    pub(super) withheld: Vec<(i64, i64)>,
+    pub(super) released: Vec<(i64, i64)>,
+    pub(super) files: FileWrites,
+    pub(super) put_waiting: Vec<(i64, &'a WaitingRow, Option<&'a [u8]>)>,
+    pub(super) deleted_waiting: Vec<(i64, ContentId)>,
+    /// The records of carry spaces that get a new head or a body.
+    pub(super) changed_passes: Vec<(i64, &'a str)>,
+    /// Carry spaces with an access change, which can validate or invalidate any pass.
+    pub(super) changed_carry_spaces: Vec<ContentId>,
     pub(super) spaces: Vec<SpaceWrite>,
 }
 
-pub(super) struct CollectionWrite {
+pub(super) struct CollectionWrite<'a> {
     pub(super) number: CollectionNumber,
-    pub(super) name: String,
+    pub(super) name: &'a str,
     pub(super) sums: Sums,
 }
 
@@ -50,12 +63,6 @@ pub(super) struct VersionWrite<'a> {
     pub(super) note: Option<i32>,
     pub(super) row: &'a VersionRow,
     pub(super) in_bucket: bool,
-}
-
-pub(super) struct FillWrite<'a> {
-    pub(super) space: i64,
-    pub(super) no: i64,
-    pub(super) body: &'a [u8],
 }
 
 pub(super) struct HeadWrite<'a> {
@@ -74,8 +81,6 @@ pub(super) struct SpaceWrite {
     pub(super) in_bucket: bool,
     /// Whether the batch drops a body.
     pub(super) drops: bool,
-    /// The change in `file_bytes`, or `None` if no file reference changes.
-    pub(super) file_bytes: Option<i64>,
     pub(super) read_key: Option<Did>,
 }
 
@@ -88,25 +93,37 @@ pub(super) fn add<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    stored: &StoredState,
+    stored: &'a StoredState,
 ) -> Result<(), BatchError> {
+    let number = space.space;
     let mut changes = CounterChanges::default();
-    let inserted = allocate_numbers(space, batch);
-    let fills = fills(space.space, batch, stored, &mut changes)?;
-    let drops = drops(space.space, batch, stored, &mut changes)?;
-    let heads = heads(space.space, batch, stored, &inserted)?;
+    let inserted: Inserted = (writes.last_version + 1..)
+        .zip(&batch.inserts)
+        .map(|(no, row)| (row.id, (no, row)))
+        .collect();
+    let fills = fills(number, batch, stored, &mut changes)?;
+    let drops = drops(number, batch, stored, &mut changes)?;
+    let heads = heads(number, batch, stored, &inserted)?;
     if batch.is_empty() {
         return Ok(());
     }
 
-    insert_versions(writes, space, batch, stored, &inserted);
+    insert_versions(writes, space, batch, stored);
     for row in &batch.inserts {
         changes.bytes_added += row.stored_bytes();
         changes.versions += 1;
     }
-    withhold(writes, space.space, batch, stored, &inserted);
-    let file_bytes = files(writes, space, batch, stored, &inserted, &drops);
-    writes.fills.extend(fills);
+    withhold(writes, number, batch, stored, &inserted);
+    files(writes, space, batch, stored, &inserted, &drops);
+    waiting(writes, number, batch);
+    if space.is_carry_space {
+        passes(writes, space, batch, stored);
+    }
+    for (no, body) in fills {
+        writes.fills.push((number, no));
+        writes.bodies.push((number, no, Some(body)));
+    }
+    (writes.bodies).extend(drops.iter().map(|(_, no)| (number, *no, None)));
     writes.drops.extend(drops);
     writes.heads.extend(heads);
     writes.spaces.push(SpaceWrite {
@@ -115,7 +132,6 @@ pub(super) fn add<'a>(
         needs_flush: needs_flush(batch),
         in_bucket: !batch.in_bucket.is_empty(),
         drops: !batch.drop_bodies.is_empty(),
-        file_bytes,
         read_key: batch.read_key,
     });
     Ok(())
@@ -124,29 +140,19 @@ pub(super) fn add<'a>(
 /// The versions to insert, with their allocated numbers.
 type Inserted<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
 
-fn allocate_numbers<'a>(space: &LockedSpace, batch: &'a Batch) -> Inserted<'a> {
-    (space.last_version + 1..)
-        .zip(&batch.inserts)
-        .map(|(no, row)| (row.id, (no, row)))
-        .collect()
-}
-
+/// The numbers of the stubs to fill, with their bodies.
 fn fills<'a>(
     space: i64,
     batch: &'a Batch,
     stored: &StoredState,
     changes: &mut CounterChanges,
-) -> Result<Vec<FillWrite<'a>>, BatchError> {
+) -> Result<Vec<(i64, &'a [u8])>, BatchError> {
     let mut fills = Vec::with_capacity(batch.add_bodies.len());
     for (id, body) in &batch.add_bodies {
         match stored.versions.get(&(space, *id)) {
             Some(stub) if stub.body.is_none() && !stub.deleted => {
                 changes.bytes_added += body.len() as u64;
-                fills.push(FillWrite {
-                    space,
-                    no: stub.no,
-                    body,
-                });
+                fills.push((stub.no, body.as_slice()));
             }
             _ => return Err(conflict(NO_STUB_TO_FILL)),
         }
@@ -214,18 +220,11 @@ fn heads<'a>(
 
 /// The number of a version whose files a batch references or withholds.
 fn number(space: i64, id: ContentId, stored: &StoredState, inserted: &Inserted<'_>) -> Option<i64> {
-    let existing = || {
-        stored
-            .versions
-            .get(&(space, id))
-            .map(|existing| existing.no)
-    };
-    let released = || stored.released.get(&(space, id)).copied();
-    let new = inserted.get(&id).map(|(no, _)| *no);
-    new.or_else(existing).or_else(released)
+    let existing = || Some(stored.versions.get(&(space, id))?.no);
+    inserted.get(&id).map(|(no, _)| *no).or_else(existing)
 }
 
-/// Adds the versions whose files are withheld or released.
+/// Adds the versions whose files are withheld, and those that are released or lose their bodies.
 fn withhold(
     writes: &mut Writes<'_>,
     space: i64,
@@ -235,12 +234,14 @@ fn withhold(
 ) {
     let withheld = batch.withheld.iter();
     let withheld = withheld.filter_map(|id| number(space, *id, stored, inserted));
-    let released = batch.released.iter();
-    let released = released.filter_map(|refs| stored.released.get(&(space, refs.version)).copied());
-    writes.files.withhold(space, withheld, released);
+    writes.withheld.extend(withheld.map(|no| (space, no)));
+    let released = batch.released.iter().map(|refs| &refs.version);
+    let released = released.chain(&batch.drop_bodies);
+    let released = released.filter_map(|id| stored.withheld(space, *id));
+    writes.released.extend(released.map(|no| (space, no)));
 }
 
-/// Adds the batch's file changes, if it has any, and returns the change in `file_bytes`.
+/// Adds the batch's file changes, if it has any.
 fn files(
     writes: &mut Writes<'_>,
     space: &mut LockedSpace,
@@ -248,8 +249,11 @@ fn files(
     stored: &StoredState,
     inserted: &Inserted<'_>,
     drops: &[(i64, i64)],
-) -> Option<i64> {
-    let changed = ChangedFiles::compute(stored.files.get(&space.space)?);
+) {
+    let Some(touched) = stored.files.get(&space.space) else {
+        return;
+    };
+    let changed = ChangedFiles::compute(touched);
     let refs = stored
         .new_file_references(space.space, batch)
         .flat_map(|refs| {
@@ -258,7 +262,32 @@ fn files(
         });
     writes.files.add(space.space, &changed, refs, drops);
     space.file_refs += changed.refs;
-    Some(changed.bytes)
+}
+
+/// Adds the changes to the waiting versions. A deletion overrides a put.
+fn waiting<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
+    let deleted: HashSet<_> = batch.waiting.delete.iter().collect();
+    let put = batch.waiting.put.iter();
+    let put = put.filter(|(row, _)| !deleted.contains(&row.id));
+    (writes.put_waiting).extend(put.map(|(row, version)| (space, row, version.as_deref())));
+    (writes.deleted_waiting).extend(deleted.iter().map(|id| (space, **id)));
+}
+
+/// Adds the records of a carry space that may be changed passes.
+fn passes<'a>(
+    writes: &mut Writes<'a>,
+    space: &LockedSpace,
+    batch: &'a Batch,
+    stored: &'a StoredState,
+) {
+    if changes_access(batch) {
+        return writes.changed_carry_spaces.push(space.id);
+    }
+    let filled = batch.add_bodies.iter();
+    let filled = filled.filter_map(|(id, _)| Some(&stored.versions.get(&(space.space, *id))?.key));
+    let keys = batch.records.iter().map(|record| &record.key);
+    let keys: BTreeSet<_> = keys.chain(filled).collect();
+    (writes.changed_passes).extend(keys.into_iter().map(|key| (space.space, key.as_str())));
 }
 
 /// Adds the versions to insert, and allocates numbers for new collections, accounts and notes.
@@ -266,29 +295,31 @@ fn insert_versions<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    stored: &StoredState,
-    inserted: &Inserted<'a>,
+    stored: &'a StoredState,
 ) {
     let mut collections: HashMap<&str, i32> = HashMap::new();
     let number = space.space;
     let locate = |id: &ContentId| stored.versions.get(&(number, *id))?.location.as_ref();
     for (name, items) in changes_by_collection(batch, locate) {
-        let (number, mut sums) = match stored.collections.get(&(space.space, name.to_owned())) {
-            Some((number, sum)) => (*number, *sum),
+        let existing = stored.collections.get(&(space.space, name.to_owned()));
+        let (number, mut sums) = match existing {
+            Some(existing) => *existing,
             None => (next(&mut space.last_collection), Sums::default()),
         };
         items.values().for_each(|change| sums.merge(change));
         collections.insert(name, number);
         let number = (space.space, number);
-        writes.items.insert(number, items);
-        writes.collections.push(CollectionWrite {
-            number,
-            name: name.to_owned(),
-            sums,
-        });
+        let write = CollectionWrite { number, name, sums };
+        if existing.is_some() {
+            writes.changed_collections.push(write);
+            (writes.runs).add_items(number, stored.last_runs.get(&number), items);
+        } else {
+            writes.new_collections.push(write);
+            writes.runs.add_collection(number, &items);
+        }
     }
     let mut accounts: HashMap<Did, i32> = HashMap::new();
-    let mut notes: HashMap<NoteHash, i32> = HashMap::new();
+    let mut notes: HashMap<&[u8], i32> = HashMap::new();
     for row in &batch.inserts {
         let account = *accounts.entry(row.root).or_insert_with(|| {
             match stored.accounts.get(&(space.space, row.root)) {
@@ -301,24 +332,23 @@ fn insert_versions<'a>(
             }
         });
         let note = row.proof.as_deref().map(|note| {
-            let hash = sha256(note);
-            *notes
-                .entry(hash)
-                .or_insert_with(|| match stored.notes.get(&(space.space, hash)) {
+            *notes.entry(note).or_insert_with(|| {
+                let hash = sha256(note);
+                match stored.notes.get(&(space.space, hash)) {
                     Some(number) => *number,
                     None => {
                         let number = next(&mut space.last_note);
                         writes.notes.push((space.space, number, hash, note));
                         number
                     }
-                })
+                }
+            })
         });
-        let Some((no, _)) = inserted.get(&row.id) else {
-            continue;
-        };
+        writes.last_version += 1;
+        space.last_version = writes.last_version;
         writes.versions.push(VersionWrite {
             space: space.space,
-            no: *no,
+            no: writes.last_version,
             collection: collections
                 .get(row.collection.as_str())
                 .copied()
@@ -328,7 +358,6 @@ fn insert_versions<'a>(
             row,
             in_bucket: batch.in_bucket.contains(&row.id),
         });
-        space.last_version = space.last_version.max(*no);
     }
 }
 

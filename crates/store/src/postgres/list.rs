@@ -1,0 +1,90 @@
+//! Runs list statements on Postgres.
+
+use sqlx::{AssertSqlSafe, PgConnection};
+
+use super::copy;
+use super::error::{batch_rejection, store_error};
+use super::query::{PgQuery, bind_array};
+use crate::error::StoreResult;
+use crate::sql::backend::WriteError;
+use crate::sql::list::{ListStatement, ROWS, names};
+use crate::sql::param::SqlType;
+use crate::sql::row::Row;
+
+/// `COPY` inserts rows at half the cost but needs two round trips of its own, each of which costs
+/// about as much as this many rows.
+const MIN_COPY_ROWS: usize = 100;
+
+pub(super) async fn fetch(
+    connection: &mut PgConnection,
+    statement: &ListStatement<'_>,
+) -> StoreResult<Vec<Row>> {
+    let query = bind(text(statement, &mut 0), &[statement]);
+    let rows = query.fetch_all(connection).await.map_err(store_error)?;
+    Ok(rows.into_iter().map(Row::Postgres).collect())
+}
+
+/// Combines the statements into one, because sqlx does not pipeline.
+pub(super) async fn write(
+    connection: &mut PgConnection,
+    statements: &[ListStatement<'_>],
+) -> Result<(), WriteError> {
+    let (mut combined, mut texts, mut parameters) = (Vec::new(), Vec::new(), 0);
+    for statement in statements.iter().filter(|statement| statement.len > 0) {
+        if let Some(table) = statement.inserts_into
+            && statement.len >= MIN_COPY_ROWS
+        {
+            let copied = copy::insert(connection, table, statement).await;
+            copied.map_err(write_error)?;
+            continue;
+        }
+        let text = text(statement, &mut parameters);
+        texts.push(format!("write_{} AS ({text})", combined.len()));
+        combined.push(statement);
+    }
+    if !combined.is_empty() {
+        let query = bind(format!("WITH {} SELECT", texts.join(", ")), &combined);
+        query.execute(connection).await.map_err(write_error)?;
+    }
+    Ok(())
+}
+
+/// The statement's text, with its parameters numbered after the `parameters` before it.
+fn text(statement: &ListStatement<'_>, parameters: &mut usize) -> String {
+    let arrays = statement.columns.iter().map(|column| {
+        *parameters += 1;
+        let element = match column.sql_type {
+            SqlType::Bool => "boolean",
+            SqlType::Int32 => "integer",
+            SqlType::Integer => "bigint",
+            SqlType::Text => "text",
+            SqlType::Bytes => "bytea",
+        };
+        format!("${parameters}::{element}[]")
+    });
+    let arrays = arrays.collect::<Vec<_>>().join(", ");
+    let rows = format!(
+        "unnest({arrays}) AS requested ({})",
+        names(&statement.columns)
+    );
+    let sql = statement.sql.clone().for_postgres();
+    sql.as_str().replace(ROWS, &rows)
+}
+
+fn bind(text: String, statements: &[&ListStatement<'_>]) -> PgQuery {
+    let mut query = sqlx::query(AssertSqlSafe(text));
+    for statement in statements {
+        for column in &statement.columns {
+            let values: Vec<_> = (0..statement.len).map(|row| column.value(row)).collect();
+            query = bind_array(query, column.sql_type, &values);
+        }
+    }
+    query
+}
+
+fn write_error(error: sqlx::Error) -> WriteError {
+    match batch_rejection(&error) {
+        Some(reason) => WriteError::Rejected(reason),
+        None => WriteError::Store(store_error(error)),
+    }
+}

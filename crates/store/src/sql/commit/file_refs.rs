@@ -1,0 +1,188 @@
+//! Reads and writes the file references that a group commit adds and removes.
+
+use std::collections::HashMap;
+
+use engine::rows::Batch;
+use minca_record::files::FileRef;
+
+use super::files::{ChangedFiles, FileRow, Stage, TouchedFile};
+use super::lookup::StoredState;
+use super::write::version_list;
+use crate::codec::file_ref;
+use crate::error::StoreResult;
+use crate::sql::backend::LockedSpace;
+use crate::sql::list::{List, ListStatement};
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+
+/// The file references that batches change.
+#[derive(Default)]
+pub(super) struct FileLookup {
+    /// A space, with either a version whose body is dropped or a newly referenced file.
+    changes: Vec<(i64, Option<i64>, Option<FileRef>)>,
+}
+
+/// For each added or removed reference: the file, its row, and whether its id is stored with a
+/// different size.
+const TOUCHED: &str = "WITH touched AS MATERIALIZED (
+        SELECT requested.space, coalesce(n.id, requested.id) AS id,
+            coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added
+        FROM $rows
+        LEFT JOIN file_refs n ON n.space = requested.space AND n.version = requested.version
+    )
+    SELECT t.space, t.id, t.size, t.is_added,
+        f.ref_count, f.stage, f.is_complete, f.writer IS NOT NULL, f.part_bytes, EXISTS (
+            SELECT 1 FROM files k /*sqlite INDEXED BY files_stored*/
+            WHERE k.space = t.space AND k.id = t.id AND k.stage = 1 AND k.size <> t.size)
+    FROM touched t LEFT JOIN files f ON f.space = t.space AND f.id = t.id AND f.size = t.size
+    WHERE t.id IS NOT NULL";
+
+impl FileLookup {
+    /// Adds a batch's new references, and its dropped bodies if the space has any file references.
+    pub(super) fn add(&mut self, locked: &LockedSpace, batch: &Batch, stored: &StoredState) {
+        let space = locked.space;
+        let added = stored.new_file_references(space, batch);
+        let added = added.flat_map(|references| &references.files);
+        (self.changes).extend(added.map(|file| (space, None, Some(*file))));
+        if locked.file_refs > 0 {
+            let dropped = batch.drop_bodies.iter();
+            let dropped = dropped.filter_map(|id| stored.versions.get(&(space, *id)));
+            (self.changes).extend(dropped.map(|version| (space, Some(version.no), None)));
+        }
+    }
+
+    pub(super) fn statement(&self) -> ListStatement<'_> {
+        List::of(&self.changes)
+            .with("space", |(space, ..)| *space)
+            .with("version", |(_, version, _)| *version)
+            .with("id", |(.., file)| file.map(|file| file.id))
+            .with("size", |(.., file)| file.map(|file| file.size))
+            .statement(TOUCHED)
+    }
+
+    /// Reads the affected files, by space.
+    pub(super) async fn fetch(
+        &self,
+        tx: &mut Transaction<'_>,
+    ) -> StoreResult<HashMap<i64, Vec<TouchedFile>>> {
+        let mut files: HashMap<(i64, FileRef), TouchedFile> = HashMap::new();
+        for row in tx.fetch_rows(&self.statement()).await? {
+            let file = decode_file(&row)?;
+            let file = files.entry((row.get(0)?, file.file_ref)).or_insert(file);
+            match row.get(3)? {
+                true => file.added += 1,
+                false => file.removed += 1,
+            }
+        }
+        let mut by_space: HashMap<i64, Vec<TouchedFile>> = HashMap::new();
+        for ((space, _), file) in files {
+            by_space.entry(space).or_default().push(file);
+        }
+        Ok(by_space)
+    }
+}
+
+fn decode_file(row: &Row) -> StoreResult<TouchedFile> {
+    let stored = match row.get(4)? {
+        None => None,
+        Some(ref_count) => Some(FileRow {
+            ref_count,
+            stage: Stage::decode(row.get(5)?)?,
+            is_complete: row.get(6)?,
+            is_upload_started: row.get(7)?,
+            part_bytes: row.get(8)?,
+        }),
+    };
+    Ok(TouchedFile {
+        file_ref: file_ref(row.get(1)?, row.get(2)?)?,
+        added: 0,
+        removed: 0,
+        row: stored,
+        is_wrong_size: row.get(9)?,
+    })
+}
+
+/// The file-related writes of a group of batches.
+#[derive(Default)]
+pub(super) struct FileWrites {
+    /// New references: space, version and file.
+    references: Vec<(i64, i64, FileRef)>,
+    /// Versions whose references are removed.
+    dropped: Vec<(i64, i64)>,
+    /// Files with their new reference counts and stages.
+    written: Vec<(i64, FileRef, i64, Stage)>,
+    deleted: Vec<(i64, FileRef)>,
+    /// The changes to each space's `file_bytes` and `file_refs`.
+    spaces: Vec<(i64, i64, i64)>,
+}
+
+const UPSERT_FILES: &str = "INSERT INTO files (space, id, size, ref_count, stage, since)
+    SELECT *, extract(epoch FROM now())::bigint FROM $rows WHERE true
+    ON CONFLICT (space, id, size) DO UPDATE SET
+        ref_count = excluded.ref_count,
+        stage = excluded.stage,
+        since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END";
+
+const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
+        file_bytes = s.file_bytes + requested.bytes,
+        file_refs = s.file_refs + requested.refs,
+        files_to_delete_since =
+            (SELECT since FROM files WHERE space = s.space AND stage >= 3 ORDER BY since LIMIT 1),
+        files_to_fetch_since =
+            (SELECT since FROM files WHERE space = s.space AND stage = 0 ORDER BY since LIMIT 1)
+    FROM $rows WHERE s.space = requested.space";
+
+impl FileWrites {
+    /// Adds a batch's changes. `references` pairs version numbers with files, and `dropped` lists
+    /// the versions that lose their bodies.
+    pub(super) fn add(
+        &mut self,
+        space: i64,
+        changed: &ChangedFiles,
+        references: impl Iterator<Item = (i64, FileRef)>,
+        dropped: &[(i64, i64)],
+    ) {
+        self.references
+            .extend(references.map(|(no, file)| (space, no, file)));
+        self.dropped.extend(dropped);
+        let written = changed.written.iter();
+        self.written
+            .extend(written.map(|(file, ref_count, stage)| (space, *file, *ref_count, *stage)));
+        let deleted = changed.deleted.iter();
+        self.deleted.extend(deleted.map(|file| (space, *file)));
+        self.spaces.push((space, changed.bytes, changed.refs));
+    }
+
+    pub(super) fn statements(&self) -> [ListStatement<'_>; 4] {
+        [
+            List::of(&self.written)
+                .with("space", |(space, ..)| *space)
+                .with("id", |(_, file, ..)| file.id)
+                .with("size", |(_, file, ..)| file.size)
+                .with("ref_count", |(.., ref_count, _)| *ref_count)
+                .with("stage", |(.., stage)| stage.number())
+                .statement(UPSERT_FILES),
+            version_list(&self.dropped).delete_from("file_refs"),
+            List::of(&self.references)
+                .with("space", |(space, ..)| *space)
+                .with("version", |(_, version, _)| *version)
+                .with("id", |(.., file)| file.id)
+                .with("size", |(.., file)| file.size)
+                .insert_into("file_refs"),
+            List::of(&self.deleted)
+                .with("space", |(space, _)| *space)
+                .with("id", |(_, file)| file.id)
+                .with("size", |(_, file)| file.size)
+                .delete_from("files"),
+        ]
+    }
+
+    /// Reads the rows that [`FileWrites::statements`] write.
+    pub(super) fn update_spaces(&self) -> ListStatement<'_> {
+        List::of(&self.spaces)
+            .with("space", |(space, ..)| *space)
+            .with("bytes", |(_, bytes, _)| *bytes)
+            .with("refs", |(.., refs)| *refs)
+            .statement(UPDATE_SPACES)
+    }
+}

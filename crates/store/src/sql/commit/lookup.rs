@@ -1,0 +1,184 @@
+//! Fetches the stored state that a group of batches refers to, in one statement.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use engine::rows::{Batch, VersionFiles};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::hash::sha256;
+use minca_sync::item::Item;
+use minca_sync::shallow::Sums;
+
+use super::files::TouchedFile;
+use super::runs::{CollectionNumber, StoredRun};
+use crate::codec::item;
+use crate::error::StoreResult;
+use crate::sql::collection_name::escape;
+use crate::sql::list::{List, ListStatement};
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+
+/// A note's SHA-256, by which notes are deduplicated.
+pub(super) type NoteHash = [u8; 32];
+
+/// Up to one key of each kind in a space. The keys are unrelated: they share a row so that a batch
+/// with one version needs only one.
+struct Keys<'a> {
+    space: i64,
+    collection: Option<&'a str>,
+    account: Option<Did>,
+    note: Option<NoteHash>,
+    version: Option<ContentId>,
+}
+
+/// The keys to look up.
+#[derive(Default)]
+pub(super) struct Lookup<'a> {
+    rows: Vec<Keys<'a>>,
+}
+
+/// The rows found by a [`Lookup`], keyed by space number.
+#[derive(Default)]
+pub(super) struct StoredState {
+    pub(super) collections: HashMap<(i64, String), (i32, Sums)>,
+    /// The last run of each collection that gains versions.
+    pub(super) last_runs: HashMap<CollectionNumber, StoredRun>,
+    pub(super) accounts: HashMap<(i64, Did), i32>,
+    pub(super) notes: HashMap<(i64, NoteHash), i32>,
+    pub(super) versions: HashMap<(i64, ContentId), VersionState>,
+    /// Files whose reference counts change.
+    pub(super) files: HashMap<i64, Vec<TouchedFile>>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct VersionState {
+    pub(super) no: i64,
+    pub(super) key: String,
+    pub(super) deleted: bool,
+    /// The length of the body, if there is one.
+    pub(super) body: Option<u64>,
+    /// Its collection and item, unless it is always shallow.
+    pub(super) location: Option<(String, Item)>,
+    pub(super) is_withheld: bool,
+}
+
+const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
+        c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
+        v.no, v.key, v.deleted, octet_length(v.body),
+        CASE WHEN NOT v.always_shallow THEN v.timestamp END, w.version IS NOT NULL,
+        vc.name, vc.collection, vc.items, vc.sum, vc.shallow
+    FROM $rows
+    LEFT JOIN accounts a ON a.space = requested.space AND a.did = requested.did
+    LEFT JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
+    LEFT JOIN collections c
+        ON c.space = requested.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+    LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
+        SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
+        ORDER BY l.first DESC LIMIT 1)
+    LEFT JOIN versions v ON v.space = requested.space AND v.id = requested.id
+    LEFT JOIN withheld_versions w ON w.space = v.space AND w.version = v.no
+    LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection";
+
+impl<'a> Lookup<'a> {
+    /// Adds the keys that a batch refers to. The versions it inserts are not looked up: a unique
+    /// constraint rejects duplicates.
+    pub(super) fn add(&mut self, space: i64, batch: &'a Batch) {
+        let inserts = || batch.inserts.iter();
+        let inserted: HashSet<ContentId> = inserts().map(|row| row.id).collect();
+        let heads = batch.records.iter();
+        let heads = heads.flat_map(|record| [Some(record.current), record.first]);
+        let versions = (heads.flatten().filter(|id| !inserted.contains(id)))
+            .chain(batch.body_changes().map(|(id, _)| *id))
+            .chain(batch.released.iter().map(|refs| refs.version));
+        let mut versions = distinct(versions);
+        let mut collections = distinct(inserts().map(|row| row.collection.as_str()));
+        let mut accounts = distinct(inserts().map(|row| row.root));
+        let mut notes = distinct(inserts().filter_map(|row| row.proof.as_deref())).map(sha256);
+        let count = (versions.len().max(collections.len())).max(accounts.len().max(notes.len()));
+        self.rows.extend((0..count).map(|_| Keys {
+            space,
+            collection: collections.next(),
+            account: accounts.next(),
+            note: notes.next(),
+            version: versions.next(),
+        }));
+    }
+
+    pub(super) fn statement(&self) -> ListStatement<'_> {
+        List::of(&self.rows)
+            .with_position()
+            .with("space", |keys| keys.space)
+            .with("name", |keys| keys.collection.map(escape))
+            .with("did", |keys| keys.account)
+            .with("sha256", |keys| keys.note)
+            .with("id", |keys| keys.version)
+            .statement(LOOKUP)
+    }
+
+    pub(super) async fn fetch(&self, tx: &mut Transaction<'_>) -> StoreResult<StoredState> {
+        let mut stored = StoredState::default();
+        for row in tx.fetch_rows(&self.statement()).await? {
+            stored.add(row.requested(&self.rows)?, &row)?;
+        }
+        Ok(stored)
+    }
+}
+
+fn distinct<T: Ord>(keys: impl Iterator<Item = T>) -> impl ExactSizeIterator<Item = T> {
+    BTreeSet::from_iter(keys).into_iter()
+}
+
+impl StoredState {
+    /// Adds a row of [`LOOKUP`].
+    fn add(&mut self, keys: &Keys<'_>, row: &Row) -> StoreResult<()> {
+        let space = keys.space;
+        if let Some((did, number)) = keys.account.zip(row.get(1)?) {
+            self.accounts.insert((space, did), number);
+        }
+        if let Some((hash, number)) = keys.note.zip(row.get(2)?) {
+            self.notes.insert((space, hash), number);
+        }
+        if let Some((name, number)) = keys.collection.zip(row.get(3)?) {
+            let collection = (number, row.sums(4)?);
+            self.collections.insert((space, name.into()), collection);
+            if !row.is_null(7)? {
+                let run = StoredRun::decode(row, 7)?;
+                self.last_runs.insert((space, number), run);
+            }
+        }
+        if let Some((id, no)) = keys.version.zip(row.get(11)?) {
+            let name = row.collection_name(17)?;
+            let collection = (row.get(18)?, row.sums(19)?);
+            self.collections.insert((space, name.clone()), collection);
+            let timestamp: Option<i64> = row.get(15)?;
+            let item = timestamp.map(|timestamp| item(timestamp, id.digest()));
+            let state = VersionState {
+                no,
+                key: row.get(12)?,
+                deleted: row.get(13)?,
+                body: row.get(14)?,
+                location: item.transpose()?.map(|item| (name, item)),
+                is_withheld: row.get(16)?,
+            };
+            self.versions.insert((space, id), state);
+        }
+        Ok(())
+    }
+
+    /// The number of a stored version, if its files are withheld.
+    pub(super) fn withheld(&self, space: i64, id: ContentId) -> Option<i64> {
+        let version = self.versions.get(&(space, id))?;
+        version.is_withheld.then_some(version.no)
+    }
+
+    /// The versions of a batch whose file references take effect in this commit.
+    pub(super) fn new_file_references<'batch>(
+        &self,
+        space: i64,
+        batch: &'batch Batch,
+    ) -> impl Iterator<Item = &'batch VersionFiles> {
+        let released = batch.released.iter();
+        let released = released.filter(move |refs| self.withheld(space, refs.version).is_some());
+        batch.files.iter().chain(released)
+    }
+}

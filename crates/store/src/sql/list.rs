@@ -1,0 +1,114 @@
+//! Statements that apply to a list of rows, with one call to the database for any number of them.
+//!
+//! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres
+//! receives one array per column. SQLite receives a JSON array of rows, in which each text or byte
+//! string is a range of a second parameter, so that nothing is escaped or hex-encoded.
+
+use super::dialect::Sql;
+use super::param::{Scalar, SqlType, Value};
+
+/// The placeholder for the list.
+pub(crate) const ROWS: &str = "$rows";
+
+/// Builds a [`ListStatement`] from projections of `rows`.
+pub(crate) struct List<'a, R> {
+    rows: &'a [R],
+    columns: Vec<Column<'a>>,
+}
+
+/// A statement and its list.
+pub(crate) struct ListStatement<'a> {
+    pub(crate) sql: Sql,
+    /// The table, if the statement inserts the rows as they are.
+    pub(crate) inserts_into: Option<&'static str>,
+    pub(crate) len: usize,
+    pub(crate) columns: Vec<Column<'a>>,
+}
+
+/// One column of a list.
+pub(crate) struct Column<'a> {
+    pub(crate) name: &'static str,
+    pub(crate) sql_type: SqlType,
+    values: Box<dyn Values + 'a>,
+}
+
+trait Values: Send + Sync {
+    fn value(&self, index: usize) -> Value<'_>;
+}
+
+impl<T: Scalar + Send> Values for Vec<T> {
+    fn value(&self, index: usize) -> Value<'_> {
+        self.get(index).map_or(Value::Null, T::value)
+    }
+}
+
+impl Column<'_> {
+    pub(crate) fn value(&self, index: usize) -> Value<'_> {
+        self.values.value(index)
+    }
+}
+
+impl<'a, R> List<'a, R> {
+    pub(crate) fn of(rows: &'a [R]) -> List<'a, R> {
+        let columns = Vec::new();
+        List { rows, columns }
+    }
+
+    /// Adds a column.
+    pub(crate) fn with<T: Scalar + Send + 'a>(
+        self,
+        name: &'static str,
+        project: impl Fn(&'a R) -> T,
+    ) -> Self {
+        let values = self.rows.iter().map(project).collect();
+        self.with_values(name, values)
+    }
+
+    /// Adds the column `position`, which numbers the rows from 0.
+    pub(crate) fn with_position(self) -> Self {
+        let positions = (0..self.rows.len()).collect();
+        self.with_values("position", positions)
+    }
+
+    fn with_values<T: Scalar + Send + 'a>(mut self, name: &'static str, values: Vec<T>) -> Self {
+        self.columns.push(Column {
+            name,
+            sql_type: T::TYPE,
+            values: Box::new(values),
+        });
+        self
+    }
+
+    /// A statement that has no other parameter than `$rows`.
+    pub(crate) fn statement(self, sql: impl Into<Sql>) -> ListStatement<'a> {
+        ListStatement {
+            sql: sql.into(),
+            inserts_into: None,
+            len: self.rows.len(),
+            columns: self.columns,
+        }
+    }
+
+    /// Inserts the rows. The list's columns must have the names and exact types of the table's.
+    pub(crate) fn insert_into(self, table: &'static str) -> ListStatement<'a> {
+        let names = names(&self.columns);
+        let sql = format!("INSERT INTO {table} ({names}) SELECT * FROM {ROWS}");
+        ListStatement {
+            inserts_into: Some(table),
+            ..self.statement(Sql::generated(sql))
+        }
+    }
+
+    /// Deletes the table's rows that match in all of the list's columns.
+    pub(crate) fn delete_from(self, table: &'static str) -> ListStatement<'a> {
+        let names = names(&self.columns);
+        let sql = format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {ROWS})");
+        self.statement(Sql::generated(sql))
+    }
+}
+
+/// The columns' names, separated by commas.
+pub(crate) fn names(columns: &[Column<'_>]) -> String {
+    let names: Vec<_> = columns.iter().map(|column| column.name).collect();
+    names.join(", ")
+}
