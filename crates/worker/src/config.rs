@@ -30,7 +30,8 @@ pub struct WorkerConfig {
     pub lease: Duration,
     /// How long a request that was sent before a lease ended may take to reach the bucket.
     pub max_request_delay: Duration,
-    /// Concurrent commits across shards, at least 1. Each uses one store connection.
+    /// Concurrent group commits, at least 2: one for small batches, and the others for large ones.
+    /// Each uses one store connection.
     pub max_concurrent_commits: usize,
     /// Store connections that peers' downloads may occupy, at least 1.
     pub max_concurrent_bulk_reads: usize,

@@ -1,7 +1,7 @@
 //! The worker: runs an engine for each open space of the shards it owns.
 //!
 //! A message from a front-end passes through `connection` (routing and parsing), `space` (one task
-//! and engine per space), `verify` (signatures) and `committer` (group commit per shard). The
+//! and engine per space), `verify` (signatures) and `batcher` (grouped reads and commits). The
 //! stages are joined by bounded channels, so backpressure reaches only the sockets that feed a slow
 //! stage.
 //!
@@ -10,12 +10,12 @@
 //! 1. `jobs` maintains the bucket and applies control changes.
 //! 2. `connection` routes messages to spaces.
 //! 3. `space` opens spaces and drives their engines.
-//! 4. `committer` stores versions, `verify` checks them, `files` transfers files and `hosting`
+//! 4. `batcher` stores versions, `verify` checks them, `files` transfers files and `hosting`
 //!    applies passes.
 //! 5. `shards` manages leases, and `flush_queue` decides when spaces are backed up.
 //! 6. `memory` and `scheduling` share resources between tenants, and `database` tracks outages.
 
-mod committer;
+mod batcher;
 mod config;
 mod connection;
 mod database;

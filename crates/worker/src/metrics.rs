@@ -360,7 +360,7 @@ impl WorkerMetrics {
                 debug_assert!(FETCH_RESULTS.contains(&result), "unlisted result {result}");
                 self.file_fetches.with_label_values(&[result]).inc();
             }
-            // The committer counts every result.
+            // The batcher counts every result.
             Metric::CommitFailed => {}
             Metric::VersionDropped => self.dropped_versions.inc(),
         }

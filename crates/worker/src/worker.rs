@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, timeout};
 
-use crate::committer::Committer;
+use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
 use crate::database::{MonitorMiddleware, StoreMonitor};
@@ -62,7 +62,7 @@ pub struct Worker {
     manager: LeaseManager<Shutdown>,
     leases: LeaseWatch,
     router: RouterHandle,
-    committer: Committer,
+    batcher: Batcher,
     pause: Arc<Pause>,
     /// `None` once stopped.
     tasks: Mutex<Option<Tasks>>,
@@ -77,13 +77,13 @@ struct Tasks {
 
 /// Lets the lease manager finish the commits and stop the jobs at the right points of a handover.
 struct Shutdown {
-    committer: Committer,
+    batcher: Batcher,
     jobs: Jobs,
 }
 
 impl ShutdownSteps for Shutdown {
     async fn settle_commits(&self, shard: Shard) {
-        let _ = self.committer.settle(shard).await;
+        let _ = self.batcher.settle(shard).await;
     }
 
     async fn stop_maintenance(&self) {
@@ -131,7 +131,7 @@ impl Worker {
         let (scans, sharding) = (queues.clone(), store.clone());
         let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
         let leases = table.watch(move |space| sharding.shard_of(space));
-        let committer = Committer::start(
+        let batcher = Batcher::start(
             &store,
             &leases,
             &flush_queue,
@@ -157,7 +157,7 @@ impl Worker {
         let services = EffectServices {
             storage: Arc::new(SpaceStorage::new(
                 store.clone(),
-                committer.clone(),
+                batcher.clone(),
                 config.max_concurrent_bulk_reads,
                 passes.clone(),
                 hosting.clone(),
@@ -218,7 +218,7 @@ impl Worker {
             address: config.link_address.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let load = load_reporter(open_spaces.clone(), router.clone(), committer.clone());
+        let load = load_reporter(open_spaces.clone(), router.clone(), batcher.clone());
         let manager =
             LeaseManager::start(store.clone(), monitor.clone(), table, info, load, &metrics)
                 .await?;
@@ -248,7 +248,7 @@ impl Worker {
             manager,
             leases,
             router,
-            committer,
+            batcher,
             pause,
             tasks: Mutex::new(Some(tasks)),
         })
@@ -287,10 +287,10 @@ impl Worker {
         self.manager.leadership()
     }
 
-    /// Whether the router, a committer or the lease manager has died. Their state cannot be
+    /// Whether the router, a batcher lane or the lease manager has died. Their state cannot be
     /// rebuilt, so the process must restart.
     pub fn has_failed(&self) -> bool {
-        self.router.is_closed() || self.committer.has_failed() || self.manager.has_ended()
+        self.router.is_closed() || self.batcher.has_failed() || self.manager.has_ended()
     }
 
     /// Whether bucket maintenance was paused when the database was last read.
@@ -311,7 +311,7 @@ impl Worker {
             let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
         }
         let steps = Shutdown {
-            committer: self.committer.clone(),
+            batcher: self.batcher.clone(),
             jobs: tasks.jobs,
         };
         self.manager.stop(steps).await
@@ -322,11 +322,11 @@ impl Worker {
 fn load_reporter(
     spaces: OpenSpaces,
     router: RouterHandle,
-    committer: Committer,
+    batcher: Batcher,
 ) -> impl Fn() -> WorkerLoad {
     move || WorkerLoad {
         open_spaces: spaces.count() as u64,
         connections: router.connection_count() as u64,
-        versions_committed: committer.versions_committed(),
+        versions_committed: batcher.versions_committed(),
     }
 }

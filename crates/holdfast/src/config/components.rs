@@ -36,7 +36,7 @@ impl Config {
             space_memory: count(self.space_memory),
             lease: self.lease_ttl,
             // The other connections serve reads, leases and bucket jobs.
-            max_concurrent_commits: count((self.store.connections / 4).max(1)),
+            max_concurrent_commits: count(self.store.connections / 4),
             max_concurrent_bulk_reads: count(self.store.connections / 4),
             parse_memory: count(self.limits.message_memory),
             flush_after: self.bucket.flush_interval,

@@ -225,7 +225,7 @@ impl Host {
             || self.front.as_ref().is_some_and(FrontRole::has_failed)
             || self.worker.as_ref().is_some_and(WorkerRole::has_failed);
         has_failed
-            .then_some("a listener, router, committer or lease task died; see the preceding error")
+            .then_some("a listener, router, batcher or lease task died; see the preceding error")
     }
 
     /// Fails readiness, hands the shards over, then closes sockets and ports. Returns whether all

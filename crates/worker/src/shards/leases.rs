@@ -1,4 +1,4 @@
-//! The worker's leases, as spaces, committers and jobs read them.
+//! The worker's leases, as spaces, the batcher and jobs read them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -169,8 +169,7 @@ impl Executor {
                 })
             }
             Effect::ReadRows { job, query } => self.start(async move {
-                let rows = storage.store().read(&space, &query).await;
-                let rows = rows.map_err(to_store_failure);
+                let rows = storage.read(space, query).await;
                 Event::RowsRead { job, rows }
             }),
             Effect::ReadRuns {

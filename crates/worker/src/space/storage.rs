@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::rows::{Batch, OpenedSpace, StoredVersion};
+use engine::rows::{Batch, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use engine::{Judge, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -10,7 +10,7 @@ use minca_sync::close::Close;
 use store::{Lease, Store, StoreError};
 use tracing::Span;
 
-use crate::committer::Committer;
+use crate::batcher::Batcher;
 use crate::database::{parse_constitution, to_store_failure};
 use crate::hosting::{HostingContext, PassApplier};
 use crate::scheduling::{FairSemaphore, Submitter};
@@ -50,10 +50,10 @@ pub(super) struct LoadedSpace {
     pub(super) read_key: Option<Did>,
 }
 
-/// Adds group commit, fair bulk reads and pass processing to the store.
+/// Adds grouped reads and commits, fair bulk reads and pass processing to the store.
 pub(crate) struct SpaceStorage {
     store: Arc<dyn Store>,
-    committer: Committer,
+    batcher: Batcher,
     bulk_reads: FairSemaphore,
     /// `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
@@ -63,14 +63,14 @@ pub(crate) struct SpaceStorage {
 impl SpaceStorage {
     pub(crate) fn new(
         store: Arc<dyn Store>,
-        committer: Committer,
+        batcher: Batcher,
         max_concurrent_bulk_reads: usize,
         passes: Option<Arc<PassApplier>>,
         hosting: Option<Arc<HostingContext>>,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
-            committer,
+            batcher,
             bulk_reads: FairSemaphore::new(max_concurrent_bulk_reads),
             passes,
             hosting,
@@ -89,7 +89,7 @@ impl SpaceStorage {
         space: ContentId,
         lease: Lease,
     ) -> Result<LoadedSpace, Rejection> {
-        let settled = self.committer.settle(lease.shard).await;
+        let settled = self.batcher.settle(lease.shard).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
         let read_policy = self.store.read_policy(&space).await?;
         let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
@@ -123,6 +123,15 @@ impl SpaceStorage {
         })
     }
 
+    /// Reads rows, together with those of other spaces if the query is small.
+    pub(super) async fn read(
+        &self,
+        space: ContentId,
+        query: RowQuery,
+    ) -> Result<RowSet, StoreFailure> {
+        self.batcher.read(space, query).await
+    }
+
     /// Commits a batch. If it `has_passes`, they are applied before the engine can acknowledge it.
     pub(super) async fn commit(
         &self,
@@ -132,7 +141,7 @@ impl SpaceStorage {
         has_passes: bool,
         span: Span,
     ) -> Result<(), StoreFailure> {
-        let outcome = self.committer.commit(lease, space, batch, span).await;
+        let outcome = self.batcher.commit(lease, space, batch, span).await;
         // A commit that reported failure may have succeeded.
         if has_passes && let Some(passes) = &self.passes {
             passes.apply_with_retry(lease, space).await;

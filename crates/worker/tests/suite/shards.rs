@@ -1,5 +1,6 @@
 //! Workers that share the shards of one Postgres database.
 
+mod groups;
 mod interrupted;
 
 use std::sync::Arc;
@@ -440,45 +441,6 @@ async fn a_failing_store_refuses_no_handshake() {
         .fails_lookups
         .store(false, Ordering::SeqCst);
     host.front.join(3, space.id(), key(1).did()).await;
-}
-
-#[tokio::test]
-async fn shards_commit_concurrently_up_to_the_limit() {
-    let cluster = Cluster::new(HOUR).await;
-    let config = WorkerConfig {
-        max_concurrent_commits: 2,
-        ..config(HOUR)
-    };
-    let mut host = TestWorker::start_on(config, cluster.store.clone(), id(1)).await;
-    let mut written = Vec::new();
-    for number in 0..3 {
-        let (founder, space) = space_in(&*host.store.handle, Shard(number));
-        host.host_space(&space).await;
-        let connection = u64::from(number);
-        host.front.join(connection, space.id(), founder.did()).await;
-        let version = VersionSigner::new(founder, &space).write(&Draft::first("a", "one"));
-        written.push((connection, version));
-    }
-    let permits = host.store.middleware.block_commits().await;
-    for (connection, version) in &written {
-        host.front.push(*connection, version).await;
-    }
-    host.store.middleware.wait_for_blocked_commits(2).await;
-    tokio::time::sleep(QUIET).await;
-    host.store.middleware.commits.add_permits(permits);
-    for (connection, version) in &written {
-        assert_eq!(
-            host.front.next_stored(*connection).await,
-            [version_id(version)]
-        );
-    }
-    assert_eq!(
-        host.store
-            .middleware
-            .max_commits_waiting
-            .load(Ordering::SeqCst),
-        2
-    );
 }
 
 #[tokio::test]

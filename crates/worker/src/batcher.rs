@@ -1,0 +1,408 @@
+//! Groups the row reads and the commits of many spaces, because a statement costs the database as
+//! much as dozens of rows.
+//!
+//! A *lane* takes its queued commands, runs the reads as one query and the commits as one
+//! transaction, and repeats. Groups therefore grow with the load, and a single write waits for no
+//! timer.
+//!
+//! All small commands share the *express* lane, which makes the groups as large as possible. Work
+//! that would delay them goes to the *bulk* lanes, by shard: large commits, and commits of a space
+//! that another transaction has locked.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use engine::StoreFailure;
+use engine::rows::{Batch, RowQuery, RowSet, VersionRow};
+use futures::FutureExt;
+use instrumentation::{record_result, span};
+use minca_record::content_id::ContentId;
+use prometheus::{Histogram, IntCounterVec};
+use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreResult};
+use tokio::sync::{mpsc, oneshot};
+use tracing::{Instrument, Span};
+
+use crate::database::to_store_failure;
+use crate::flush_queue::FlushQueue;
+use crate::metrics::WorkerMetrics;
+use crate::shards::LeaseWatch;
+
+/// Queued commands per lane.
+const QUEUE_CAPACITY: usize = 1_024;
+/// A group takes no more commands once it has this many rows, which bounds its duration.
+const ROWS_PER_GROUP: usize = 2_048;
+/// The size limit for the express lane. A larger read runs at once instead, so that a bulk upload is
+/// judged while its previous commit is in flight.
+const MAX_EXPRESS_ROWS: usize = 32;
+/// A commit counts as at least one row for each multiple of this size.
+const ROW_BYTES: usize = 4 << 10;
+
+/// A handle to the lanes.
+#[derive(Clone)]
+pub(crate) struct Batcher {
+    store: Arc<dyn Store>,
+    express: mpsc::Sender<Command>,
+    bulk: Vec<mpsc::Sender<Command>>,
+    results: IntCounterVec,
+    duration: Histogram,
+    versions: Arc<AtomicU64>,
+}
+
+type Reply<T> = oneshot::Sender<Result<T, StoreFailure>>;
+
+enum Command {
+    Read(Read),
+    Commit(Commit),
+    /// Replies once all earlier commands have completed.
+    Settle(Reply<()>),
+}
+
+struct Read {
+    space: ContentId,
+    query: RowQuery,
+    reply: Reply<RowSet>,
+}
+
+struct Commit {
+    /// The lease under which the space was opened.
+    lease: Lease,
+    batch: SpaceBatch,
+    span: Span,
+    reply: Reply<Outcome>,
+}
+
+/// The result of a commit that did not fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Committed,
+    /// Nothing was written, because the express lane waits for no lock.
+    Busy,
+}
+
+impl Command {
+    /// Roughly the number of rows that it touches, and at least 1.
+    fn rows(&self) -> usize {
+        let rows = match self {
+            Command::Read(read) => query_rows(&read.query),
+            Command::Commit(commit) => batch_rows(&commit.batch.batch),
+            Command::Settle(_) => 0,
+        };
+        rows.max(1)
+    }
+}
+
+fn query_rows(query: &RowQuery) -> usize {
+    query.versions.len().max(query.records.len())
+}
+
+fn batch_rows(batch: &Batch) -> usize {
+    let (put, delete) = (&batch.waiting.put, &batch.waiting.delete);
+    let rows = batch.inserts.len() + batch.body_changes().count() + put.len() + delete.len();
+    let inserted = batch.inserts.iter().filter_map(|row| row.body.as_ref());
+    let filled = batch.add_bodies.iter().map(|(_, body)| body);
+    let waiting = put.iter().filter_map(|(_, version)| version.as_ref());
+    let bytes: usize = inserted.chain(filled).chain(waiting).map(Vec::len).sum();
+    rows.max(bytes / ROW_BYTES)
+}
+
+impl Batcher {
+    /// Starts `lanes` tasks, at least two. They end once all handles are dropped and their queues
+    /// are empty.
+    pub(crate) fn start(
+        store: &Arc<dyn Store>,
+        leases: &LeaseWatch,
+        flush_queue: &Arc<FlushQueue>,
+        lanes: usize,
+        metrics: &WorkerMetrics,
+    ) -> Batcher {
+        let versions = Arc::default();
+        let start = |is_express| {
+            let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
+            let lane = Lane {
+                is_express,
+                store: Arc::clone(store),
+                leases: leases.clone(),
+                flush_queue: Arc::clone(flush_queue),
+                versions: Arc::clone(&versions),
+                group_size: metrics.commit_group_size.clone(),
+            };
+            tokio::spawn(lane.run(receiver));
+            commands
+        };
+        Batcher {
+            store: Arc::clone(store),
+            express: start(true),
+            bulk: (1..lanes.max(2)).map(|_| start(false)).collect(),
+            versions,
+            results: metrics.commits.clone(),
+            duration: metrics.commit_duration.clone(),
+        }
+    }
+
+    /// Whether a lane has died. While this handle exists, only a panic ends one.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.express.is_closed() || self.bulk.iter().any(mpsc::Sender::is_closed)
+    }
+
+    /// Waits for the shard's queued batches. A space is opened only after this, because a batch
+    /// from its previous task would invalidate the state just loaded.
+    pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
+        submit(&self.express, Command::Settle).await?;
+        submit(self.bulk_lane(shard), Command::Settle).await
+    }
+
+    /// Versions committed since the start.
+    pub(crate) fn versions_committed(&self) -> u64 {
+        self.versions.load(Ordering::Relaxed)
+    }
+
+    fn bulk_lane(&self, shard: Shard) -> &mpsc::Sender<Command> {
+        &self.bulk[shard.0 as usize % self.bulk.len()]
+    }
+
+    /// Reads rows of a space.
+    pub(crate) async fn read(
+        &self,
+        space: ContentId,
+        query: RowQuery,
+    ) -> Result<RowSet, StoreFailure> {
+        let has_payload = !query.bodies.is_empty() || !query.waiting.is_empty();
+        if has_payload || query_rows(&query) > MAX_EXPRESS_ROWS {
+            let rows = self.store.read(&space, &query).await;
+            return rows.map_err(to_store_failure);
+        }
+        let command = |reply| {
+            Command::Read(Read {
+                space,
+                query,
+                reply,
+            })
+        };
+        submit(&self.express, command).await
+    }
+
+    /// Commits a batch of a space that was opened under `lease`. Fails with
+    /// [`StoreFailure::NotOwner`] if the lease has ended, and with [`StoreFailure::Unavailable`]
+    /// while it is paused.
+    pub(crate) async fn commit(
+        &self,
+        lease: Lease,
+        space: ContentId,
+        batch: Arc<Batch>,
+        span: Span,
+    ) -> Result<(), StoreFailure> {
+        let _timer = self.duration.start_timer();
+        let command = |reply| {
+            Command::Commit(Commit {
+                lease,
+                batch: SpaceBatch {
+                    space,
+                    batch: Arc::clone(&batch),
+                },
+                span: span.clone(),
+                reply,
+            })
+        };
+        let mut result = Ok(Outcome::Busy);
+        if batch_rows(&batch) <= MAX_EXPRESS_ROWS {
+            result = submit(&self.express, command).await;
+        }
+        if result == Ok(Outcome::Busy) {
+            result = submit(self.bulk_lane(lease.shard), command).await;
+        }
+        let result = result.map(drop);
+        let label = match result {
+            Ok(()) => "ok",
+            Err(StoreFailure::NotOwner) => "fenced",
+            Err(StoreFailure::Unavailable | StoreFailure::Conflict) => "error",
+        };
+        self.results.with_label_values(&[label]).inc();
+        record_result(&span, label, label == "error");
+        result
+    }
+}
+
+async fn submit<T>(
+    lane: &mpsc::Sender<Command>,
+    command: impl FnOnce(Reply<T>) -> Command,
+) -> Result<T, StoreFailure> {
+    let (reply, outcome) = oneshot::channel();
+    // A lane that has died drops the reply.
+    let _ = lane.send(command(reply)).await;
+    outcome.await.unwrap_or(Err(StoreFailure::NotOwner))
+}
+
+/// Runs commands, one group at a time.
+///
+/// Replies are ignored if the engine was dropped: it reloads its state when the space reopens.
+struct Lane {
+    is_express: bool,
+    store: Arc<dyn Store>,
+    leases: LeaseWatch,
+    flush_queue: Arc<FlushQueue>,
+    group_size: Histogram,
+    versions: Arc<AtomicU64>,
+}
+
+impl Lane {
+    async fn run(self, mut commands: mpsc::Receiver<Command>) {
+        while let Some(first) = commands.recv().await {
+            let (mut reads, mut commits, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut next, mut rows) = (Some(first), 0);
+            while let Some(command) = next.take() {
+                rows += command.rows();
+                match command {
+                    Command::Read(read) => reads.push(read),
+                    Command::Commit(commit) => commits.push(commit),
+                    Command::Settle(reply) => settled.push(reply),
+                }
+                if rows < ROWS_PER_GROUP {
+                    next = commands.try_recv().ok();
+                }
+            }
+            self.read(reads).await;
+            self.commit(commits).await;
+            for reply in settled {
+                let _ = reply.send(Ok(()));
+            }
+        }
+    }
+
+    /// Halves a group that meets corrupt data, so that only the space at fault fails.
+    async fn read(&self, reads: Vec<Read>) {
+        let mut groups = vec![reads];
+        while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
+            let queries: Vec<_> = group.iter().map(|read| (read.space, &read.query)).collect();
+            match catch_panic(self.store.read_many(&queries)).await {
+                Ok(found) => {
+                    for (read, rows) in group.into_iter().zip(found) {
+                        let _ = read.reply.send(Ok(rows));
+                    }
+                }
+                Err(StoreError::Corrupt(_)) if group.len() > 1 => {
+                    groups.extend([group.split_off(group.len() / 2), group]);
+                }
+                Err(error) => {
+                    let failure = to_store_failure(error);
+                    for read in group {
+                        let _ = read.reply.send(Err(failure));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Halves a group that meets corrupt data or a lost lease, so that only the space or the shard
+    /// at fault fails. Neither error leaves anything written.
+    async fn commit(&self, mut commits: Vec<Commit>) {
+        let is_lost =
+            |commit: &mut Commit| self.leases.for_shard(commit.lease.shard) != Some(commit.lease);
+        for Commit { lease, reply, .. } in commits.extract_if(.., is_lost) {
+            let is_paused = self.leases.current().contains(&lease);
+            let _ = reply.send(Err(match is_paused {
+                true => StoreFailure::Unavailable,
+                false => StoreFailure::NotOwner,
+            }));
+        }
+        commits.sort_by_key(|commit| commit.lease.shard);
+        let mut groups = vec![commits];
+        while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
+            let mut leases: Vec<_> = group.iter().map(|commit| commit.lease).collect();
+            leases.dedup();
+            let middle = match self.write(&leases, &group).await {
+                Ok(outcomes) => {
+                    self.finish(group, outcomes.into_iter().map(to_outcome));
+                    continue;
+                }
+                Err(StoreError::Corrupt(_)) if group.len() > 1 => group.len() / 2,
+                Err(StoreError::Fenced) if leases.len() > 1 => {
+                    let middle = leases[leases.len() / 2];
+                    let is_before = |commit: &&Commit| commit.lease != middle;
+                    group.iter().take_while(is_before).count()
+                }
+                Err(error) => {
+                    self.finish(group, std::iter::repeat(Err(to_store_failure(error))));
+                    continue;
+                }
+            };
+            groups.extend([group.split_off(middle), group]);
+        }
+    }
+
+    async fn write(
+        &self,
+        leases: &[Lease],
+        group: &[Commit],
+    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+        self.group_size.observe(group.len() as f64);
+        // A span has one parent, so the other commits link to it.
+        let span = span!(
+            group.first().and_then(|commit| commit.span.id()),
+            "group_commit",
+            commits = group.len()
+        );
+        for other in group.iter().skip(1) {
+            other.span.follows_from(&span);
+        }
+        let batches: Vec<_> = group.iter().map(|commit| commit.batch.clone()).collect();
+        let commit = match self.is_express {
+            true => self.store.try_commit(leases, &batches),
+            false => self.store.commit(leases, &batches),
+        };
+        catch_panic(commit.instrument(span)).await
+    }
+
+    /// Schedules the flushes, even if the submitting spaces have closed, and replies.
+    fn finish(
+        &self,
+        group: Vec<Commit>,
+        outcomes: impl Iterator<Item = Result<Outcome, StoreFailure>>,
+    ) {
+        for (Commit { batch, reply, .. }, outcome) in group.into_iter().zip(outcomes) {
+            if outcome == Ok(Outcome::Committed) {
+                let count = batch.batch.inserts.len() as u64;
+                self.versions.fetch_add(count, Ordering::Relaxed);
+            }
+            // An unavailable store may have committed, and an empty flush is cheap.
+            if matches!(
+                outcome,
+                Ok(Outcome::Committed) | Err(StoreFailure::Unavailable)
+            ) {
+                let bytes = backlog_bytes(&batch.batch);
+                self.flush_queue.record_commit(batch.space, bytes);
+            }
+            let _ = reply.send(outcome);
+        }
+    }
+}
+
+/// Keeps a panic in the store from ending the lane.
+async fn catch_panic<T>(operation: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
+    let outcome = AssertUnwindSafe(operation).catch_unwind().await;
+    outcome.unwrap_or_else(|_| {
+        tracing::error!("a grouped read or commit panicked");
+        Err(StoreError::Unavailable("the operation panicked".to_owned()))
+    })
+}
+
+/// The bytes that a batch adds to the flush backlog.
+fn backlog_bytes(batch: &Batch) -> u64 {
+    let inserted = batch.inserts.iter();
+    let inserted = inserted.filter(|row| !batch.in_bucket.contains(&row.id));
+    let inserted: u64 = inserted.map(VersionRow::stored_bytes).sum();
+    let filled: usize = batch.add_bodies.iter().map(|(_, body)| body.len()).sum();
+    inserted + filled as u64
+}
+
+fn to_outcome(result: Result<(), BatchError>) -> Result<Outcome, StoreFailure> {
+    match result {
+        Ok(()) => Ok(Outcome::Committed),
+        Err(BatchError::Busy) => Ok(Outcome::Busy),
+        Err(BatchError::NotHosted) => Err(StoreFailure::NotOwner),
+        Err(BatchError::Conflict(reason)) => {
+            tracing::error!(cause = reason, "a batch conflicts with the stored state");
+            Err(StoreFailure::Conflict)
+        }
+    }
+}
