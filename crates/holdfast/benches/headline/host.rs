@@ -198,6 +198,12 @@ impl Host {
             .unwrap();
     }
 
+    /// Backs up everything that is committed.
+    pub(crate) async fn flush(&self) {
+        let flushed = self.admin.send(Method::POST, "/admin/flush", Vec::new());
+        flushed.await.unwrap();
+    }
+
     pub(crate) async fn metrics(&self) -> Metrics {
         let request = b"GET /metrics HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n";
         let response = http(self.metrics_address, request, Duration::from_secs(60)).await;

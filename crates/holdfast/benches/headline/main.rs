@@ -15,6 +15,7 @@ mod file;
 mod host;
 mod large;
 mod nostr;
+mod quiet;
 mod report;
 mod restore;
 mod soak;
@@ -50,6 +51,7 @@ const HEADLINE: &[Scenario] = &[
     scenario!(writes::tenants, Sqlite, Postgres),
     scenario!(writes::hellos, Postgres),
     scenario!(writes::bulk, Sqlite, Postgres),
+    scenario!(quiet::quiet, Postgres),
     scenario!(sockets::idle, Postgres),
     scenario!(sockets::redial, Postgres),
     scenario!(file::file, Sqlite),

@@ -1,0 +1,67 @@
+//! The unit costs on a quiet host, where nothing is grouped: a connection, a write and a flush.
+
+use testkit::postgres_server::Server;
+
+use crate::host::{Host, Storage};
+use crate::report::Report;
+use crate::tenant::populate;
+use crate::usage::{Calibration, cpu_seconds};
+use crate::{Run, scaled};
+
+pub(crate) async fn quiet(run: Run, report: &mut Report) {
+    let storage = Storage::new(run.backend);
+    let mut tenants = populate(&storage, scaled(1_000, run.scale), 5).await;
+    let host = storage.serve(&[]);
+    let meter = Meter {
+        storage: &storage,
+        host: &host,
+        count: tenants.len() as f64,
+    };
+    let mut sockets = Vec::new();
+    let connect = async {
+        for tenant in &tenants {
+            sockets.push(tenant.connect(host.address).await.unwrap());
+        }
+    };
+    meter.measure(report, "connection", connect).await;
+    // The first flush of a lease term also announces the store writer.
+    for (write, flush) in [("first write", "first flush"), ("write", "flush")] {
+        let pushes: Vec<_> = tenants.iter_mut().map(|tenant| tenant.push(1)).collect();
+        let push = async {
+            for (push, socket) in pushes.iter().zip(&mut sockets) {
+                push.call(socket).await.unwrap();
+            }
+        };
+        meter.measure(report, write, push).await;
+        meter.measure(report, flush, host.flush()).await;
+    }
+}
+
+/// Measures work that consists of `count` operations.
+struct Meter<'a> {
+    storage: &'a Storage,
+    host: &'a Host,
+    count: f64,
+}
+
+impl Meter<'_> {
+    async fn measure(&self, report: &mut Report, operation: &str, work: impl Future<Output = ()>) {
+        let postgres = self.storage.postgres.as_ref().map(Server::pid);
+        let cpu = || [Some(self.host.pid()), postgres].map(|pid| pid.map(cpu_seconds));
+        let calibration = Calibration::new();
+        let (metrics, before) = (self.host.metrics().await, cpu());
+        let ((), verification) = calibration.during(work).await;
+        for ((name, before), after) in ["host", "Postgres"].into_iter().zip(before).zip(cpu()) {
+            if let Some((before, after)) = before.zip(after) {
+                let label = format!("{name} CPU per {operation}, verifications");
+                report.add(&label, (after - before) / self.count / verification, None);
+            }
+        }
+        let after = self.host.metrics().await;
+        after.log_increases(&metrics, "bucket_operations_total");
+        if operation.ends_with("flush") {
+            let requests = after.since(&metrics, "bucket_operations_total") / self.count;
+            report.add(&format!("bucket requests per {operation}"), requests, None);
+        }
+    }
+}
