@@ -19,8 +19,8 @@ use minca_record::version::{
 
 use limits::Cache;
 
-/// Capacity of the key cache, in keys of a few hundred bytes.
-const KEY_CACHE_SIZE: usize = 4_096;
+/// Capacity of the key cache, in keys of a few hundred bytes: about as many as cached notes.
+const KEY_CACHE_SIZE: usize = 8_192;
 
 /// Capacity of the note cache.
 const NOTE_CACHE_BYTES: usize = 8 << 20;
