@@ -19,6 +19,10 @@ use holdfast::config::{Environment, LoadedConfig, Resources, raise_descriptor_li
 
 use cli::{Cli, Command, ConfigCommand};
 
+/// A write allocates on one thread and frees on another, which is slow in glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match run(&matches) {
