@@ -45,7 +45,6 @@ pub async fn flush_space(
 ) -> Result<FlushStats, BackupError> {
     let versions = store.unflushed_versions(space, segment_bytes).await?;
     if versions.is_empty() {
-        store.refresh_flush_state(lease, space).await?;
         return Ok(FlushStats::default());
     }
     let writer = ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;

@@ -71,10 +71,6 @@ impl Backend for PostgresBackend {
         self.shards
     }
 
-    fn has_concurrent_writers(&self) -> bool {
-        true
-    }
-
     fn detector(&self) -> &RollbackDetector {
         self.pool.detector()
     }

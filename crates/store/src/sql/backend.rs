@@ -130,8 +130,6 @@ impl From<StoreError> for WriteError {
 #[async_trait]
 pub(crate) trait Backend: Coordinator + Send + Sync {
     fn shards(&self) -> u32;
-    /// Whether several connections and processes write concurrently.
-    fn has_concurrent_writers(&self) -> bool;
     fn detector(&self) -> &RollbackDetector;
     /// Applies the time limit for one operation, if the database needs one.
     fn with_timeout<'a>(&'a self, operation: Next<'a>) -> Next<'a>;

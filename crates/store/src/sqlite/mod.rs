@@ -68,10 +68,6 @@ impl Backend for SqliteBackend {
         1
     }
 
-    fn has_concurrent_writers(&self) -> bool {
-        false
-    }
-
     fn detector(&self) -> &RollbackDetector {
         &self.detector
     }

@@ -72,18 +72,13 @@ pub trait BackupStore: Send + Sync {
         writer: [u8; 16],
     ) -> StoreResult<()>;
 
-    /// Records an uploaded segment, then marks its versions as flushed. An interrupted call may
-    /// leave the space in [`Self::spaces_to_flush`] with nothing to flush;
-    /// [`Self::refresh_flush_state`] repairs that.
+    /// Records an uploaded segment and marks its versions as flushed.
     async fn record_segment(
         &self,
         lease: &Lease,
         space: &ContentId,
         segment: &SegmentRow,
     ) -> StoreResult<()>;
-
-    /// Removes a space from [`Self::spaces_to_flush`] if it has no unflushed versions.
-    async fn refresh_flush_state(&self, lease: &Lease, space: &ContentId) -> StoreResult<()>;
 
     /// A space's recorded segments, ordered by store writer and counter.
     async fn segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentRow>>;

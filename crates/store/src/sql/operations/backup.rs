@@ -16,7 +16,6 @@ use crate::model::{
     StoreWriter,
 };
 use crate::sql::SqlStore;
-use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated};
 use crate::sql::row::{FromRow, Row};
@@ -184,15 +183,13 @@ const INSERT_SEGMENT: Sql = Sql::PerDatabase {
 };
 
 /// Removes versions from the flush queue. A requeued version only has its flag cleared, and stays
-/// queued for one more segment. A row that a concurrent commit has locked also stays queued. In
-/// Postgres both writes see the rows as they were before the statement, so the order does not
-/// matter.
+/// queued for one more segment. In Postgres both writes see the rows as they were before the
+/// statement, so the order does not matter.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH flushed AS MATERIALIZED (
             SELECT q.space, q.version FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
             JOIN versions v ON v.space = requested.space AND v.id = requested.id
             JOIN flush_queue q ON q.space = v.space AND q.version = v.no
-            FOR UPDATE OF q SKIP LOCKED
         ), dequeued AS (
             DELETE FROM flush_queue q USING flushed
             WHERE q.space = flushed.space AND q.version = flushed.version AND NOT q.is_requeued
@@ -348,7 +345,7 @@ impl BackupStore for SqlStore {
     ) -> StoreResult<()> {
         let op = Operation::new("record_segment", "backup").with_kind(Backup);
         self.run(op, async {
-            let (mut tx, mut number) = self.begin_for_space(lease, space).await?;
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
             if is_recorded(&mut tx, number, segment).await? {
                 // A retry. The versions may have changed since, so they must not be dequeued again.
                 return tx.roll_back().await;
@@ -359,35 +356,9 @@ impl BackupStore for SqlStore {
             }
             let ids = &segment.versions;
             let flushed: Params = &[&Repeated::new(number, ids), ids];
-            if self.backend.has_concurrent_writers() {
-                // Dequeue in a separate transaction, so that commits do not wait for the lock on
-                // the space's row. A failure at worst flushes some versions twice, or leaves a
-                // stale `unflushed_since`, which `refresh_flush_state` repairs.
-                tx.commit().await?;
-                let unlocked = self
-                    .begin_fenced(TransactionKind::Plain, lease, &[])
-                    .await?;
-                unlocked.execute_and_commit(DEQUEUE, flushed).await?;
-                (tx, number) = self.begin_for_space(lease, space).await?;
-            } else {
-                tx.execute(DEQUEUE, flushed).await?;
-            }
+            tx.execute(DEQUEUE, flushed).await?;
             tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
             tx.commit().await
-        })
-        .await
-    }
-
-    async fn refresh_flush_state(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
-        let op = Operation::new("refresh_flush_state", "backup").with_kind(Backup);
-        self.run(op, async {
-            // Otherwise `record_segment` is atomic and leaves nothing to repair.
-            if self.backend.has_concurrent_writers() {
-                let (tx, number) = self.begin_for_space(lease, space).await?;
-                tx.execute_and_commit(REFRESH_UNFLUSHED_SINCE, &[&number])
-                    .await?;
-            }
-            Ok(())
         })
         .await
     }

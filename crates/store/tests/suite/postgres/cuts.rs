@@ -353,9 +353,7 @@ async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
                     .unflushed_versions(&space_id, usize::MAX)
                     .await
                     .unwrap();
-                let mut unflushed: Vec<_> = unflushed.iter().map(|version| version.id).collect();
-                // After a cut, a version in the recorded segment may be flushed a second time.
-                unflushed.retain(|id| *id != version(1).id);
+                let unflushed: Vec<_> = unflushed.iter().map(|version| version.id).collect();
                 assert_eq!(unflushed, [version(2).id, version(3).id]);
                 assert_eq!(
                     store.spaces_to_flush(lease.shard, 9).await.unwrap(),
@@ -365,38 +363,6 @@ async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
                 assert_eq!(segments, std::slice::from_ref(&segment));
                 let writer = store.store_writer(lease, &space_id, WRITER).await.unwrap();
                 assert_eq!(writer.last_counter, 1);
-            },
-        )
-        .await;
-}
-
-#[tokio::test]
-async fn the_flush_state_can_be_refreshed_after_a_cut() {
-    let segment = SegmentRow {
-        writer: WRITER,
-        counter: 1,
-        name: "000001-0011223344556677.seg".to_owned(),
-        bytes: 1_000,
-        versions: vec![version(1).id],
-    };
-    let mut harness = CutHarness::start().await;
-    harness
-        .assert_consistent(
-            async |store| {
-                let (space_id, lease) = host_space(store, 1).await;
-                store.store_writer(&lease, &space_id, WRITER).await.unwrap();
-                commit(store, &lease, space_id, insert_batch(vec![version(1)])).await;
-                lease
-            },
-            async |store, lease| store.record_segment(lease, &space(1), &segment).await,
-            async |store, lease| {
-                let unflushed = store
-                    .unflushed_versions(&space(1), usize::MAX)
-                    .await
-                    .unwrap();
-                store.refresh_flush_state(lease, &space(1)).await.unwrap();
-                let queued = store.spaces_to_flush(lease.shard, 9).await.unwrap();
-                assert_eq!(queued.is_empty(), unflushed.is_empty());
             },
         )
         .await;
