@@ -295,6 +295,14 @@ impl Batch {
         filled.chain(self.drop_bodies.iter().map(|id| (id, false)))
     }
 
+    /// The size of the versions and bodies to write, including waiting versions.
+    pub fn bytes(&self) -> u64 {
+        let inserted: u64 = self.inserts.iter().map(VersionRow::stored_bytes).sum();
+        let filled = self.add_bodies.iter().map(|(_, body)| body);
+        let waiting = self.waiting.put.iter().flat_map(|(_, version)| version);
+        inserted + filled.chain(waiting).map(Vec::len).sum::<usize>() as u64
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.inserts.is_empty()

@@ -110,7 +110,7 @@ pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     match error.code()?.get(..2)? {
         _ if error.is_unique_violation() => Some(WriteError::ALREADY_STORED),
         // Data exception, constraint violation, size limit.
-        "22" | "23" | "54" => Some(WriteError::VALUE_REFUSED),
+        "22" | "23" | "54" => Some(WriteError::VALUE_REJECTED),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use super::pool::{Pool, PooledTransaction, check_counters};
 use super::query;
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::model::{Lease, Shard};
-use crate::sql::backend::{Fence, LockedSpace, LockedSpaces, OnLocked, TransactionKind};
+use crate::sql::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, column};
 use crate::sql::row::FromRow;
@@ -64,7 +64,7 @@ pub(super) async fn begin<'a>(
     let Some(Fence {
         leases,
         spaces,
-        on_locked,
+        lock_policy,
     }) = fence
     else {
         return Ok((transaction, locked));
@@ -77,9 +77,9 @@ pub(super) async fn begin<'a>(
         &column(leases, |lease| pool.detector().writes(lease.shard)),
         &spaces,
     ];
-    let sql = match on_locked {
-        OnLocked::Wait => FENCE.into(),
-        OnLocked::Skip => Sql::generated(FENCE.replace("OF spaces", "OF spaces SKIP LOCKED")),
+    let sql = match lock_policy {
+        LockPolicy::Wait => FENCE.into(),
+        LockPolicy::Skip => Sql::generated(FENCE.replace("OF spaces", "OF spaces SKIP LOCKED")),
     };
     let rows = query::fetch(&mut transaction, sql, params).await?;
     if rows.is_empty() {

@@ -4,7 +4,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::copy;
 use super::error::{batch_rejection, store_error};
-use super::query::{PgQuery, bind_array};
+use super::query::{PgQuery, as_bytes, bind_array};
 use crate::error::StoreResult;
 use crate::sql::backend::WriteError;
 use crate::sql::list::{ListStatement, ROWS, names};
@@ -14,6 +14,8 @@ use crate::sql::row::Row;
 /// `COPY` inserts rows at half the cost but needs two round trips of its own, each of which costs
 /// about as much as this many rows.
 const MIN_COPY_ROWS: usize = 100;
+/// Postgres spills a list to disk once it exceeds `work_mem`, by default four times this size.
+const MIN_COPY_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(
     connection: &mut PgConnection,
@@ -32,7 +34,7 @@ pub(super) async fn write(
     let (mut combined, mut texts, mut parameters) = (Vec::new(), Vec::new(), 0);
     for statement in statements.iter().filter(|statement| statement.len > 0) {
         if let Some(table) = statement.inserts_into
-            && statement.len >= MIN_COPY_ROWS
+            && (statement.len >= MIN_COPY_ROWS || blob_bytes(statement) >= MIN_COPY_BYTES)
         {
             let copied = copy::insert(connection, table, statement).await;
             copied.map_err(write_error)?;
@@ -47,6 +49,15 @@ pub(super) async fn write(
         query.execute(connection).await.map_err(write_error)?;
     }
     Ok(())
+}
+
+fn blob_bytes(statement: &ListStatement<'_>) -> usize {
+    let blobs = statement.columns.iter();
+    let blobs = blobs.filter(|column| matches!(column.sql_type, SqlType::Bytes));
+    let values = blobs.flat_map(|column| (0..statement.len).map(|row| column.value(row)));
+    values
+        .map(|value| as_bytes(&value).map_or(0, <[u8]>::len))
+        .sum()
 }
 
 /// The statement's text, with its parameters numbered after the `parameters` before it.

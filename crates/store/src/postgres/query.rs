@@ -111,7 +111,7 @@ fn as_text<'a>(value: &'a Value<'_>) -> Option<&'a str> {
     }
 }
 
-fn as_bytes<'a>(value: &'a Value<'_>) -> Option<&'a [u8]> {
+pub(super) fn as_bytes<'a>(value: &'a Value<'_>) -> Option<&'a [u8]> {
     match value {
         Value::Bytes(bytes) => Some(bytes),
         _ => None,

@@ -58,12 +58,12 @@ pub(crate) enum TransactionKind {
 pub(crate) struct Fence<'a> {
     pub(crate) leases: &'a [Lease],
     pub(crate) spaces: &'a [ContentId],
-    pub(crate) on_locked: OnLocked,
+    pub(crate) lock_policy: LockPolicy,
 }
 
 /// How a [`Fence`] treats a space whose row another transaction has locked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OnLocked {
+pub(crate) enum LockPolicy {
     Wait,
     /// Treats it as missing.
     Skip,
@@ -77,7 +77,7 @@ pub(crate) struct LockedSpace {
     pub(crate) shard: Shard,
     pub(crate) is_hosted: bool,
     pub(crate) is_carry_space: bool,
-    /// No number in use is higher than these.
+    /// Upper bounds of the allocated numbers.
     pub(crate) last_version: i64,
     pub(crate) last_collection: i32,
     pub(crate) last_account: i32,
@@ -117,7 +117,7 @@ impl WriteError {
     /// The reason for a violated unique constraint.
     pub(crate) const ALREADY_STORED: &str = "an inserted version already exists";
     /// The reason for any other rejected row.
-    pub(crate) const VALUE_REFUSED: &str = "the database rejected a value in the batch";
+    pub(crate) const VALUE_REJECTED: &str = "the database rejected a value in the batch";
 }
 
 impl From<StoreError> for WriteError {

@@ -22,7 +22,7 @@ use tokio::sync::RwLock;
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::middleware::{Middleware, Next, Operation};
 use crate::model::{LeaderLease, Lease};
-use backend::{Access, Backend, Fence, OnLocked, TransactionKind};
+use backend::{Access, Backend, Fence, LockPolicy, TransactionKind};
 use dialect::Sql;
 use param::Params;
 use row::FromRow;
@@ -131,7 +131,7 @@ impl SqlStore {
         let fence = Fence {
             leases: &[*lease],
             spaces,
-            on_locked: OnLocked::Wait,
+            lock_policy: LockPolicy::Wait,
         };
         let inner = self.backend.begin(kind, Some(fence)).await?;
         Ok(Transaction::new(inner, self.backend.shards()))

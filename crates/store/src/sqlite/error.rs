@@ -16,7 +16,7 @@ pub(super) fn store_error(error: Error) -> StoreError {
 pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     match error.as_database_error()?.is_unique_violation() {
         true => Some(WriteError::ALREADY_STORED),
-        false => (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REFUSED),
+        false => (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REJECTED),
     }
 }
 

@@ -65,6 +65,8 @@ fn is_unbounded(step: &str) -> bool {
         "file_refs",
         "files",
         "dropped_bodies",
+        "waiting",
+        "withheld_versions",
     ];
     let reads_whole_space = step.ends_with("(space=?)")
         && !step.contains("files_to_fetch")

@@ -16,7 +16,8 @@ use super::{combine, relay, tls};
 use crate::postgres::OpenError;
 use crate::postgres::error::connect_failed;
 
-/// Statements each connection keeps prepared. The store has about 150.
+/// Statements each connection keeps prepared. The store has about 150, plus the combinations of
+/// writes in recent commits.
 const PREPARED_STATEMENTS: usize = 256;
 const NO_TLS: &str =
     "`sslmode` requires TLS, but the server does not offer it; enable `ssl` on the server";

@@ -24,7 +24,7 @@ pub(super) struct FileLookup {
 
 /// For each added or removed reference: the file, its row, and whether its id is stored with a
 /// different size.
-const TOUCHED: &str = "WITH touched AS MATERIALIZED (
+const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
             coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added
         FROM $rows
@@ -57,7 +57,7 @@ impl FileLookup {
             .with("version", |(_, version, _)| *version)
             .with("id", |(.., file)| file.map(|file| file.id))
             .with("size", |(.., file)| file.map(|file| file.size))
-            .statement(TOUCHED)
+            .statement(AFFECTED_FILES)
     }
 
     /// Reads the affected files, by space.
@@ -177,7 +177,7 @@ impl FileWrites {
         ]
     }
 
-    /// Reads the rows that [`FileWrites::statements`] write.
+    /// Updates the spaces' file counters. Must run after [`FileWrites::statements`].
     pub(super) fn update_spaces(&self) -> ListStatement<'_> {
         List::of(&self.spaces)
             .with("space", |(space, ..)| *space)

@@ -21,7 +21,7 @@ use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 
 use super::SqlStore;
-use super::backend::{Fence, LockedSpace, LockedSpaces, OnLocked, TransactionKind, WriteError};
+use super::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind, WriteError};
 use super::operations::passes::queue_all;
 use super::param::column;
 use super::transaction::Transaction;
@@ -39,12 +39,12 @@ pub(super) async fn commit(
     store: &SqlStore,
     leases: &[Lease],
     batches: &[SpaceBatch],
-    on_locked: OnLocked,
+    lock_policy: LockPolicy,
 ) -> StoreResult<Vec<BatchResult>> {
     let fence = Fence {
         leases,
         spaces: &column(batches, |batch| batch.space),
-        on_locked,
+        lock_policy,
     };
     let (mut tx, mut locked) = begin(store, fence).await?;
     let mut results = Vec::with_capacity(batches.len());
@@ -109,7 +109,7 @@ pub(super) async fn write_batch(
     let fence = Fence {
         leases: &[*lease],
         spaces: &[space],
-        on_locked: OnLocked::Wait,
+        lock_policy: LockPolicy::Wait,
     };
     let mut locked = tx.fenced_spaces(fence.spaces).await?;
     let batch = batch.into();
@@ -127,9 +127,7 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     let mut waves = Vec::new();
     let (mut start, mut bytes, mut spaces) = (0, 0, HashSet::new());
     for (index, SpaceBatch { space, batch }) in batches.iter().enumerate() {
-        let inserted: u64 = batch.inserts.iter().map(|row| row.stored_bytes()).sum();
-        let filled: usize = batch.add_bodies.iter().map(|(_, body)| body.len()).sum();
-        let batch_bytes = inserted + filled as u64;
+        let batch_bytes = batch.bytes();
         if !spaces.is_empty() && (spaces.contains(space) || bytes + batch_bytes > STATEMENT_BYTES) {
             waves.push(start..index);
             (start, bytes) = (index, 0);
@@ -191,7 +189,7 @@ async fn write_wave(
 
 /// The checks that need no stored state besides the space's row.
 fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> BatchResult {
-    if space.is_none() && fence.on_locked == OnLocked::Skip {
+    if space.is_none() && fence.lock_policy == LockPolicy::Skip {
         return Err(BatchError::Busy);
     }
     let Some(space) = space.filter(|space| space.is_hosted) else {

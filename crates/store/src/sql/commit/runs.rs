@@ -42,7 +42,7 @@ impl StoredRun {
 
 /// The runs that contain the items, each with whether it is its collection's first and the start
 /// of the next.
-const TOUCHED: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
+const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
         (SELECT b.first FROM runs b
          WHERE b.space = r.space AND b.collection = r.collection AND b.first < r.first
          ORDER BY b.first DESC LIMIT 1) IS NULL,
@@ -87,7 +87,7 @@ const UPDATE: &str = "UPDATE runs AS r
 #[derive(Default)]
 pub(super) struct RunWrites {
     /// The existing collections, until [`RunWrites::resolve`].
-    pending: BTreeMap<CollectionNumber, Pending>,
+    pending: BTreeMap<CollectionNumber, PendingCollection>,
     /// The items whose runs are not known yet.
     to_locate: Vec<(CollectionNumber, Item)>,
     inserted: Vec<(CollectionNumber, StoredRun)>,
@@ -95,7 +95,7 @@ pub(super) struct RunWrites {
     deleted: Vec<(CollectionNumber, StoredRun)>,
 }
 
-struct Pending {
+struct PendingCollection {
     items: ItemSums,
     /// The runs that contain the items, by their start. A span is known if the run can overflow.
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
@@ -132,7 +132,8 @@ impl RunWrites {
                 self.to_locate.push((collection, last.first));
             }
         }
-        self.pending.insert(collection, Pending { items, runs });
+        self.pending
+            .insert(collection, PendingCollection { items, runs });
     }
 
     /// Reads the remaining runs, applies the changes, and splits the runs that overflow. Must
@@ -151,7 +152,7 @@ impl RunWrites {
             }
         }
         let mut long = Vec::new();
-        for (&collection, Pending { items, runs }) in &mut pending {
+        for (&collection, PendingCollection { items, runs }) in &mut pending {
             for (item, change) in &*items {
                 let start = runs.range(..=item).next_back().or(runs.first_key_value());
                 let start = start.map(|(start, _)| *start);
@@ -220,7 +221,7 @@ fn locate(items: &[(CollectionNumber, Item)]) -> ListStatement<'_> {
         .with("space", |((space, _), _)| *space)
         .with("collection", |((_, collection), _)| *collection)
         .with("item", |(_, item)| item_key(item))
-        .statement(TOUCHED)
+        .statement(CONTAINING_RUNS)
 }
 
 fn span_items(runs: &[LongRun]) -> ListStatement<'_> {

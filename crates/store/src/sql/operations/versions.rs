@@ -22,7 +22,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Lease, SpaceBatch};
 use crate::sql::SqlStore;
-use crate::sql::backend::OnLocked;
+use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
@@ -282,7 +282,7 @@ impl VersionStore for SqlStore {
         batches: &[SpaceBatch],
     ) -> StoreResult<Vec<Result<(), BatchError>>> {
         let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, commit::commit(self, leases, batches, OnLocked::Wait))
+        self.run(op, commit::commit(self, leases, batches, LockPolicy::Wait))
             .await
     }
 
@@ -292,7 +292,7 @@ impl VersionStore for SqlStore {
         batches: &[SpaceBatch],
     ) -> StoreResult<Vec<Result<(), BatchError>>> {
         let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, commit::commit(self, leases, batches, OnLocked::Skip))
+        self.run(op, commit::commit(self, leases, batches, LockPolicy::Skip))
             .await
     }
 }

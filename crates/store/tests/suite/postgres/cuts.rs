@@ -102,22 +102,6 @@ impl CutHarness {
         }
     }
 
-    /// Like [`CutHarness::assert_atomic`], for an operation of several transactions. The state
-    /// after each transaction must also pass `check`.
-    pub(crate) async fn assert_consistent<P>(
-        &mut self,
-        prepare: impl AsyncFn(&dyn Store) -> P,
-        operation: impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
-        check: impl AsyncFn(&dyn Store, &P),
-    ) {
-        for cut in [Cut::Before, Cut::After] {
-            let (changed_at, last) = self
-                .cut_each_statement(cut, &prepare, &operation, &check)
-                .await;
-            assert!(changed_at.len() > 1 && changed_at.iter().all(|cut| *cut <= last));
-        }
-    }
-
     /// Cuts the operation at each statement. Returns the statement numbers at which the database
     /// changed, and the number of the last statement.
     async fn cut_each_statement<P>(
@@ -332,7 +316,7 @@ async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
     };
     let mut harness = CutHarness::start().await;
     harness
-        .assert_consistent(
+        .assert_atomic(
             async |store| {
                 let (space_id, lease) = host_space(store, 1).await;
                 store.store_writer(&lease, &space_id, WRITER).await.unwrap();

@@ -626,6 +626,14 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
         batch_with_files(1_000..1_000 + STORED),
     )
     .await;
+    let numbers = 100_000..102_000;
+    let rarely_used_tables = Batch {
+        withheld: numbers.clone().map(|number| version(number).id).collect(),
+        waiting: waiting_writes(50, 2_000),
+        ..insert_batch(numbers.map(version).collect())
+    };
+    let (other, _) = host_space(&*store, 2).await;
+    commit(&*store, &lease, other, rarely_used_tables).await;
     // Pending statistics are flushed by the first statement that runs at least a second later.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     store.host_property("did").await.unwrap();
