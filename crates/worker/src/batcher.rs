@@ -6,9 +6,11 @@
 //! timer.
 //!
 //! All small commands share the *express* lane, which makes the groups as large as possible. Work
-//! that would delay them goes to the *bulk* lanes, by shard: large commits, and commits of a space
-//! that another transaction has locked.
+//! that would delay them goes to the *bulk* lanes, by shard: large or expensive commits, and those
+//! of a space that another transaction has locked.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +20,7 @@ use engine::rows::{Batch, RowQuery, RowSet, VersionRow};
 use futures::FutureExt;
 use instrumentation::{record_result, span};
 use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
 use prometheus::{Histogram, IntCounterVec};
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreResult};
 use tokio::sync::{mpsc, oneshot};
@@ -30,13 +33,23 @@ use crate::shards::LeaseWatch;
 
 /// Queued commands per lane.
 const QUEUE_CAPACITY: usize = 1_024;
-/// A group takes no more commands once it has this many rows, which bounds its duration.
-const ROWS_PER_GROUP: usize = 2_048;
-/// The size limit for the express lane. A larger read runs at once instead, so that a bulk upload is
-/// judged while its previous commit is in flight.
-const MAX_EXPRESS_ROWS: usize = 32;
-/// A commit counts as at least one row for each multiple of this size.
-const ROW_BYTES: usize = 4 << 10;
+/// A group takes no more commands once it has this weight, which bounds its duration. A command
+/// weighs 1 for each row, or for each [`BYTES_PER_WEIGHT`] if that is more.
+const MAX_GROUP_WEIGHT: usize = 2_048;
+/// A heavier read runs at once instead, so that a bulk upload is judged while its previous commit is
+/// in flight.
+const MAX_EXPRESS_WEIGHT: usize = 32;
+const BYTES_PER_WEIGHT: u64 = 4 << 10;
+/// Enough to isolate a few corrupt spaces in a group. More suggest that the whole database fails.
+const MAX_SPLITS: usize = 32;
+
+/// Whether a command's weight is a bound on its cost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cost {
+    Bounded,
+    /// The command must stay out of the express lane.
+    Unbounded,
+}
 
 /// A handle to the lanes.
 #[derive(Clone)]
@@ -44,9 +57,10 @@ pub(crate) struct Batcher {
     store: Arc<dyn Store>,
     express: mpsc::Sender<Command>,
     bulk: Vec<mpsc::Sender<Command>>,
+    queued: QueuedCommits,
     results: IntCounterVec,
     duration: Histogram,
-    versions: Arc<AtomicU64>,
+    versions_committed: Arc<AtomicU64>,
 }
 
 type Reply<T> = oneshot::Sender<Result<T, StoreFailure>>;
@@ -70,40 +84,63 @@ struct Commit {
     batch: SpaceBatch,
     span: Span,
     reply: Reply<Outcome>,
+    _queued: QueuedCommit,
+}
+
+/// The number of commits of each space that a lane has not finished.
+type QueuedCommits = Arc<Mutex<HashMap<ContentId, usize>>>;
+
+/// Counts a commit in [`QueuedCommits`] until dropped.
+struct QueuedCommit(QueuedCommits, ContentId);
+
+impl QueuedCommit {
+    fn new(queued: &QueuedCommits, space: ContentId) -> QueuedCommit {
+        *queued.lock().entry(space).or_default() += 1;
+        QueuedCommit(Arc::clone(queued), space)
+    }
+}
+
+impl Drop for QueuedCommit {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut count) = self.0.lock().entry(self.1) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
 }
 
 /// The result of a commit that did not fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Committed,
-    /// Nothing was written, because the express lane waits for no lock.
+    /// Nothing was written, because the express lane does not wait for a locked space.
     Busy,
 }
 
 impl Command {
-    /// Roughly the number of rows that it touches, and at least 1.
-    fn rows(&self) -> usize {
-        let rows = match self {
-            Command::Read(read) => query_rows(&read.query),
-            Command::Commit(commit) => batch_rows(&commit.batch.batch),
+    fn weight(&self) -> usize {
+        let weight = match self {
+            Command::Read(read) => query_weight(&read.query),
+            Command::Commit(commit) => batch_weight(&commit.batch.batch),
             Command::Settle(_) => 0,
         };
-        rows.max(1)
+        weight.max(1)
     }
 }
 
-fn query_rows(query: &RowQuery) -> usize {
+fn query_weight(query: &RowQuery) -> usize {
     query.versions.len().max(query.records.len())
 }
 
-fn batch_rows(batch: &Batch) -> usize {
-    let (put, delete) = (&batch.waiting.put, &batch.waiting.delete);
-    let rows = batch.inserts.len() + batch.body_changes().count() + put.len() + delete.len();
-    let inserted = batch.inserts.iter().filter_map(|row| row.body.as_ref());
-    let filled = batch.add_bodies.iter().map(|(_, body)| body);
-    let waiting = put.iter().filter_map(|(_, version)| version.as_ref());
-    let bytes: usize = inserted.chain(filled).chain(waiting).map(Vec::len).sum();
-    rows.max(bytes / ROW_BYTES)
+fn batch_weight(batch: &Batch) -> usize {
+    let versions = batch.inserts.len() + batch.body_changes().count();
+    let waiting = batch.waiting.put.len() + batch.waiting.delete.len();
+    let files = batch.files.iter().chain(&batch.released);
+    let files: usize = files.map(|version| version.files.len()).sum();
+    let bytes = usize::try_from(batch.bytes() / BYTES_PER_WEIGHT);
+    (versions + waiting + files).max(bytes.unwrap_or(usize::MAX))
 }
 
 impl Batcher {
@@ -116,7 +153,7 @@ impl Batcher {
         lanes: usize,
         metrics: &WorkerMetrics,
     ) -> Batcher {
-        let versions = Arc::default();
+        let versions_committed = Arc::default();
         let start = |is_express| {
             let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let lane = Lane {
@@ -124,7 +161,7 @@ impl Batcher {
                 store: Arc::clone(store),
                 leases: leases.clone(),
                 flush_queue: Arc::clone(flush_queue),
-                versions: Arc::clone(&versions),
+                versions_committed: Arc::clone(&versions_committed),
                 group_size: metrics.commit_group_size.clone(),
             };
             tokio::spawn(lane.run(receiver));
@@ -132,9 +169,10 @@ impl Batcher {
         };
         Batcher {
             store: Arc::clone(store),
+            queued: Arc::default(),
             express: start(true),
             bulk: (1..lanes.max(2)).map(|_| start(false)).collect(),
-            versions,
+            versions_committed,
             results: metrics.commits.clone(),
             duration: metrics.commit_duration.clone(),
         }
@@ -145,8 +183,21 @@ impl Batcher {
         self.express.is_closed() || self.bulk.iter().any(mpsc::Sender::is_closed)
     }
 
-    /// Waits for the shard's queued batches. A space is opened only after this, because a batch
-    /// from its previous task would invalidate the state just loaded.
+    /// Waits for the space's queued batches. It is opened only after this, because a batch from its
+    /// previous task would invalidate the state just loaded.
+    pub(crate) async fn settle_space(
+        &self,
+        shard: Shard,
+        space: ContentId,
+    ) -> Result<(), StoreFailure> {
+        let is_queued = self.queued.lock().contains_key(&space);
+        match is_queued {
+            true => self.settle(shard).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Waits for the shard's queued batches.
     pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
         submit(&self.express, Command::Settle).await?;
         submit(self.bulk_lane(shard), Command::Settle).await
@@ -154,7 +205,7 @@ impl Batcher {
 
     /// Versions committed since the start.
     pub(crate) fn versions_committed(&self) -> u64 {
-        self.versions.load(Ordering::Relaxed)
+        self.versions_committed.load(Ordering::Relaxed)
     }
 
     fn bulk_lane(&self, shard: Shard) -> &mpsc::Sender<Command> {
@@ -166,9 +217,15 @@ impl Batcher {
         &self,
         space: ContentId,
         query: RowQuery,
+        cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        let has_payload = !query.bodies.is_empty() || !query.waiting.is_empty();
-        if has_payload || query_rows(&query) > MAX_EXPRESS_ROWS {
+        // Only ingest reads records. The reads that serve peers must not wait for a commit.
+        let is_express = cost == Cost::Bounded
+            && !query.records.is_empty()
+            && query.bodies.is_empty()
+            && query.waiting.is_empty()
+            && query_weight(&query) <= MAX_EXPRESS_WEIGHT;
+        if !is_express {
             let rows = self.store.read(&space, &query).await;
             return rows.map_err(to_store_failure);
         }
@@ -190,6 +247,7 @@ impl Batcher {
         lease: Lease,
         space: ContentId,
         batch: Arc<Batch>,
+        cost: Cost,
         span: Span,
     ) -> Result<(), StoreFailure> {
         let _timer = self.duration.start_timer();
@@ -202,10 +260,11 @@ impl Batcher {
                 },
                 span: span.clone(),
                 reply,
+                _queued: QueuedCommit::new(&self.queued, space),
             })
         };
         let mut result = Ok(Outcome::Busy);
-        if batch_rows(&batch) <= MAX_EXPRESS_ROWS {
+        if cost == Cost::Bounded && batch_weight(&batch) <= MAX_EXPRESS_WEIGHT {
             result = submit(&self.express, command).await;
         }
         if result == Ok(Outcome::Busy) {
@@ -242,22 +301,22 @@ struct Lane {
     leases: LeaseWatch,
     flush_queue: Arc<FlushQueue>,
     group_size: Histogram,
-    versions: Arc<AtomicU64>,
+    versions_committed: Arc<AtomicU64>,
 }
 
 impl Lane {
     async fn run(self, mut commands: mpsc::Receiver<Command>) {
         while let Some(first) = commands.recv().await {
             let (mut reads, mut commits, mut settled) = (Vec::new(), Vec::new(), Vec::new());
-            let (mut next, mut rows) = (Some(first), 0);
+            let (mut next, mut weight) = (Some(first), 0);
             while let Some(command) = next.take() {
-                rows += command.rows();
+                weight += command.weight();
                 match command {
                     Command::Read(read) => reads.push(read),
                     Command::Commit(commit) => commits.push(commit),
                     Command::Settle(reply) => settled.push(reply),
                 }
-                if rows < ROWS_PER_GROUP {
+                if weight < MAX_GROUP_WEIGHT {
                     next = commands.try_recv().ok();
                 }
             }
@@ -271,7 +330,7 @@ impl Lane {
 
     /// Halves a group that meets corrupt data, so that only the space at fault fails.
     async fn read(&self, reads: Vec<Read>) {
-        let mut groups = vec![reads];
+        let (mut groups, mut splits) = (vec![reads], 0..MAX_SPLITS);
         while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
             let queries: Vec<_> = group.iter().map(|read| (read.space, &read.query)).collect();
             match catch_panic(self.store.read_many(&queries)).await {
@@ -280,7 +339,7 @@ impl Lane {
                         let _ = read.reply.send(Ok(rows));
                     }
                 }
-                Err(StoreError::Corrupt(_)) if group.len() > 1 => {
+                Err(StoreError::Corrupt(_)) if group.len() > 1 && splits.next().is_some() => {
                     groups.extend([group.split_off(group.len() / 2), group]);
                 }
                 Err(error) => {
@@ -296,9 +355,9 @@ impl Lane {
     /// Halves a group that meets corrupt data or a lost lease, so that only the space or the shard
     /// at fault fails. Neither error leaves anything written.
     async fn commit(&self, mut commits: Vec<Commit>) {
-        let is_lost =
+        let lacks_valid_lease =
             |commit: &mut Commit| self.leases.for_shard(commit.lease.shard) != Some(commit.lease);
-        for Commit { lease, reply, .. } in commits.extract_if(.., is_lost) {
+        for Commit { lease, reply, .. } in commits.extract_if(.., lacks_valid_lease) {
             let is_paused = self.leases.current().contains(&lease);
             let _ = reply.send(Err(match is_paused {
                 true => StoreFailure::Unavailable,
@@ -306,7 +365,7 @@ impl Lane {
             }));
         }
         commits.sort_by_key(|commit| commit.lease.shard);
-        let mut groups = vec![commits];
+        let (mut groups, mut splits) = (vec![commits], 0..MAX_SPLITS);
         while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
             let mut leases: Vec<_> = group.iter().map(|commit| commit.lease).collect();
             leases.dedup();
@@ -315,7 +374,9 @@ impl Lane {
                     self.finish(group, outcomes.into_iter().map(to_outcome));
                     continue;
                 }
-                Err(StoreError::Corrupt(_)) if group.len() > 1 => group.len() / 2,
+                Err(StoreError::Corrupt(_)) if group.len() > 1 && splits.next().is_some() => {
+                    group.len() / 2
+                }
                 Err(StoreError::Fenced) if leases.len() > 1 => {
                     let middle = leases[leases.len() / 2];
                     let is_before = |commit: &&Commit| commit.lease != middle;
@@ -362,7 +423,7 @@ impl Lane {
         for (Commit { batch, reply, .. }, outcome) in group.into_iter().zip(outcomes) {
             if outcome == Ok(Outcome::Committed) {
                 let count = batch.batch.inserts.len() as u64;
-                self.versions.fetch_add(count, Ordering::Relaxed);
+                self.versions_committed.fetch_add(count, Ordering::Relaxed);
             }
             // An unavailable store may have committed, and an empty flush is cheap.
             if matches!(

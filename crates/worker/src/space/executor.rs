@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use engine::rows::OpenedSpace;
 use engine::{Effect, Event, Metric, Millis, PeerId, StoreFailure};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -16,12 +17,17 @@ use super::file_effects::FileEffects;
 use super::peers::to_connection_id;
 use super::storage::SpaceStorage;
 use super::trace::WriteTrace;
+use crate::batcher::Cost;
 use crate::database::to_store_failure;
 use crate::files::{Downloader, UploadBudget, Uploader};
 use crate::hosting::{UserRecorder, may_change_passes};
 use crate::scheduling::{AddressLimiter, Submitter};
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
+
+/// The store returns a collection's name with each of its versions, and the protocol does not limit
+/// its length. A space with a name of more bytes than this shares no express group.
+const MAX_EXPRESS_NAME_BYTES: usize = 1 << 10;
 
 /// The process-wide components to which executors delegate.
 pub(crate) struct EffectServices {
@@ -59,6 +65,7 @@ pub(super) struct Executor {
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
     passes: Passes,
+    cost: Cost,
     trace: WriteTrace,
 }
 
@@ -78,9 +85,10 @@ impl Executor {
         leases: LeaseWatch,
         space: ContentId,
         lease: Lease,
-        is_carry_space: bool,
+        stored: &OpenedSpace,
     ) -> Executor {
         Executor {
+            cost: cost_of(stored.sums.iter().map(|(name, _)| name)),
             space,
             lease,
             leases,
@@ -96,7 +104,7 @@ impl Executor {
                 Arc::clone(&services.upload_budget),
             ),
             in_flight: FuturesUnordered::new(),
-            passes: match is_carry_space {
+            passes: match stored.policy.is_carry_space {
                 true => Passes::Unchanged,
                 false => Passes::NotACarrySpace,
             },
@@ -126,6 +134,7 @@ impl Executor {
     /// Starts an asynchronous effect, or translates a synchronous one for the caller.
     pub(super) fn execute(&mut self, effect: Effect, now: Millis) -> Option<Action> {
         let (space, lease, storage) = (self.space, self.lease, Arc::clone(&self.storage));
+        let cost = self.cost;
         let send = |message| Some(Action::Send(message));
         match effect {
             Effect::Verify {
@@ -169,7 +178,7 @@ impl Executor {
                 })
             }
             Effect::ReadRows { job, query } => self.start(async move {
-                let rows = storage.read(space, query).await;
+                let rows = storage.read(space, query, cost).await;
                 Event::RowsRead { job, rows }
             }),
             Effect::ReadRuns {
@@ -215,9 +224,15 @@ impl Executor {
                 if has_passes {
                     self.passes = Passes::Committing;
                 }
+                if cost == Cost::Bounded {
+                    self.cost = cost_of(batch.inserts.iter().map(|row| &row.collection));
+                }
+                let cost = self.cost;
                 let span = self.trace.commit(batch.inserts.len());
                 self.start(async move {
-                    let outcome = storage.commit(lease, space, batch, has_passes, span).await;
+                    let outcome = storage
+                        .commit(lease, space, batch, cost, has_passes, span)
+                        .await;
                     Event::Committed { job, outcome }
                 })
             }
@@ -270,5 +285,12 @@ impl Executor {
     ) -> Option<Action> {
         let valid = self.leases.until_valid(self.lease);
         self.start(read.then(|event| valid.map(|()| event)))
+    }
+}
+
+fn cost_of<'a>(mut collections: impl Iterator<Item = &'a String>) -> Cost {
+    match collections.any(|name| name.len() > MAX_EXPRESS_NAME_BYTES) {
+        true => Cost::Unbounded,
+        false => Cost::Bounded,
     }
 }

@@ -153,6 +153,7 @@ impl SpaceOpener {
         let state = HostingState { read_key, policy };
         let peers = Peers::new(to_front.clone(), sockets, state, registration);
 
+        let executor = Executor::new(&self.services, self.leases.clone(), space, lease, &stored);
         let limits = Arc::clone(&config.engine);
         let mut engine = Engine::new(self.node, stored.sums, judge, read_key, policy, limits);
         engine.load_waiting(stored.waiting);
@@ -162,14 +163,13 @@ impl SpaceOpener {
         if needs_restore {
             engine.begin_restore();
         }
-        let leases = self.leases.clone();
         let recorder = self.services.users.clone();
         let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
         let task = SpaceTask::new(
             engine,
             guard,
             peers,
-            Executor::new(&self.services, leases, space, lease, policy.is_carry_space),
+            executor,
             BucketReader::new(
                 Arc::clone(&self.bucket),
                 space,
@@ -242,7 +242,7 @@ impl Waiters {
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
-            // So are the pending files.
+            // Opening the space finds its pending files.
             Input::RescanFiles => {}
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),

@@ -10,7 +10,7 @@ use minca_sync::close::Close;
 use store::{Lease, Store, StoreError};
 use tracing::Span;
 
-use crate::batcher::Batcher;
+use crate::batcher::{Batcher, Cost};
 use crate::database::{parse_constitution, to_store_failure};
 use crate::hosting::{HostingContext, PassApplier};
 use crate::scheduling::{FairSemaphore, Submitter};
@@ -89,7 +89,7 @@ impl SpaceStorage {
         space: ContentId,
         lease: Lease,
     ) -> Result<LoadedSpace, Rejection> {
-        let settled = self.batcher.settle(lease.shard).await;
+        let settled = self.batcher.settle_space(lease.shard, space).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
         let read_policy = self.store.read_policy(&space).await?;
         let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
@@ -128,8 +128,9 @@ impl SpaceStorage {
         &self,
         space: ContentId,
         query: RowQuery,
+        cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        self.batcher.read(space, query).await
+        self.batcher.read(space, query, cost).await
     }
 
     /// Commits a batch. If it `has_passes`, they are applied before the engine can acknowledge it.
@@ -138,10 +139,13 @@ impl SpaceStorage {
         lease: Lease,
         space: ContentId,
         batch: Arc<Batch>,
+        cost: Cost,
         has_passes: bool,
         span: Span,
     ) -> Result<(), StoreFailure> {
-        let outcome = self.batcher.commit(lease, space, batch, span).await;
+        // The store may queue every pass of the space.
+        let cost = if has_passes { Cost::Unbounded } else { cost };
+        let outcome = self.batcher.commit(lease, space, batch, cost, span).await;
         // A commit that reported failure may have succeeded.
         if has_passes && let Some(passes) = &self.passes {
             passes.apply_with_retry(lease, space).await;

@@ -81,7 +81,7 @@ async fn a_lost_lease_or_a_corrupt_space_does_not_fail_the_rest_of_a_group() {
 }
 
 #[tokio::test]
-async fn a_locked_space_delays_no_other() {
+async fn a_locked_space_delays_no_small_write_and_no_opening() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;
     let mut session = PgConnection::connect(&cluster.server.url()).await.unwrap();
@@ -90,6 +90,8 @@ async fn a_locked_space_delays_no_other() {
     let versions = push_together(&mut host, &mut devices).await;
     for index in [0, 1, 3, 4, 2] {
         if index == 2 {
+            // Shard 6 has the same bulk lane.
+            Device::join(&mut host, 6).await;
             session.execute("COMMIT").await.unwrap();
         }
         let stored = host.front.next_stored(devices[index].connection).await;
@@ -100,15 +102,26 @@ async fn a_locked_space_delays_no_other() {
 }
 
 #[tokio::test]
-async fn large_commits_run_beside_small_ones() {
+async fn large_and_expensive_commits_run_beside_small_ones() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;
     let permits = host.store.middleware.block_commits().await;
     let text = "x".repeat(200_000);
-    for device in &mut devices[..4] {
-        let version = device.signer.write(&Draft::first("large", &text));
+    let large = Draft::first("large", &text);
+    let long_name = Draft {
+        collection: &text[..2_000],
+        ..Draft::first("small", "text")
+    };
+    // Each kind fills one of the two bulk lanes.
+    for (device, draft) in devices
+        .iter_mut()
+        .zip([&large, &long_name, &large, &long_name])
+    {
+        let version = device.signer.write(draft);
         host.front.push(device.connection, &version).await;
     }
+    let verified = host.metrics.verifications.with_label_values(&["valid"]);
+    eventually_eq!(verified.get(), 9);
     host.store.middleware.wait_for_blocked_commits(2).await;
     devices[4].push(&mut host).await;
     host.store.middleware.wait_for_blocked_commits(3).await;
