@@ -69,6 +69,12 @@ impl WorkerConfig {
         wait.saturating_add(Duration::from_secs(60))
     }
 
+    /// The limit on concurrent lookups, and that on concurrent loads of spaces. Without them, mass
+    /// reconnects would queue thousands of reads ahead of commits until those time out.
+    pub(crate) fn max_concurrent_admission_reads(&self) -> usize {
+        2 * self.max_concurrent_bulk_reads.max(1)
+    }
+
     pub(crate) fn flush_policy(&self) -> FlushPolicy {
         FlushPolicy {
             max_age: self.flush_after,

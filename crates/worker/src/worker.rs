@@ -158,7 +158,7 @@ impl Worker {
             storage: Arc::new(SpaceStorage::new(
                 store.clone(),
                 batcher.clone(),
-                config.max_concurrent_bulk_reads,
+                &config,
                 passes.clone(),
                 hosting.clone(),
             )),
@@ -206,6 +206,7 @@ impl Worker {
             opener,
             parser,
             store.clone(),
+            config.max_concurrent_admission_reads(),
             leases.clone(),
             to_front.clone(),
             &metrics,

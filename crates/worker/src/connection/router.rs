@@ -11,8 +11,9 @@ use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use prometheus::IntGauge;
 use store::Store;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::{Duration, timeout};
 
 use super::parser::Parser;
 use super::task::Connection;
@@ -21,6 +22,9 @@ use crate::shards::LeaseWatch;
 use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutcome, SpaceOpener};
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
+
+/// Bounds the queue of lookups while the database hangs. The front-end retries.
+const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the rest of the worker reach the tasks of spaces.
 #[derive(Clone)]
@@ -71,6 +75,7 @@ pub(crate) struct Router {
     opener: Arc<SpaceOpener>,
     parser: Arc<Parser>,
     store: Arc<dyn Store>,
+    lookups: Arc<Semaphore>,
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
     commands: mpsc::Receiver<(ContentId, Input)>,
@@ -87,6 +92,7 @@ impl Router {
         opener: SpaceOpener,
         parser: Parser,
         store: Arc<dyn Store>,
+        max_lookups: usize,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
         metrics: &WorkerMetrics,
@@ -100,6 +106,7 @@ impl Router {
             opener: Arc::new(opener),
             parser: Arc::new(parser),
             store,
+            lookups: Arc::new(Semaphore::new(max_lookups)),
             leases,
             to_front,
             commands,
@@ -137,8 +144,12 @@ impl Router {
         match message {
             ToWorker::Lookup { request, space } => {
                 let (store, to_front) = (Arc::clone(&self.store), self.to_front.clone());
+                let permit = Arc::clone(&self.lookups).acquire_owned();
                 tokio::spawn(async move {
-                    let policy = read_policy(&*store, &space).await;
+                    let policy = match timeout(LOOKUP_QUEUE_TIMEOUT, permit).await {
+                        Ok(_permit) => read_policy(&*store, &space).await,
+                        Err(_) => ReadPolicy::Unavailable,
+                    };
                     let _ = to_front.send(ToFront::ReadPolicy { request, policy }).await;
                 });
             }

@@ -8,9 +8,11 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use store::{Lease, Store, StoreError};
+use tokio::sync::Semaphore;
 use tracing::Span;
 
 use crate::batcher::{Batcher, Cost};
+use crate::config::WorkerConfig;
 use crate::database::{parse_constitution, to_store_failure};
 use crate::hosting::{HostingContext, PassApplier};
 use crate::scheduling::{FairSemaphore, Submitter};
@@ -55,6 +57,7 @@ pub(crate) struct SpaceStorage {
     store: Arc<dyn Store>,
     batcher: Batcher,
     bulk_reads: FairSemaphore,
+    loads: Semaphore,
     /// `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
     hosting: Option<Arc<HostingContext>>,
@@ -64,14 +67,15 @@ impl SpaceStorage {
     pub(crate) fn new(
         store: Arc<dyn Store>,
         batcher: Batcher,
-        max_concurrent_bulk_reads: usize,
+        config: &WorkerConfig,
         passes: Option<Arc<PassApplier>>,
         hosting: Option<Arc<HostingContext>>,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
             batcher,
-            bulk_reads: FairSemaphore::new(max_concurrent_bulk_reads),
+            bulk_reads: FairSemaphore::new(config.max_concurrent_bulk_reads),
+            loads: Semaphore::new(config.max_concurrent_admission_reads()),
             passes,
             hosting,
         }
@@ -91,9 +95,11 @@ impl SpaceStorage {
     ) -> Result<LoadedSpace, Rejection> {
         let settled = self.batcher.settle_space(lease.shard, space).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
+        let permit = self.loads.acquire().await;
         let read_policy = self.store.read_policy(&space).await?;
         let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
         let stored = self.store.open_space(&space).await?;
+        drop(permit);
         let mut stored = stored.ok_or(Close::NotAReader)?;
         if stored.policy.is_carry_space
             && let Some(passes) = &self.passes

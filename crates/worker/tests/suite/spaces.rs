@@ -552,3 +552,20 @@ async fn socket_replacement_is_rate_limited() {
     assert_eq!(host.front.next_code(4).await, 1013);
     assert_eq!(host.limit_hits("replacements"), 1);
 }
+
+#[tokio::test]
+async fn mass_reconnects_do_not_flood_the_database() {
+    let mut host = TestWorker::start(WorkerConfig::default()).await;
+    let peer = key(1).did();
+    for number in 0..100 {
+        let space = ContentId::of(&[number]);
+        let request = u64::from(number);
+        host.front.send(ToWorker::Lookup { request, space }).await;
+        host.front.admit(100 + request, space, peer).await;
+    }
+    for id in 0..200 {
+        host.front.next(id).await;
+    }
+    let peak = host.store.middleware.max_lookups.load(Ordering::SeqCst);
+    assert!((2..=12).contains(&peak), "{peak}");
+}

@@ -18,6 +18,9 @@ pub struct Faults {
     pub fails_heartbeats: AtomicBool,
     pub fails_restores: AtomicBool,
     pub fails_lookups: AtomicBool,
+    /// Reads of a read policy in flight, and their peak.
+    pub lookups: AtomicUsize,
+    pub max_lookups: AtomicUsize,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
     /// Each read of versions consumes a permit first.
@@ -50,6 +53,8 @@ impl Faults {
             fails_heartbeats: AtomicBool::new(false),
             fails_restores: AtomicBool::new(false),
             fails_lookups: AtomicBool::new(false),
+            lookups: AtomicUsize::new(0),
+            max_lookups: AtomicUsize::new(0),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
             bulk_reads: Semaphore::new(1_000_000),
@@ -131,6 +136,14 @@ impl Middleware for Faults {
         match operation.name {
             "open_space" => panics(&self.panics_at_open),
             "read_policy" if is_set(&self.fails_lookups) => return failed(),
+            "read_policy" => {
+                let count = self.lookups.fetch_add(1, Ordering::SeqCst) + 1;
+                self.max_lookups.fetch_max(count, Ordering::SeqCst);
+                tokio::task::yield_now().await;
+                let result = next.await;
+                self.lookups.fetch_sub(1, Ordering::SeqCst);
+                return result;
+            }
             "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
             "mark_restored" if is_set(&self.fails_restores) => return failed(),
             "versions" => {
