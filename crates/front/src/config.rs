@@ -56,7 +56,7 @@ pub struct Limits {
     /// Maximum HTTP connections per address, as a [`limits::Share`]; further ones get `429`. Behind
     /// a trusted proxy it limits each client's concurrent requests instead.
     pub http_connections_per_address: usize,
-    /// Maximum open sockets. A further upgrade displaces the oldest pending handshake, or gets
+    /// Maximum open sockets. A further upgrade evicts a pending handshake, or gets
     /// `503` if there is none.
     pub sockets: usize,
     /// Maximum open sockets per address, as a [`limits::Share`]. Further upgrades get `429`.

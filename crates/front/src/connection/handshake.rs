@@ -30,7 +30,7 @@ const HOLD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The state of a running handshake.
 struct Progress {
-    /// The start time, advanced to exclude the waits that the client causes.
+    /// The start time, advanced to exclude time in the address's queue and waiting for the hello.
     started: Instant,
     /// One of the address's concurrent handshakes.
     slot: Option<OwnedSemaphorePermit>,
@@ -94,13 +94,9 @@ where
     let shared = Arc::clone(&peer.shared);
     let router = &shared.router;
 
-    // Queueing instead of refusing spares a reconnecting office its clients' exponential backoff.
-    let (slot, deadline) = (
-        peer.permit.handshake_slot(),
-        progress.started + shared.timeouts.hold,
-    );
-    progress.slot = drive(peer, slot, true, deadline).await?.flatten();
-    if progress.slot.is_none() {
+    // Queueing instead of refusing avoids client backoff during a mass reconnect.
+    let deadline = progress.started + shared.timeouts.hold;
+    if !acquire_slot(peer, progress, deadline).await? {
         return Ok(Err(Refusal::Limited));
     }
     progress.started = Instant::now();
@@ -141,6 +137,10 @@ where
             None => hold(peer, progress, deadline, router.lookup(space)).await?,
         },
     };
+    // Otherwise all held handshakes would queue for verification at once.
+    if !acquire_slot(peer, progress, deadline).await? {
+        return Ok(Err(Refusal::Limited));
+    }
     let host = Arc::clone(&shared);
     let verify = async {
         let _thread = shared.signature_threads.acquire().await.ok()?;
@@ -172,6 +172,23 @@ where
         peer.permit.mailbox.open();
     }
     Ok(admission)
+}
+
+/// Waits for one of the address's slots, unless the handshake has one; false at `deadline`. The
+/// socket is not read, so that a long queue buffers no messages.
+async fn acquire_slot<S>(
+    peer: &mut Peer<S>,
+    progress: &mut Progress,
+    deadline: Instant,
+) -> Result<bool, Disconnect>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    if progress.slot.is_none() {
+        let slot = peer.permit.handshake_slot();
+        progress.slot = drive(peer, slot, false, deadline).await?.flatten();
+    }
+    Ok(progress.slot.is_some())
 }
 
 /// The first complete message, or [`Close::NoHello`] after `timeout`.
@@ -229,10 +246,15 @@ where
     let mut future = pin!(future);
     while Instant::now() < deadline {
         let reading = may_read && peer.early_message.is_none();
+        let saved = match &peer.early_message {
+            Some(Incoming::Text(text)) => text.len(),
+            Some(Incoming::Binary(bytes)) => bytes.len(),
+            _ => 0,
+        };
         let event = tokio::select! {
             biased;
             value = &mut future => return Ok(Some(value)),
-            event = peer.next_event(reading, 0, None, Some(deadline)) => event,
+            event = peer.next_event(reading, saved, None, Some(deadline)) => event,
         };
         match event {
             Ok(Event::Message(message)) => peer.early_message = Some(message),
@@ -257,7 +279,8 @@ fn classify(disconnect: Disconnect) -> HandshakeResult {
         Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::ConnectionLost) => {
             return HandshakeResult::DISCONNECTED;
         }
-        Disconnect::Dropped(DropReason::Evicted) => return HandshakeResult::OVERLOADED,
+        // Eviction picks the heaviest address, so a flood must not count as the host's failure.
+        Disconnect::Dropped(DropReason::Evicted) => return HandshakeResult::LIMITED,
         Disconnect::Dropped(_) => return HandshakeResult::TIMEOUT,
         Disconnect::Close { code, .. } => code,
     };

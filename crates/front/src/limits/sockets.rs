@@ -1,10 +1,11 @@
 //! The registry of open sockets, which enforces the socket limits of 04 §7.2.
 //!
-//! A pending handshake has proved nothing, so it only borrows spare capacity: it does not reduce the
-//! share of other addresses, and a new socket displaces it when the process is full.
+//! A pending handshake is unauthenticated, so it is preemptible: it does not reduce the share of
+//! other addresses, and a new socket evicts one when the process is full.
 
 use crate::config::Limits;
 use crate::limits::address::AddressKey;
+use crate::limits::pending::PendingHandshakes;
 use crate::limits::rate::Throttle;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::mailbox::{CloseCommand, Mailbox};
@@ -13,7 +14,7 @@ use limits::Share;
 use link::ConnectionId;
 use minca_sync::close::Close;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -39,8 +40,8 @@ pub(crate) struct SocketRegistry {
 struct Inner {
     last_id: u64,
     connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
-    /// Pending handshakes that have not been evicted, oldest first.
-    pending: BTreeMap<ConnectionId, Arc<Mailbox>>,
+    /// Pending handshakes that have not been evicted.
+    pending: PendingHandshakes,
     admitted: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
@@ -55,12 +56,12 @@ struct AddressUsage {
     /// New sockets that are exempt from `upgrade_rate`: one for each socket that the host closed
     /// through no fault of the client.
     redials: usize,
-    shared: Arc<AddressResources>,
+    address_limits: Arc<AddressLimits>,
 }
 
 /// The limits that an address's sockets apply without locking the registry.
 #[derive(Debug)]
-struct AddressResources {
+struct AddressLimits {
     handshakes: Arc<Semaphore>,
     read_bytes: Mutex<Throttle>,
 }
@@ -72,7 +73,7 @@ pub(crate) struct SocketPermit {
     pub(crate) connection: ConnectionId,
     pub(crate) address: AddressKey,
     pub(crate) mailbox: Arc<Mailbox>,
-    shared: Arc<AddressResources>,
+    address_limits: Arc<AddressLimits>,
     is_admitted: bool,
 }
 
@@ -133,18 +134,19 @@ impl SocketRegistry {
         }
         per_address.open += 1;
         per_address.redials = per_address.redials.saturating_sub(1);
-        let shared = Arc::clone(&per_address.shared);
+        let address_limits = Arc::clone(&per_address.address_limits);
         inner.last_id += 1;
         let connection = ConnectionId(inner.last_id);
         let mailbox = Arc::new(Mailbox::default());
         let entry = (address, Arc::clone(&mailbox));
         inner.connections.insert(connection, entry);
-        inner.pending.insert(connection, Arc::clone(&mailbox));
+        inner.pending.insert(address, connection);
         if admitted + inner.pending.len() > limits.sockets
-            && let Some((_, oldest)) = inner.pending.pop_first()
+            && let Some(evicted) = inner.pending.evict()
+            && let Some((_, evicted)) = inner.connections.get(&evicted)
         {
             // A closing handshake would keep the descriptor for seconds.
-            oldest.close(CloseCommand::Drop);
+            evicted.close(CloseCommand::Drop);
             self.metrics.record_limit("sockets");
         }
         Ok(SocketPermit {
@@ -152,7 +154,7 @@ impl SocketRegistry {
             connection,
             address,
             mailbox,
-            shared,
+            address_limits,
             is_admitted: false,
         })
     }
@@ -204,7 +206,7 @@ impl AddressUsage {
             admitted: 0,
             upgrade_rate: Throttle::new(limits.connection_rate_per_address, now),
             redials: 0,
-            shared: Arc::new(AddressResources {
+            address_limits: Arc::new(AddressLimits {
                 handshakes: Arc::new(Semaphore::new(limits.handshakes_per_address)),
                 read_bytes: Mutex::new(Throttle::new(limits.read_bytes, now)),
             }),
@@ -217,7 +219,7 @@ impl SocketPermit {
     pub(crate) fn handshake_slot(
         &self,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let handshakes = Arc::clone(&self.shared.handshakes);
+        let handshakes = Arc::clone(&self.address_limits.handshakes);
         if handshakes.available_permits() == 0 {
             self.sockets.metrics.record_limit("handshakes_per_address");
         }
@@ -226,7 +228,7 @@ impl SocketPermit {
 
     /// Charges input to the address. If that overdraws its limit, returns when to read again.
     pub(crate) fn charge_read(&self, now: Instant, bytes: usize) -> Option<Instant> {
-        self.shared.read_bytes.lock().charge(now, bytes)
+        self.address_limits.read_bytes.lock().charge(now, bytes)
     }
 
     /// Exempts the address's next socket from the rate limit. A rolling restart of the workers
@@ -242,7 +244,7 @@ impl SocketPermit {
     pub(crate) fn mark_admitted(&mut self) {
         self.is_admitted = true;
         let mut inner = self.sockets.inner.lock();
-        inner.pending.remove(&self.connection);
+        inner.pending.remove(self.address, self.connection);
         inner.admitted += 1;
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
             per_address.admitted += 1;
@@ -255,7 +257,7 @@ impl Drop for SocketPermit {
         let mut inner = self.sockets.inner.lock();
         inner.admitted -= usize::from(self.is_admitted);
         inner.connections.remove(&self.connection);
-        inner.pending.remove(&self.connection);
+        inner.pending.remove(self.address, self.connection);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
             per_address.open -= 1;
             per_address.admitted -= usize::from(self.is_admitted);
@@ -368,7 +370,20 @@ mod tests {
     }
 
     #[test]
-    fn pending_handshakes_give_way_oldest_first() {
+    fn a_flood_of_handshakes_evicts_only_its_own() {
+        let sockets = sockets(|limits| (limits.sockets, limits.sockets_per_address) = (9, 6));
+        let now = Instant::now();
+        let dial = |last| sockets.try_acquire(address(last), now).unwrap();
+        let early = dial(1);
+        let flood = [2, 3, 2, 3, 2, 3, 2, 3, 2, 3].map(dial);
+        let late = dial(4);
+        let is_evicted = |permit: &SocketPermit| permit.mailbox.close_command().is_some();
+        assert!(!is_evicted(&early) && !is_evicted(&late));
+        assert_eq!(flood.iter().filter(|permit| is_evicted(permit)).count(), 3);
+    }
+
+    #[test]
+    fn pending_handshakes_are_evicted_oldest_first() {
         let sockets = sockets(|limits| (limits.sockets, limits.sockets_per_address) = (4, 3));
         let now = Instant::now();
         let admitted = admit(&sockets, 1, 1, now);

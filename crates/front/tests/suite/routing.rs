@@ -200,7 +200,7 @@ async fn held_handshakes_free_their_slot_and_notice_a_disconnect() {
 }
 
 #[tokio::test]
-async fn held_handshakes_give_way_to_healthy_shards() {
+async fn held_handshakes_are_evicted_for_healthy_shards() {
     let (cluster, _a, _b) = two_workers(|config| config.limits.sockets = 2).await;
     let space = public_space();
     cluster.assign(space, None);

@@ -24,7 +24,7 @@ pub struct LimitsConfig {
     )]
     pub http_connections: u32,
 
-    /// Maximum open WebSockets. A further one displaces the oldest unfinished handshake, or else
+    /// Maximum open WebSockets. A further one evicts an unfinished handshake, or else
     /// gets HTTP 503, or close code 1013 from a worker
     #[arg(
         id = "limits.sockets",
