@@ -33,7 +33,8 @@ pub struct WorkerConfig {
     /// Concurrent group commits, at least 2: one for small batches, and the others for large ones.
     /// Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// Store connections that peers' downloads may occupy, at least 1.
+    /// Store connections that peers' downloads may occupy, at least 1. The same limit applies to the
+    /// lookups of handshakes and to loading spaces, so that a mass reconnect cannot delay commits.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.
@@ -67,12 +68,6 @@ impl WorkerConfig {
     pub fn max_flush_lag(&self) -> Duration {
         let wait = self.flush_after.saturating_mul(2);
         wait.saturating_add(Duration::from_secs(60))
-    }
-
-    /// The limit on concurrent lookups, and that on concurrent loads of spaces. Without them, mass
-    /// reconnects would queue thousands of reads ahead of commits until those time out.
-    pub(crate) fn max_concurrent_admission_reads(&self) -> usize {
-        2 * self.max_concurrent_bulk_reads.max(1)
     }
 
     pub(crate) fn flush_policy(&self) -> FlushPolicy {

@@ -158,7 +158,7 @@ impl Worker {
             storage: Arc::new(SpaceStorage::new(
                 store.clone(),
                 batcher.clone(),
-                &config,
+                config.max_concurrent_bulk_reads,
                 passes.clone(),
                 hosting.clone(),
             )),
@@ -206,7 +206,7 @@ impl Worker {
             opener,
             parser,
             store.clone(),
-            config.max_concurrent_admission_reads(),
+            config.max_concurrent_bulk_reads.max(1),
             leases.clone(),
             to_front.clone(),
             &metrics,

@@ -144,7 +144,10 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
     let (mut served, mut is_stored, mut killed) = (0, false, 0);
     while !is_stored {
-        let mut host = Some(RunningHost::start(folder.path(), &[]));
+        let mut host = Some(RunningHost::start(
+            folder.path(),
+            &["--files-parts-per-file=1"],
+        ));
         let url = host.as_ref().unwrap().url.clone();
         let options = Options::default();
         let mut connection = Connection::open(&url, &mut device, options).await.unwrap();

@@ -12,7 +12,6 @@ use tokio::sync::Semaphore;
 use tracing::Span;
 
 use crate::batcher::{Batcher, Cost};
-use crate::config::WorkerConfig;
 use crate::database::{parse_constitution, to_store_failure};
 use crate::hosting::{HostingContext, PassApplier};
 use crate::scheduling::{FairSemaphore, Submitter};
@@ -67,15 +66,15 @@ impl SpaceStorage {
     pub(crate) fn new(
         store: Arc<dyn Store>,
         batcher: Batcher,
-        config: &WorkerConfig,
+        max_reads: usize,
         passes: Option<Arc<PassApplier>>,
         hosting: Option<Arc<HostingContext>>,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
             batcher,
-            bulk_reads: FairSemaphore::new(config.max_concurrent_bulk_reads),
-            loads: Semaphore::new(config.max_concurrent_admission_reads()),
+            bulk_reads: FairSemaphore::new(max_reads),
+            loads: Semaphore::new(max_reads.max(1)),
             passes,
             hosting,
         }

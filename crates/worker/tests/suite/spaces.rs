@@ -567,5 +567,5 @@ async fn mass_reconnects_do_not_flood_the_database() {
         host.front.next(id).await;
     }
     let peak = host.store.middleware.max_lookups.load(Ordering::SeqCst);
-    assert!((2..=12).contains(&peak), "{peak}");
+    assert!((2..=6).contains(&peak), "{peak}");
 }
