@@ -129,6 +129,7 @@ impl RunningHost {
 
     /// Returns whether the process's writable memory contains `text`.
     pub fn memory_contains(&self, text: &str) -> bool {
+        const PAGE: usize = 4_096;
         let process = format!("/proc/{}", self.process.child.id());
         let memory = File::open(format!("{process}/mem")).unwrap();
         let maps = std::fs::read_to_string(format!("{process}/maps")).unwrap();
@@ -139,13 +140,16 @@ impl RunningHost {
             if !rest.starts_with("rw") {
                 return false;
             }
-            let mut bytes = vec![0; usize::try_from(to - from).unwrap()];
-            // Unreadable mappings belong to the kernel.
-            let is_read = memory.read_exact_at(&mut bytes, from).is_ok();
-            is_read
-                && bytes
-                    .windows(text.len())
-                    .any(|window| window == text.as_bytes())
+            // The allocator reserves far more than it uses, so empty pages are skipped.
+            let (mut used, mut page) = (Vec::new(), [0; PAGE]);
+            for at in (from..to).step_by(PAGE) {
+                // Unreadable mappings belong to the kernel.
+                if memory.read_exact_at(&mut page, at).is_ok() && page != [0; PAGE] {
+                    used.extend_from_slice(&page);
+                }
+            }
+            used.windows(text.len())
+                .any(|window| window == text.as_bytes())
         })
     }
 
