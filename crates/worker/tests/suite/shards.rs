@@ -286,7 +286,9 @@ async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
     device.write(&mut first).await;
     let mut second = cluster.start(2).await;
     eventually_eq!(counts([&first, &second]), [4, 4]);
-    // Another space of the shard cannot open before the commit ends.
+    // Another space of the shard hangs while it opens.
+    let hangs_at_open = &first.store.middleware.hangs_at_open;
+    hangs_at_open.store(true, Ordering::SeqCst);
     let mut spaces = (100..).map(|number| space(&[&key(number)], &[]));
     let opening = spaces
         .find(|space| cluster.store.shard_of(&space.id()) == Shard(STAYING))

@@ -21,6 +21,7 @@ pub struct Faults {
     /// Reads of a read policy in flight, and their peak.
     pub lookups: AtomicUsize,
     pub max_lookups: AtomicUsize,
+    pub hangs_at_open: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
     /// Each read of versions consumes a permit first.
@@ -55,6 +56,7 @@ impl Faults {
             fails_lookups: AtomicBool::new(false),
             lookups: AtomicUsize::new(0),
             max_lookups: AtomicUsize::new(0),
+            hangs_at_open: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
             bulk_reads: Semaphore::new(1_000_000),
@@ -134,6 +136,7 @@ impl Middleware for Faults {
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
         match operation.name {
+            "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
             "open_space" => panics(&self.panics_at_open),
             "read_policy" if is_set(&self.fails_lookups) => return failed(),
             "read_policy" => {
