@@ -279,8 +279,9 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     .await;
     assert!(is_served(&alice, &notes).await);
     let end_notice = "UPDATE quota_notices SET until = since; UPDATE reviews SET due_at = 0";
-    service.cluster.postgres().run_sql(end_notice);
     until("the notes are withheld", async || {
+        // Repeated, because a review in progress can overwrite the change.
+        service.cluster.postgres().run_sql(end_notice);
         !is_served(&alice, &notes).await
     })
     .await;
