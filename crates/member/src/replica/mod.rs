@@ -8,12 +8,14 @@ pub mod cutoff;
 mod files;
 pub mod forks;
 mod keys;
+mod maintenance;
 mod prepare;
 mod records;
 mod rules;
 mod write;
 
 pub use files::WriteFileError;
+pub use maintenance::{Maintenance, MaintenanceEvent};
 pub use records::Record;
 pub use write::{Write, WriteError};
 

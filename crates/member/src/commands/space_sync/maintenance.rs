@@ -32,18 +32,10 @@ pub(crate) fn run_maintenance(
     }
     let now = UnixTime::now();
     complete_join(folder, entry, replica, &mut outcome)?;
-    let published = replica.publish_member_key(now);
-    let shared = published.and_then(|published| {
-        outcome.written.extend(published);
-        replica.share_key(now)
-    });
-    match shared {
-        Ok(shared) => outcome.written.extend(shared),
-        Err(error @ WriteError::Journal(_)) => return Err(error.into()),
-        Err(error) => outcome
-            .messages
-            .push(format!("Could not share the key: {error}")),
-    }
+    let maintained = replica.maintain(now)?;
+    outcome.written.extend(maintained.written);
+    let events = maintained.events.iter();
+    outcome.messages.extend(events.map(ToString::to_string));
     Ok(outcome)
 }
 
