@@ -1,14 +1,20 @@
-//! The worked examples in sections 1 to 8 of part 03. Those of §4.6 are in `scenarios.rs`.
+//! The worked examples in sections 1 to 8 of part 03. Those that replay a history are in
+//! `scenarios.rs`.
 
-use minca_access::{ShortLink, record_keys};
+use data_encoding::BASE32_NOPAD;
+use minca_access::{
+    InvitationDraft, Invite, ShortLink, check_invitation, encode_invite, parse_event, record_keys,
+};
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
-use minca_record::derive::{SpaceKey, invite_key, invite_link_seal_key};
+use minca_record::derive::{SpaceKey, identity_key, invite_key, invite_link_seal_key};
 use minca_record::did::Did;
 use minca_record::envelope;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
 use minca_record::policy::Policy;
+
+use crate::support::{test_space, unsigned_version};
 
 const ACCOUNT: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 const CHESS_CLUB: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
@@ -55,13 +61,17 @@ fn section_1_2_public_space_id() {
     ));
 }
 
-#[test]
-fn section_1_2_private_space_id() {
+fn private_chess_club() -> Constitution {
     let private = format!(
         r#"{{"createdAt":"2026-01-01T00:00:00.000Z","encryptionKeyId":"bgk-m-Kq-gEGgJCOOEYNYw","minca":"constitution/1","name":"Chess club","nonce":"AAECAwQFBgcICQoL","readKey":"did:key:zDnaes7SHHEzJcR4LfXNL8UjSMWQ3VMFfQiv6vZzoxgkaCNqt","resolver":"strong-remove/1","roles":{ROLES},"top":{{"founders":["{ACCOUNT}"]}},"visibility":"private"}}"#
     );
     let id = "bvvz7u7w4jvlzzbkkaqs4em7ahvxmhnsrjqnupq475wlslsl7uqfa";
-    assert!(space(&private, id).is_private());
+    space(&private, id)
+}
+
+#[test]
+fn section_1_2_private_space_id() {
+    assert!(private_chess_club().is_private());
 }
 
 #[test]
@@ -93,6 +103,12 @@ fn section_2_2_missing_argument_satisfies_negation_but_not_equality() {
         r#"[["==",".body.text","hi"]]"#,
         r#"{"collection":"a"}"#
     ));
+}
+
+#[test]
+fn section_2_2_equality_ignores_the_spelling_of_a_number() {
+    assert!(holds(r#"[["==",".body.n",1.0]]"#, r#"{"body":{"n":1}}"#));
+    assert!(!holds(r#"[["==",".body.n",1.5]]"#, r#"{"body":{"n":1}}"#));
 }
 
 #[test]
@@ -148,6 +164,27 @@ fn section_3_1_record_keys() {
 }
 
 #[test]
+fn section_6_3_cutoff() {
+    let body = object(
+        r#"{"did":"did:key:zDnae…bob","cutoff":{
+            "did:key:zDnae…bobLaptop":{"app.chat":41,"app.photos":3},
+            "did:key:zDnae…bobPhone":{"app.chat":7}}}"#,
+    );
+    let key = record_keys::remove(&"did:key:zDnae…bob".into());
+    let removal = unsigned_version("sys.remove", &key, body.into());
+    let cutoff = parse_event(&removal, test_space()).unwrap().cutoff;
+    let last_covered = |device: &str, collection: &str| {
+        let key = Text::from(format!("did:key:zDnae…bob{device}"));
+        (0..100).rfind(|position| cutoff.covers(&key, &collection.into(), *position))
+    };
+    assert_eq!(last_covered("Laptop", "app.chat"), Some(41));
+    assert_eq!(last_covered("Laptop", "app.photos"), Some(3));
+    assert_eq!(last_covered("Phone", "app.chat"), Some(7));
+    assert_eq!(last_covered("Phone", "app.photos"), None);
+    assert_eq!(last_covered("Tablet", "app.chat"), None);
+}
+
+#[test]
 fn section_7_1_invite_key() {
     let secret: [u8; 32] = std::array::from_fn(|index| index as u8);
     let encoded = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
@@ -156,6 +193,53 @@ fn section_7_1_invite_key() {
         invite_key(&secret).did().to_string(),
         "did:key:zDnaepvP6YSjYyaBgu3v9VSziUgdmpk4t5a4Xw9VVA1e1BEd9"
     );
+}
+
+/// The example abbreviates its note and signature, so its id cannot be reproduced. The founder's
+/// own key signs here instead.
+#[test]
+fn section_7_4_invitation() {
+    let founder = identity_key(&std::array::from_fn::<u8, 16, _>(|index| index as u8 + 1));
+    let secret: [u8; 32] = std::array::from_fn(|index| index as u8);
+    let space = private_chess_club();
+    let draft = InvitationDraft {
+        space: &space,
+        key: Some(&space_key()),
+        role: Some("editor"),
+        relays: &["wss://relay.example"],
+        nodes: &[],
+    };
+    let random = BASE32_NOPAD.decode(b"LSSHLQGQ7AHWSXLPIVJRQATYWA").unwrap();
+    let random = random.try_into().unwrap();
+    let mut signed = draft.sign(&founder, None, "2026-10-25T18:15:44.884Z", random);
+
+    let mut body = object(
+        r#"{"key":"__79_Pv6-fj39vX08_Lx8O_u7ezr6uno5-bl5OPi4eA","role":"editor",
+            "relays":["wss://relay.example"]}"#,
+    );
+    body.insert("space", space.to_object_with_id());
+    let mut expected = object(
+        r#"{"collection":"sys.invitation","createdAt":"2026-10-25T18:15:44.884Z",
+            "key":"lsshlqgq7ahwsxlpivjrqatywa","seq":0}"#,
+    );
+    expected.insert("body", body);
+    let mut actual = signed.clone();
+    for name in ["id", "author", "bodyHash", "signature"] {
+        actual.remove(name).unwrap();
+    }
+    assert_eq!(actual, expected);
+
+    let invite = Invite::parse(&encode_invite(&signed, Some(&secret))).unwrap();
+    let invitation = check_invitation(invite, u64::MAX).unwrap();
+    assert_eq!(invitation.inviter.to_string(), ACCOUNT);
+    assert_eq!(invitation.space.id(), space.id());
+    assert_eq!(invitation.secret, Some(secret));
+
+    let author = "did:key:zDnaeg6p1ZY7SPhzjhtvySyPiCwi8QXRFYWw4JhXpPhctG2sB";
+    signed.insert("author", author);
+    let encoded = encode_invite(&signed, Some(&secret));
+    assert!(encoded.starts_with("eyJhdXRob3IiOiJkaWQ6a2V5OnpEbmFlZzZw"));
+    assert!(encoded.ends_with(".AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Small scenarios for the examples in 03 §4, and for our interpretation where the specification is
-//! ambiguous. Each is also checked against the reference model.
+//! Small scenarios for the examples in part 03, and for our interpretation where the specification
+//! is ambiguous. Each is also checked against the reference model.
 
 use crate::support::scenario::{
     ALICE, ANN, BOB, CAROL, DAN, Scenario, assign, assign_text, define, delete, join, key,
@@ -10,7 +10,85 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
 #[test]
-fn removal_strikes_a_concurrent_ban_by_the_removed_account() {
+fn section_2_3_self_policy_blocks_only_the_invokers_own_account() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let policy = r#"[["==", ".role", "member"], ["==", ".self", false]]"#;
+    let defined = scenario.add(ALICE, &[], role_with_policy("mod", "/role/assign", policy));
+    let bob = scenario.add(ALICE, &[defined], assign(BOB, "mod"));
+    let changes = [(BOB, "member"), (DAN, "admin"), (DAN, "member")]
+        .map(|(target, role)| scenario.add(BOB, &[bob], assign(target, role)));
+    let outcome = scenario.replay();
+    assert_eq!(
+        changes.map(|id| outcome.status(id)),
+        ["refused", "refused", "applied"]
+    );
+}
+
+#[test]
+fn section_2_3_roles_policy_does_not_protect_against_a_view_before_the_promotion() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let policy = r#"[["not", ["any", ".roles", ["==", ".", "mod"]]]]"#;
+    let definition = role_with_policy("mod", "/member/remove", policy);
+    let defined = scenario.add(ALICE, &[], definition);
+    let bob = scenario.add(ALICE, &[defined], assign(BOB, "mod"));
+    let carol = scenario.add(ALICE, &[bob], assign(CAROL, "member"));
+    let promotion = scenario.add(ALICE, &[carol], assign(CAROL, "mod"));
+    let record = scenario.record(CAROL, 0, &[promotion], None);
+    let informed = scenario.add(BOB, &[promotion], remove(CAROL));
+    let backdated = scenario.add(BOB, &[carol], remove(CAROL));
+    let outcome = scenario.replay();
+    assert_eq!(outcome.status(informed), "refused");
+    assert_eq!(outcome.status(backdated), "applied");
+    assert_eq!(outcome.assigned_roles(CAROL), "{}");
+    assert_eq!(outcome.verdict(record), "withdrawn at 4");
+}
+
+#[test]
+fn section_2_4_rival_definitions_lock_a_role_that_defines_itself() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let defined = scenario.add(ALICE, &[], role("mod", &["/role/define", "/record"]));
+    let bob = scenario.add(ALICE, &[defined], assign(BOB, "mod"));
+    let carol = scenario.add(ALICE, &[bob], assign(CAROL, "mod"));
+    let rivals = [
+        scenario.add(BOB, &[carol], role("mod", &["/role/define", "/record"])),
+        scenario.add(CAROL, &[carol], role("mod", &["/record"])),
+    ];
+    let record = scenario.record(BOB, 0, &rivals, None);
+    let repairs = [BOB, ALICE].map(|by| scenario.add(by, &rivals, role("mod", &["/role/define"])));
+    let outcome = scenario.replay();
+    assert_eq!(outcome.verdict(record), "stands at 6");
+    assert_eq!(repairs.map(|id| outcome.status(id)), ["refused", "applied"]);
+}
+
+#[test]
+fn section_2_6_definer_keeps_a_grant_that_it_added_to_its_other_role() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let admin = scenario.add(ALICE, &[], assign(BOB, "admin"));
+    let member = scenario.add(ALICE, &[admin], assign(BOB, "member"));
+    let carol = scenario.add(ALICE, &[member], assign(CAROL, "mod"));
+    let widened = scenario.add(BOB, &[carol], role("member", &["/member/remove"]));
+    let demotion = scenario.add(ALICE, &[widened], unassign(BOB, "admin"));
+    let removal = scenario.add(BOB, &[demotion], remove(CAROL));
+    assert_eq!(scenario.replay().status(removal), "applied");
+}
+
+#[test]
+fn section_2_7_any_member_of_a_headless_space_names_a_successor() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let bob = scenario.add(ALICE, &[], assign(BOB, "member"));
+    let left = scenario.add(ALICE, &[bob], remove(ALICE));
+    let changes = [(BOB, bob), (DAN, left), (BOB, left)]
+        .map(|(by, seen)| scenario.add(by, &[seen], succeed()));
+    let outcome = scenario.replay();
+    assert_eq!(
+        changes.map(|id| outcome.status(id)),
+        ["refused", "refused", "applied"]
+    );
+    assert_eq!(outcome.successors(), [[BOB]]);
+}
+
+#[test]
+fn section_4_6_removal_strikes_a_concurrent_ban_by_the_removed_account() {
     let mut scenario = Scenario::new(&[ALICE]);
     let bob = scenario.add(ALICE, &[], assign(BOB, "mod"));
     let carol = scenario.add(ALICE, &[bob], assign(CAROL, "member"));
@@ -24,26 +102,31 @@ fn removal_strikes_a_concurrent_ban_by_the_removed_account() {
         outcome.assigned_roles(CAROL),
         format!("{{\"member\":\"{carol}\"}}")
     );
+    scenario.assert_order_independent();
 }
 
 #[test]
-fn event_that_depends_on_a_struck_definition_is_struck() {
+fn section_4_6_struck_definition_invalidates_the_changes_and_records_that_need_it() {
     let mut scenario = Scenario::new(&[ALICE]);
-    let dan = scenario.add(ALICE, &[], assign(DAN, "admin"));
+    let emptied = scenario.add(ALICE, &[], role("member", &[]));
+    let dan = scenario.add(ALICE, &[emptied], assign(DAN, "admin"));
     let bob = scenario.add(ALICE, &[dan], assign(BOB, "member"));
     let carol = scenario.add(ALICE, &[bob], assign(CAROL, "member"));
     let demotion = scenario.add(ALICE, &[carol], unassign(DAN, "admin"));
-    let definition = scenario.add(DAN, &[carol], role("member", &["/member/remove"]));
+    let widened = role("member", &["/member/remove", "/record"]);
+    let definition = scenario.add(DAN, &[carol], widened);
     let removal = scenario.add(BOB, &[definition], remove(CAROL));
+    let record = scenario.record(BOB, 0, &[definition], None);
     let outcome = scenario.replay();
     assert_eq!(outcome.status(demotion), "applied");
     assert_eq!(outcome.status(definition), "struck");
     assert_eq!(outcome.status(removal), "struck");
     assert_ne!(outcome.assigned_roles(CAROL), "{}");
+    assert_eq!(outcome.verdict(record), "withdrawn at 5");
 }
 
 #[test]
-fn former_founder_cannot_backdate_changes() {
+fn section_4_6_former_founder_cannot_backdate_changes() {
     let mut scenario = Scenario::new(&[ALICE, BOB]);
     let own_role = scenario.add(ALICE, &[], assign(ALICE, "member"));
     let carol = scenario.add(BOB, &[own_role], assign(CAROL, "admin"));
@@ -56,6 +139,17 @@ fn former_founder_cannot_backdate_changes() {
     assert_eq!(outcome.status(backdated), "struck");
     assert_eq!(outcome.status(too_early), "refused");
     assert_eq!(outcome.status(removal), "applied");
+}
+
+#[test]
+fn section_6_4_owners_revoke_overrides_the_cutoff_of_a_thiefs_revoke() {
+    let mut scenario = Scenario::new(&[ALICE]);
+    let record = scenario.record(ALICE, 1, &[], None);
+    scenario.cover(ALICE, 1, "app.chat", 0);
+    let by_thief = scenario.add_from_device(ALICE, 1, &[], revoke(ALICE, 1));
+    assert_eq!(scenario.replay().verdict(record), "stands at 6");
+    scenario.add_from_device(ALICE, 2, &[by_thief], revoke(ALICE, 1));
+    assert_eq!(scenario.replay().verdict(record), "withdrawn at 2");
 }
 
 #[test]

@@ -1,15 +1,16 @@
 //! Record keys, times, files, file names, store keys and segments (02 §4.1, §11, §12; 05 §10,
 //! §14.2, §16).
 
-use crate::support::{list, section, string, to_value};
+use crate::support::{changed_version, list, section, string, to_value};
 use minca_record::file_name::{decode_file_name, encode_file_name};
-use minca_record::files::ChunkList;
+use minca_record::files::{ChunkList, file_refs};
+use minca_record::hash::sha256;
 use minca_record::record_key::{is_record_key, is_shared_key, owner_part};
 use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::time::item_timestamp;
 use minca_record::version::Version;
 use minca_record::{hex, store_key};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[test]
 fn record_keys_and_owner_parts_match_the_vectors() {
@@ -182,7 +183,7 @@ fn file_refs_match_the_vectors() {
             object.remove("bodyHash");
         }
         let version = Version::from_json(to_value(&version)).unwrap();
-        let refs: Vec<(String, u64)> = minca_record::files::file_refs(&version)
+        let refs: Vec<(String, u64)> = file_refs(&version)
             .iter()
             .map(|file| (file.id.to_string(), file.size))
             .collect();
@@ -197,4 +198,24 @@ fn file_refs_match_the_vectors() {
             .collect();
         assert_eq!(refs, expected, "{case}");
     }
+}
+
+#[test]
+fn section_16_6_file_reference() {
+    let hash = "5e2bf57d3f40c4b6df69daf1936cb766f832374b4fc0259a7cbff06e2f70f269";
+    let version = changed_version(&[("files", json!([{ "hash": hash, "size": 812_345 }]))]);
+    let [file] = file_refs(&Version::from_json(to_value(&version)).unwrap())[..] else {
+        panic!("expected one file");
+    };
+    assert_eq!((file.id.to_string().as_str(), file.size), (hash, 812_345));
+}
+
+#[test]
+fn section_16_6_chunk_list_and_id() {
+    let stored: Vec<u8> = (0..300_000).map(|index| (index % 251) as u8).collect();
+    let list = [sha256(&stored[..=262_143]), sha256(&stored[262_144..])].concat();
+    let id = sha256(&[&[0, 0, 0, 0, 0, 0x04, 0x93, 0xe0], &list[..]].concat());
+    let chunks = ChunkList::from_file(&stored).unwrap();
+    assert_eq!(chunks.as_bytes(), list);
+    assert_eq!(chunks.id().as_bytes(), &id);
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
+mod examples;
 mod file_vectors;
 mod handshake_vectors;
 mod item_runs;

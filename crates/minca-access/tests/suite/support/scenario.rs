@@ -336,6 +336,21 @@ impl Scenario {
         assert_eq!(differences(&expected, &outcome), Vec::<String>::new());
         Outcome(outcome)
     }
+
+    /// Asserts that every permutation of the events gives the same outcome.
+    pub fn assert_order_independent(&self) {
+        let (events, expected) = (&self.case.events, self.case.outcome());
+        for mut permutation in 0..(1..=events.len()).product() {
+            let mut history = History::new(&self.case.constitution);
+            let mut remaining = events.clone();
+            for count in (1..=events.len()).rev() {
+                history.add(remaining.remove(permutation % count));
+                history.advance(u64::MAX);
+                permutation /= count;
+            }
+            assert_eq!(self.case.outcome_in(&mut history), expected);
+        }
+    }
 }
 
 /// The outcome of a scenario, in the format of a case's `expect`.
