@@ -71,8 +71,9 @@ fn account_space(case: &Value) {
         // The example's host DID is not a real key.
         let host = account.did();
         let bound = bound.replace("did:key:zexample", &host.to_string());
+        let generation = bound.rsplit('|').next().unwrap().parse().unwrap();
         assert_eq!(
-            account_spaces::carry_space(&account, &host, 0)
+            account_spaces::carry_space(&account, &host, generation)
                 .unwrap()
                 .id(),
             derive(&bound)

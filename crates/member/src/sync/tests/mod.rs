@@ -261,6 +261,30 @@ fn level_peers_exchange_only_hellos() {
     assert_level(&pair);
 }
 
+/// The second hello to the initiator is the reply of 05 §6.2 step 6, which the diagram omits.
+#[test]
+fn exchange_follows_the_sequence_of_section_6_6() {
+    let mut pair = two_devices(Visibility::Public);
+    for replica in &mut pair {
+        replica.create(NOTES, text("only here"), at(1)).unwrap();
+    }
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
+    let received = |side| {
+        let messages = link.delivered.iter().filter(|(to, _)| *to == side);
+        messages.map(|(_, kind)| kind.as_str()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        received(1),
+        ["hello", "reconcile", "versions", "want", "stored", "hello"]
+    );
+    assert_eq!(
+        received(0),
+        ["hello", "hello", "reconciled", "stored", "versions"]
+    );
+    assert_level(&pair);
+}
+
 #[test]
 fn write_is_pushed_and_acknowledged_immediately() {
     let mut pair = two_devices(Visibility::Private);
