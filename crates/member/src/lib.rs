@@ -1,7 +1,7 @@
 //! A Minca client library and the `holdfast member` commands built on it.
 //!
-//! The central type is [`replica::Replica`], one device's copy of a space. Each module depends only
-//! on those above it:
+//! Start with [`Member`], one device of an account, and [`replica::Replica`], its copy of a space.
+//! Each module depends only on those above it:
 //!
 //! | Module | Purpose |
 //! | --- | --- |
@@ -13,8 +13,10 @@
 //! | [`folder`] | The data directory with an account and its spaces |
 //! | [`client`] | The WebSocket connection between a replica and a host |
 //! | [`hosts`] | Subscriptions to hosts |
+//! | [`api`] | [`Member`]: subscribing, syncing, inviting, joining, leaving and recovery |
 //! | [`commands`], [`demo`] | `holdfast member` and `holdfast try` |
 
+pub mod api;
 pub mod client;
 pub mod commands;
 pub mod demo;
@@ -25,3 +27,5 @@ pub mod replica;
 pub mod space;
 pub mod storage;
 pub mod sync;
+
+pub use api::{Member, MemberError};

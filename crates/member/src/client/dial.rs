@@ -53,8 +53,9 @@ pub(super) async fn dial(
     url: &NodeUrl,
     params: &DialParams<'_>,
 ) -> Result<(Socket, Did), DialError> {
-    let mut socket =
-        with_timeout(IO_TIMEOUT, "the WebSocket upgrade", upgrade(url, params)).await?;
+    let address = url.url_for_space(params.space);
+    let upgrade = upgrade(&address, &params.extra_roots, MAX_MESSAGE_BYTES);
+    let mut socket = with_timeout(IO_TIMEOUT, "the WebSocket upgrade", upgrade).await?;
     let did = params.session.did();
     let pin = url.pin();
     let view = ClientView {
@@ -95,32 +96,37 @@ pub(super) async fn dial(
     Ok((socket, challenge.node))
 }
 
-async fn upgrade(url: &NodeUrl, params: &DialParams<'_>) -> Result<Socket, DialError> {
-    let request = url.url_for_space(params.space).into_client_request()?;
-    let stream = stream::connect(request.uri(), &params.extra_roots)
+/// Opens a WebSocket that accepts messages of up to `max_message_bytes`.
+pub(super) async fn upgrade(
+    url: &str,
+    extra_roots: &[CertificateDer<'static>],
+    max_message_bytes: usize,
+) -> Result<Socket, DialError> {
+    let request = url.into_client_request()?;
+    let stream = stream::connect(request.uri(), extra_roots)
         .await
         .map_err(DialError::Io)?;
     let config = WebSocketConfig::default()
         .write_buffer_size(SEND_BUFFER_BYTES as usize)
-        .max_message_size(Some(MAX_MESSAGE_BYTES))
-        .max_frame_size(Some(MAX_MESSAGE_BYTES));
+        .max_message_size(Some(max_message_bytes))
+        .max_frame_size(Some(max_message_bytes));
     let (socket, _) =
         tokio_tungstenite::client_async_with_config(request, stream, Some(config)).await?;
     Ok(socket)
 }
 
-async fn with_timeout<T>(
+pub(super) async fn with_timeout<T, E: From<DialError>>(
     timeout: Duration,
     step: &'static str,
-    future: impl Future<Output = Result<T, DialError>>,
-) -> Result<T, DialError> {
+    future: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     tokio::time::timeout(timeout, future)
         .await
-        .unwrap_or(Err(DialError::TimedOut { step }))
+        .unwrap_or(Err(DialError::TimedOut { step }.into()))
 }
 
 /// Returns the next text or binary message.
-async fn next_message(socket: &mut Socket) -> Result<Message, DialError> {
+pub(super) async fn next_message(socket: &mut Socket) -> Result<Message, DialError> {
     let frame = loop {
         match socket.next().await.transpose()? {
             Some(message @ (Message::Text(_) | Message::Binary(_))) => return Ok(message),

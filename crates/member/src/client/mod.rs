@@ -3,6 +3,7 @@
 mod dial;
 mod error;
 mod files;
+pub mod mailbox;
 pub mod push_only;
 pub mod reconnect;
 mod stream;

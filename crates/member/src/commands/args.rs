@@ -7,7 +7,6 @@ use clap::Args;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
-use minca_record::url::NodeUrl;
 
 use crate::folder::MemberFolder;
 use crate::folder::entry::{Purpose, SpaceEntry};
@@ -28,6 +27,11 @@ impl SpaceSelector {
         }
     }
 
+    /// Returns whether `--space` was given.
+    pub(super) fn is_explicit(&self) -> bool {
+        self.space.is_some()
+    }
+
     pub(super) fn find(&self, folder: &MemberFolder) -> Result<SpaceEntry> {
         let mut spaces = folder.spaces()?;
         match &self.space {
@@ -44,7 +48,7 @@ impl SpaceSelector {
             ),
             (None, _) => bail!(
                 "this member has no spaces yet: run `holdfast member found <name>` or `holdfast \
-                 member join <card>`"
+                 member join <invite>`"
             ),
             _ => bail!(
                 "this member has several spaces: select one with --space (`holdfast member spaces` lists them)"
@@ -61,16 +65,6 @@ pub(super) struct CommonArgs {
     /// Print the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
-}
-
-/// Parses a node URL entered by the user.
-///
-/// # Errors
-/// Returns a user-facing error that shows the expected format.
-pub fn parse_node_url(text: &str) -> Result<NodeUrl> {
-    let expected = "wss://host.example/peer#did:key:zDn…, or ws:// for localhost";
-    NodeUrl::parse_user_input(text)
-        .with_context(|| format!("invalid node URL {text:?} (use {expected})"))
 }
 
 /// Parses an account DID. `me` stands for this member's account.

@@ -4,36 +4,29 @@ mod access;
 mod account;
 mod args;
 mod files;
+mod hints;
 mod hosts;
+mod join;
 mod output;
 mod records;
-mod space_sync;
 mod spaces;
 mod sync;
+mod unlock;
 
-pub use args::parse_node_url;
 pub use output::format_error;
 
-use std::path::{Path, PathBuf};
-
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use crate::folder::{FolderError, MemberFolder};
+use crate::Member;
 use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
-    /// Folder with the member's keys and data. Keep it private.
-    #[arg(
-        long,
-        global = true,
-        default_value = "holdfast-member",
-        env = "HOLDFAST_MEMBER"
-    )]
-    folder: PathBuf,
+    #[command(flatten)]
+    folder: unlock::FolderArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -62,15 +55,17 @@ enum Command {
     File(files::FileCommand),
     /// Define or redefine a collection. `delete collection:<name>` removes a definition.
     Define(collections::DefineCollectionArgs),
-    /// Sync a space with its hosts.
+    /// Sync all spaces with their hosts, or one with --space.
     Sync(sync::SyncArgs),
     /// Manage this account's hosts and subscriptions.
     #[command(subcommand)]
     Host(hosts::HostCommand),
     /// Write a space card that lets another device join.
     Card(spaces::CardArgs),
-    /// Join a space with a card or an invite.
-    Join(account::JoinArgs),
+    /// Join a space with an invite, a short link or a card.
+    Join(join::JoinArgs),
+    /// Restore an account and its spaces from its recovery code and its host.
+    Recover(join::RecoverArgs),
     /// Show a space's members, roles, invites and keys.
     Access(CommonArgs),
     /// Define and assign roles.
@@ -81,8 +76,8 @@ enum Command {
     Invite(invites::InviteCommand),
     /// Remove an account from a space.
     Remove(membership::RemoveArgs),
-    /// Leave a space.
-    Leave(CommonArgs),
+    /// Leave a space, and delete it from this account's devices.
+    Leave(membership::LeaveArgs),
     /// Step down as a founder of a space.
     StepDown(CommonArgs),
     /// Rotate or share a space's key, or revoke a device key.
@@ -103,12 +98,20 @@ enum Command {
 /// # Errors
 /// Returns a user-facing error if the command fails.
 pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Result<()> {
-    let path = args.folder.as_path();
-    let folder = || open_folder(path);
+    Box::pin(dispatch(&args, out))
+        .await
+        .map_err(hints::add_hint)
+}
+
+async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
+    let location = &args.folder;
+    let folder = || location.open();
+    let member = || folder().map(Member::new);
     match &args.command {
-        Command::Init(args) => account::init(path, args, out),
-        Command::Join(args) => account::join(path, args, out),
-        Command::Found(args) => spaces::found(&folder()?, args, out),
+        Command::Init(args) => account::init(&location.folder, args, out),
+        Command::Join(args) => join::join(location, args, out).await,
+        Command::Recover(args) => join::recover(location, args, out).await,
+        Command::Found(args) => spaces::found(member()?, args, out),
         Command::Spaces(args) => spaces::list(&folder()?, args, out),
         Command::Space(args) => spaces::show(&folder()?, args, out),
         Command::Card(args) => spaces::card(&folder()?, args, out),
@@ -116,32 +119,20 @@ pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Res
         Command::Edit(args) => records::edit(&folder()?, args, out),
         Command::Delete(args) => records::delete(&folder()?, args, out),
         Command::List(args) => records::list(&folder()?, args, out),
-        Command::File(args) => files::run(&folder()?, args, out).await,
-        // Boxed so that these large futures do not increase the size of the future that `run`
-        // returns.
-        Command::Sync(args) => Box::pin(sync::sync(&mut folder()?, args, out)).await,
-        Command::Host(args) => Box::pin(hosts::run(&mut folder()?, args, out)).await,
+        Command::File(args) => files::run(&member()?, args, out).await,
+        Command::Sync(args) => sync::sync(member()?, args, out).await,
+        Command::Host(args) => hosts::run(member()?, args, out).await,
         Command::Access(args) => show::show(&folder()?, args, out),
         Command::Define(args) => collections::define(&folder()?, args, out),
         Command::Role(args) => roles::run(&folder()?, args, out),
-        Command::Invite(args) => invites::run(&folder()?, args, out),
+        Command::Invite(args) => invites::run(member()?, args, out).await,
         Command::Key(args) => keys::run(&mut folder()?, args, out),
         Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
         Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
         Command::Remove(args) => membership::remove(&folder()?, args, out),
-        Command::Leave(args) => membership::leave(&folder()?, args, out),
+        Command::Leave(args) => membership::leave(member()?, args, out).await,
         Command::StepDown(args) => membership::step_down(&folder()?, args, out),
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
         Command::ProveForks(args) => membership::prove_forks(&folder()?, args, out),
-    }
-}
-
-fn open_folder(path: &Path) -> Result<MemberFolder> {
-    match MemberFolder::open(path) {
-        Err(error @ FolderError::NoAccount(_)) => bail!(
-            "{error}: create one with `holdfast member init`, or join a space with `holdfast \
-             member join`"
-        ),
-        other => Ok(other?),
     }
 }

@@ -1,6 +1,7 @@
 //! Output and error formatting that several commands share.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, anyhow};
+use clock::UnixTime;
 use minca_record::json::Object;
 
 use crate::folder::entry::SpaceEntry;
@@ -42,25 +43,34 @@ pub(super) fn app_records(replica: &Replica) -> Vec<Record> {
 
 /// Adds a hint on how to recover from a write error.
 pub(super) fn with_hint<T>(result: Result<T, WriteError>) -> Result<T> {
-    match result {
-        Err(error @ WriteError::DeviceKeyReused) => {
-            Err(error).context("run `holdfast member sync` to give this device a new key")
+    result.map_err(|error| match write_hint(&error) {
+        Some(hint) => anyhow!("{error}. {hint}"),
+        None => error.into(),
+    })
+}
+
+pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
+    Some(match error {
+        WriteError::DeviceKeyReused => "Run `holdfast member sync` to give this device a new key",
+        WriteError::ChangeRefused(_)
+        | WriteError::ChangeNotGranted { .. }
+        | WriteError::NotMember
+        | WriteError::NotGranted { .. } => {
+            "Nothing was written. Run `holdfast member access` to see the permissions known to \
+             this device"
         }
-        Err(
-            error @ (WriteError::ChangeRefused(_)
-            | WriteError::ChangeNotGranted { .. }
-            | WriteError::NotMember
-            | WriteError::NotGranted { .. }),
-        ) => bail!(
-            "{error}. Nothing was written. Run `holdfast member access` to see the permissions \
-             known to this device"
-        ),
-        Err(error @ WriteError::Space(SpaceError::CurrentKeyMissing)) => bail!(
-            "{error}. Nothing was written. Run `holdfast member sync` to fetch it, or pass \
-             another member's invite or card to `holdfast member join`"
-        ),
-        other => Ok(other?),
-    }
+        WriteError::Space(SpaceError::CurrentKeyMissing) => {
+            "Nothing was written. Run `holdfast member sync` to fetch it, or pass another member's \
+             invite to `holdfast member join`"
+        }
+        _ => return None,
+    })
+}
+
+/// Formats Unix seconds as `YYYY-MM-DD`.
+pub(super) fn format_date(seconds: u64) -> String {
+    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
+    timestamp.split('T').next().unwrap_or_default().to_owned()
 }
 
 /// Prints a reminder if the space's key is due for rotation. Only members see it, since only they

@@ -8,11 +8,12 @@ use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
 
-use super::args::{SpaceSelector, parse_node_url, parse_space_id};
-use super::hosts::uses_hosts;
+use super::args::{SpaceSelector, parse_space_id};
 use super::output::{
     Output, app_records, display_name, escape_control, print_json, visibility_label,
 };
+use crate::Member;
+use crate::api::parse_node_url;
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{MemberFolder, write_secret};
 use crate::identity::randomness::SystemRandomness;
@@ -58,7 +59,7 @@ pub(super) struct CardArgs {
     selector: SpaceSelector,
 }
 
-pub(super) fn found(folder: &MemberFolder, args: &FoundArgs, out: Output<'_>) -> Result<()> {
+pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Result<()> {
     for node in &args.node {
         parse_node_url(node)?;
     }
@@ -67,7 +68,7 @@ pub(super) fn found(folder: &MemberFolder, args: &FoundArgs, out: Output<'_>) ->
     } else {
         Visibility::Private
     };
-    let founder = folder.account().did().to_string();
+    let founder = member.folder().account().did().to_string();
     let now = UnixTime::now();
     let mut randomness = SystemRandomness;
     let space = match &args.succeeds {
@@ -80,7 +81,7 @@ pub(super) fn found(folder: &MemberFolder, args: &FoundArgs, out: Output<'_>) ->
         }
     };
     let entry = SpaceEntry::new(space, args.node.clone());
-    folder.add_space(&entry)?;
+    member.add_space(entry.clone())?;
     if args.json {
         return print_json(out, &entry.space.constitution().to_object_with_id());
     }
@@ -91,7 +92,7 @@ pub(super) fn found(folder: &MemberFolder, args: &FoundArgs, out: Output<'_>) ->
         visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    if uses_hosts(folder)? {
+    if !member.active_hosts()?.is_empty() {
         writeln!(
             out,
             "Run `holdfast member sync` to upload it to this account's hosts."

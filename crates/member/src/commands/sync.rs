@@ -1,26 +1,21 @@
-//! `holdfast member sync`: syncs a space with its hosts, once or continuously.
+//! `holdfast member sync`: syncs spaces with their hosts, once or continuously.
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
+use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
-use minca_sync::close::Close;
 
-use super::args::{SpaceSelector, parse_node_url};
-use super::hosts::update_hosts;
-use super::output::{
-    Output, app_records, display_error, escape_control, print_json, warn_if_key_due,
-};
-use super::space_sync::{
-    SyncReport, SyncTimeouts, is_admission_denied, nodes_to_dial, rotate_key_if_reused,
-    run_maintenance, sync_space,
-};
-use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
-use crate::client::{ConnectError, Connection, ConnectionError, Options};
-use crate::folder::MemberFolder;
+use super::args::SpaceSelector;
+use super::hints::{explain, print_notices, take_messages};
+use super::output::{Output, app_records, display_name, escape_control, print_json};
+use crate::api::{SyncOutcome, nodes_to_dial};
+use crate::client::reconnect::{ReconnectBackoff, requires_smaller_messages};
+use crate::client::{Connection, ConnectionError};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
+use crate::{Member, MemberError};
 
 /// Interval between hellos with `--watch`.
 const HELLO_INTERVAL: Duration = Duration::from_secs(300);
@@ -40,127 +35,172 @@ pub(super) struct SyncArgs {
     watch: bool,
     #[command(flatten)]
     selector: SpaceSelector,
-    /// Print one line of JSON per host.
+    /// Print one line of JSON per space and host.
     #[arg(long)]
     json: bool,
 }
 
-pub(super) async fn sync(
-    folder: &mut MemberFolder,
-    args: &SyncArgs,
-    out: Output<'_>,
-) -> Result<()> {
-    let space = args.selector.find(folder)?.space.id();
-    for node in &args.node {
-        parse_node_url(node)?;
+pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Result<()> {
+    let mut member = member.with_timeout(Duration::from_secs(args.timeout));
+    let needs_one_space = args.selector.is_explicit() || args.watch || !args.node.is_empty();
+    let space = match needs_one_space {
+        true => Some(args.selector.find(member.folder())?.space.id()),
+        false => None,
+    };
+    let outcomes = match space {
+        Some(space) => Box::pin(member.sync(space, &args.node)).await,
+        None => Box::pin(member.sync_all()).await,
+    };
+    if !outcomes
+        .as_ref()
+        .is_ok_and(|outcomes| args.json && !outcomes.is_empty())
+    {
+        print_notices(&mut member, args.json, out)?;
     }
-    let timeouts = SyncTimeouts::new(Duration::from_secs(args.timeout));
-    let timeouts = update_hosts(folder, timeouts, out).await?;
-    let mut entry = folder.space(space)?;
-    for node in &args.node {
-        entry.remove_node(node);
-        entry.nodes.push(node.clone());
+    let mut outcomes = outcomes?;
+    let is_local = |outcome: &SyncOutcome| matches!(outcome.result, Err(MemberError::NoHost));
+    if !outcomes.is_empty() && outcomes.iter().all(is_local) {
+        print_notices(&mut member, args.json, out)?;
+        bail!(MemberError::NoHost);
     }
-    let mut replica = folder.replica(&entry)?;
-    let nodes = nodes_to_dial(&entry, &replica);
-    if nodes.is_empty() {
-        bail!("this space has no host: add one with --node");
+    outcomes.retain(|outcome| !is_local(outcome));
+    if outcomes.is_empty() && !args.json {
+        writeln!(out, "This member has no spaces to sync.")?;
     }
-    rotate_key_if_reused(folder, &mut replica, out)?;
-    let mut failed = 0;
-    for node in &nodes {
-        let maintain =
-            |entry: &mut SpaceEntry, replica: &mut Replica| run_maintenance(folder, entry, replica);
-        let result = sync_space(folder, &mut entry, node, &mut replica, timeouts, maintain).await;
-        match result {
-            Ok(report) => print_report(report, &replica, args.json, out)?,
-            Err(error) => {
-                failed += 1;
-                let reason = display_error(&error);
-                writeln!(out, "Sync with {} failed: {reason}", escape_control(node))?;
-                if is_admission_denied(&error) {
-                    writeln!(out, "{ADMISSION_DENIED_HINT}")?;
-                }
-            }
+    for outcome in &outcomes {
+        match args.json {
+            true => print_json(out, &to_json(outcome, take_messages(&mut member)))?,
+            false => print_outcome(&member, outcome, out)?,
         }
-        rotate_key_if_reused(folder, &mut replica, out)?;
     }
-    if args.watch {
-        // Prefer the stored URL, which the sync above may have pinned.
-        let node = entry.nodes.first().unwrap_or(&nodes[0]).clone();
-        return watch(folder, &mut entry, &node, &mut replica, out).await;
+    if let Some(space) = space.filter(|_| args.watch) {
+        return Box::pin(watch(&mut member, space, out)).await;
     }
-    match failed {
+    match outcomes
+        .iter()
+        .filter(|outcome| outcome.result.is_err())
+        .count()
+    {
         0 => Ok(()),
-        count => bail!("the sync failed for {count} of {} hosts", nodes.len()),
+        failed => bail!("the sync failed for {failed} of {} hosts", outcomes.len()),
     }
 }
 
-/// The remedy for close code 4003, which has several causes.
-const ADMISSION_DENIED_HINT: &str = "The host may not carry this space, or its database may be unavailable: try again first. If \
-     the space's key changed while this device was offline, run `holdfast member card <file>` or \
-     `holdfast member invite view` on a current member's device, then pass the result to \
-     `holdfast member join` here.";
-
-/// Prints the result of a successful sync.
-fn print_report(report: SyncReport, replica: &Replica, json: bool, out: Output<'_>) -> Result<()> {
-    let versions = replica.store().len();
-    let device = replica.device().did();
-    let unconfirmed = replica.store().unconfirmed(&device).len();
-    if json {
-        let messages: Vec<Value> = report.messages.into_iter().map(Value::from).collect();
-        let summary = Object::from([
-            ("node", Value::from(report.node.to_string())),
-            ("versions", Value::from(versions as u64)),
-            ("received", Value::from(report.received as u64)),
-            ("unconfirmed", Value::from(unconfirmed as u64)),
-            ("written", Value::from(report.written as u64)),
-            ("messages", messages.into()),
-        ]);
-        return print_json(out, &summary);
-    }
-    writeln!(out, "Synced with {}", report.node)?;
-    writeln!(out, "  versions {versions} (received: {})", report.received)?;
-    if unconfirmed > 0 {
+fn print_outcome(member: &Member, outcome: &SyncOutcome, out: Output<'_>) -> Result<()> {
+    let name = space_name(member, outcome.space);
+    let stats = match &outcome.result {
+        Ok(stats) => stats,
+        Err(error) => {
+            let host = outcome
+                .url
+                .as_ref()
+                .map(|url| format!(" with {}", escape_control(url)));
+            let (host, reason) = (host.unwrap_or_default(), explain(error));
+            return Ok(writeln!(out, "Sync of {name}{host} failed: {reason}")?);
+        }
+    };
+    writeln!(out, "Synced {name} with {}", stats.node)?;
+    writeln!(
+        out,
+        "  versions {} (received: {})",
+        stats.versions, stats.received
+    )?;
+    if let pending @ 1.. = stats.unconfirmed {
         writeln!(
             out,
-            "  pending  {unconfirmed} (written here, not yet confirmed by a host)"
+            "  pending  {pending} (written here, not yet confirmed by enough hosts)"
         )?;
     }
-    for message in report.messages {
-        writeln!(out, "{}", escape_control(&message))?;
+    Ok(())
+}
+
+fn to_json(outcome: &SyncOutcome, messages: Vec<String>) -> Object {
+    let mut json = Object::from([
+        ("space", outcome.space.to_string().into()),
+        ("messages", Value::array(messages)),
+    ]);
+    match &outcome.result {
+        Err(error) => drop(json.insert("error", explain(error))),
+        Ok(stats) => {
+            json.insert("node", stats.node.to_string());
+            for (name, count) in [
+                ("versions", stats.versions),
+                ("received", stats.received),
+                ("unconfirmed", stats.unconfirmed),
+                ("written", stats.written),
+            ] {
+                json.insert(name, count as u64);
+            }
+        }
     }
-    warn_if_key_due(replica, out)
+    json
+}
+
+/// Prints one line per space and host, unless the output is JSON, and fails if any sync failed.
+pub(super) fn print_space_summaries(
+    member: &Member,
+    outcomes: &[SyncOutcome],
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
+    let mut failed = 0;
+    for outcome in outcomes {
+        let name = space_name(member, outcome.space);
+        let line = match &outcome.result {
+            Ok(stats) => format!("synced   {name} (versions {})", stats.versions),
+            Err(MemberError::NoHost) => continue,
+            Err(error) => {
+                failed += 1;
+                format!("failed   {name}: {}", explain(error))
+            }
+        };
+        if !json {
+            writeln!(out, "  {line}")?;
+        }
+    }
+    ensure!(
+        failed == 0,
+        "{failed} of {} spaces are not in sync with their hosts: run `holdfast member sync` to retry",
+        outcomes.len()
+    );
+    Ok(())
+}
+
+fn space_name(member: &Member, space: ContentId) -> String {
+    match member.folder().space(space) {
+        Ok(entry) => format!("{:?}", display_name(&entry)),
+        Err(_) => space.to_string(),
+    }
 }
 
 /// Stays connected and prints changes until the process is stopped.
-async fn watch(
-    folder: &mut MemberFolder,
-    entry: &mut SpaceEntry,
-    node: &str,
-    replica: &mut Replica,
-    out: Output<'_>,
-) -> Result<()> {
+async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result<()> {
+    let mut entry = member.folder().space(space)?;
+    let mut replica = member.replica(space)?;
     let mut backoff = ReconnectBackoff::default();
     loop {
-        let url = parse_node_url(node)?;
-        let reason = match Connection::open(&url, replica, Options::default()).await {
-            Err(ConnectError::Randomness(error)) => return Err(error.into()),
-            Err(ConnectError::Dial(error)) => {
-                writeln!(out, "Not connected: {error}")?;
-                let reason = error.disconnect_reason();
-                if reason == DisconnectReason::Closed(Close::NotAReader.code()) {
-                    writeln!(out, "{ADMISSION_DENIED_HINT}")?;
-                }
-                reason
-            }
+        let nodes = nodes_to_dial(&entry, &replica);
+        let node = nodes.first().ok_or(MemberError::NoHost)?;
+        let error = match member.connect(&mut entry, node, &mut replica).await {
+            Err(error) => error,
             Ok(connection) => {
                 backoff.reset();
                 writeln!(out, "Connected. Waiting for changes; stop with Ctrl-C.")?;
-                watch_connection(connection, folder, entry, replica, out).await?
+                match watch_connection(connection, member, &mut entry, &mut replica, out).await? {
+                    ConnectionError::Journal(error) => bail!(error),
+                    source => MemberError::Sync {
+                        unacknowledged: 0,
+                        source,
+                    },
+                }
             }
         };
-        rotate_key_if_reused(folder, replica, out)?;
+        let Some(reason) = error.disconnect_reason() else {
+            bail!(error);
+        };
+        writeln!(out, "Not connected: {}", explain(&error))?;
+        member.replace_reused_key(&mut replica)?;
+        print_notices(member, false, out)?;
         if requires_smaller_messages(reason) {
             replica.sync_mut().reduce_message_size();
         }
@@ -170,43 +210,35 @@ async fn watch(
     }
 }
 
+/// Returns the error that ended the connection.
 async fn watch_connection(
     mut connection: Connection,
-    folder: &MemberFolder,
+    member: &mut Member,
     entry: &mut SpaceEntry,
     replica: &mut Replica,
     out: Output<'_>,
-) -> Result<DisconnectReason> {
+) -> Result<ConnectionError> {
     let mut known_count = replica.store().len();
     loop {
         let changed = |replica: &Replica| replica.store().len() != known_count;
         match connection.drive(replica, HELLO_INTERVAL, changed).await {
             Ok(()) => {
-                let count = replica.store().len();
-                let records = app_records(replica).len();
-                writeln!(
-                    out,
-                    "New versions: {} (total records: {records})",
-                    count - known_count
-                )?;
-                let outcome = run_maintenance(folder, entry, replica)?;
-                for message in outcome.messages {
-                    writeln!(out, "{}", escape_control(&message))?;
-                }
-                for version in &outcome.written {
+                let (new, records) = (
+                    replica.store().len() - known_count,
+                    app_records(replica).len(),
+                );
+                writeln!(out, "New versions: {new} (total records: {records})")?;
+                let written = member.maintain(entry, replica)?;
+                print_notices(member, false, out)?;
+                for version in &written {
                     if let Err(error) = connection.push(replica, version).await {
-                        writeln!(out, "Connection lost: {error}")?;
-                        return Ok(error.disconnect_reason());
+                        return Ok(error);
                     }
                 }
                 known_count = replica.store().len();
             }
             Err(ConnectionError::TimedOut { .. }) => connection.send_hello(replica),
-            Err(error @ ConnectionError::Journal(_)) => return Err(error.into()),
-            Err(error) => {
-                writeln!(out, "Connection lost: {error}")?;
-                return Ok(error.disconnect_reason());
-            }
+            Err(error) => return Ok(error),
         }
     }
 }

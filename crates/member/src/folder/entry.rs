@@ -72,6 +72,20 @@ impl SpaceEntry {
         }
     }
 
+    /// Creates an entry for the space of a validated invitation.
+    pub fn from_invitation(invitation: minca_access::Invitation) -> SpaceEntry {
+        let nodes = invitation.nodes.iter();
+        let nodes = nodes.filter_map(|url| Some(pinned_url(url, url.pin()?)));
+        SpaceEntry {
+            invited_nodes: nodes.collect(),
+            invite_secret: invitation.secret,
+            ..SpaceEntry::new(
+                Space::with_keys(invitation.space, invitation.key),
+                Vec::new(),
+            )
+        }
+    }
+
     /// Returns whether the space is synced with `node`.
     pub fn is_synced_with(&self, node: &str) -> bool {
         self.nodes.iter().any(|known| is_same_node(known, node))

@@ -1,13 +1,13 @@
 //! Account spaces: internal spaces that every device of an account derives identically (03 §13.1).
 
 use clock::UnixTime;
-use minca_access::{InvitationDraft, encode_invite};
+use minca_access::encode_invite;
 use minca_record::derive::{SpaceKey, account_key, hkdf};
 use minca_record::did::Did;
 use minca_record::json::Value;
 
 use crate::identity::Account;
-use crate::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
+use crate::identity::randomness::RandomnessError;
 use crate::replica::Replica;
 use crate::space::{Space, SpaceError};
 
@@ -38,16 +38,8 @@ pub fn create_invite(
     key: &SpaceKey,
     now: UnixTime,
 ) -> Result<String, RandomnessError> {
-    let note = carry_space.note(now)?;
-    let draft = InvitationDraft {
-        space: carry_space.space().constitution(),
-        key: Some(key),
-        role: None,
-        relays: &[],
-        nodes: &[],
-    };
-    let random = random_bytes(&mut SystemRandomness)?;
-    let signed = draft.sign(carry_space.device().key(), note, &now.to_string(), random);
+    let space = carry_space.space().constitution().clone();
+    let signed = carry_space.sign_invitation(&space, Some(key), None, &[], &[], now)?;
     Ok(encode_invite(&signed, None))
 }
 

@@ -17,7 +17,7 @@ use minca_record::version::Version;
 use zeroize::Zeroizing;
 
 use crate::folder::entry::pinned_url;
-use crate::replica::{Replica, WriteError};
+use crate::replica::{Record, Replica, WriteError};
 
 const HOSTING: &str = "sys.hosting";
 const CARRIERS: &str = "sys.carrier";
@@ -177,6 +177,19 @@ pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
         .filter_map(|record| generation(record.body.as_object()?))
         .max()
         .unwrap_or(0)
+}
+
+/// Returns whether `node` is pinned to a host that the account uses or has used.
+pub fn is_carrier(registry: &Replica, node: &str) -> bool {
+    let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
+    let is_pinned = |record: &Record| {
+        let did = record
+            .body
+            .as_object()
+            .and_then(|body| body.str_member("did"));
+        pin.is_some() && pin == did.and_then(|did| Did::parse(did).ok())
+    };
+    registry.records(Some(CARRIERS)).iter().any(is_pinned)
 }
 
 /// Records that the account shares a carry space with a host, which makes the host a *carrier*

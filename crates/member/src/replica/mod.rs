@@ -7,6 +7,7 @@ pub mod access;
 pub mod cutoff;
 mod files;
 pub mod forks;
+mod invitation;
 mod keys;
 mod maintenance;
 mod prepare;

@@ -10,7 +10,7 @@ use clap::{Args, value_parser};
 use clock::UnixTime;
 use futures::{StreamExt, TryStreamExt, stream};
 use hosting::device::origin;
-use member::commands::parse_node_url;
+use member::api::parse_node_url;
 use member::hosts::api::{CallError, HostClient};
 use member::hosts::trial::Trial;
 use member::identity::Account;

@@ -7,8 +7,10 @@ use minca_record::json::Object;
 
 use super::editor::{Action, SpaceEditor};
 use super::warnings;
+use crate::Member;
 use crate::commands::args::{CommonArgs, parse_account, parse_space_id};
-use crate::commands::output::{Output, with_hint};
+use crate::commands::hints::print_notices;
+use crate::commands::output::{Output, display_name, print_json, with_hint};
 use crate::folder::MemberFolder;
 use crate::replica::{access, cutoff, forks};
 
@@ -20,6 +22,16 @@ pub(crate) struct RemoveArgs {
     /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
     without_cutoff: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member leave`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LeaveArgs {
+    /// Leave even if no host confirms it, or if the space has no other members.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -49,23 +61,25 @@ pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) 
     editor.apply(&action, write, out)
 }
 
-pub(crate) fn leave(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, args)?;
-    let account = folder.account().did();
-    ensure!(
-        editor
-            .replica
-            .readers()
-            .iter()
-            .any(|reader| *reader != account),
-        "cannot leave a space that has no other members"
-    );
-    let state = editor.state();
-    editor.warn(warnings::for_departing_founder(&state, &account));
-    let cutoff = cutoff::for_account(&editor.replica, &account);
-    let write = access::remove(&account.to_string(), cutoff);
-    let action = Action::new("Left", "leaving", "the space");
-    editor.apply(&action, write, out)
+pub(crate) async fn leave(mut member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+    let entry = args.common.selector.find(member.folder())?;
+    let (space, account) = (entry.space.id(), member.folder().account().did());
+    let state = member.replica(space)?.gatekeeper().history().current();
+    let left = Box::pin(member.leave(space, args.force)).await;
+    print_notices(&mut member, args.common.json, out)?;
+    left?;
+    if args.common.json {
+        return print_json(out, &Object::from([("space", space.to_string())]));
+    }
+    writeln!(
+        out,
+        "Left {:?} and deleted its records and keys here.",
+        display_name(&entry)
+    )?;
+    if let Some(warning) = warnings::for_departing_founder(&state, &account) {
+        writeln!(out, "{warning}.")?;
+    }
+    Ok(())
 }
 
 pub(crate) fn step_down(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {

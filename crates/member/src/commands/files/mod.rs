@@ -16,10 +16,10 @@ use indicatif::HumanBytes;
 use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
 
+use crate::Member;
+use crate::api::nodes_to_dial;
 use crate::commands::args::{CommonArgs, find_key};
 use crate::commands::output::{Output, display_error, escape_control, print_json};
-use crate::commands::space_sync::nodes_to_dial;
-use crate::folder::MemberFolder;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::storage::files::{SealedFile, chunks_for_range, content_length};
@@ -79,20 +79,16 @@ pub(super) struct ByteRange {
     last: Option<u64>,
 }
 
-pub(super) async fn run(
-    folder: &MemberFolder,
-    command: &FileCommand,
-    out: Output<'_>,
-) -> Result<()> {
+pub(super) async fn run(member: &Member, command: &FileCommand, out: Output<'_>) -> Result<()> {
     match command {
-        FileCommand::Put(args) => put(folder, args, out).await,
-        FileCommand::Get(args) => get(folder, args, out).await,
+        FileCommand::Put(args) => put(member, args, out).await,
+        FileCommand::Get(args) => get(member, args, out).await,
     }
 }
 
-async fn put(folder: &MemberFolder, args: &PutArgs, out: Output<'_>) -> Result<()> {
-    let mut entry = args.common.selector.find(folder)?;
-    let mut replica = folder.replica(&entry)?;
+async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
+    let mut entry = args.common.selector.find(member.folder())?;
+    let mut replica = member.folder().replica(&entry)?;
     let nodes = host_urls(&entry, &replica)?;
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
@@ -115,7 +111,7 @@ async fn put(folder: &MemberFolder, args: &PutArgs, out: Output<'_>) -> Result<(
     for node in &nodes {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
         let target = TransferTarget {
-            folder,
+            member,
             entry: &mut entry,
             node,
         };
@@ -151,12 +147,12 @@ async fn put(folder: &MemberFolder, args: &PutArgs, out: Output<'_>) -> Result<(
     )
 }
 
-async fn get(folder: &MemberFolder, args: &GetArgs, out: Output<'_>) -> Result<()> {
+async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
-    let mut entry = args.common.selector.find(folder)?;
-    let mut replica = folder.replica(&entry)?;
+    let mut entry = args.common.selector.find(member.folder())?;
+    let mut replica = member.folder().replica(&entry)?;
     let file = find_file(&replica, &args.key, args.file.as_deref())?;
     let content = match args.range {
         None => 0..content_length(file.reference.size),
@@ -177,7 +173,7 @@ async fn get(folder: &MemberFolder, args: &GetArgs, out: Output<'_>) -> Result<(
         for node in &host_urls(&entry, &replica)? {
             let transfer = Transfer::Download(chunks.clone());
             let target = TransferTarget {
-                folder,
+                member,
                 entry: &mut entry,
                 node,
             };

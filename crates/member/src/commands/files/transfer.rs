@@ -6,10 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 
 use super::progress::FileProgress;
+use crate::Member;
 use crate::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
-use crate::client::{ConnectError, Connection, ConnectionError, FetchError};
-use crate::commands::space_sync::connect;
-use crate::folder::MemberFolder;
+use crate::client::{Connection, ConnectionError, FetchError};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::storage::files::SealedFile;
@@ -28,7 +27,7 @@ pub(super) enum Transfer {
 
 /// The host and space of a transfer.
 pub(super) struct TransferTarget<'a> {
-    pub(super) folder: &'a MemberFolder,
+    pub(super) member: &'a Member,
     pub(super) entry: &'a mut SpaceEntry,
     pub(super) node: &'a str,
 }
@@ -45,12 +44,11 @@ impl Transfer {
     ) -> Result<()> {
         let mut backoff = ReconnectBackoff::default();
         loop {
-            let (reason, error) = match connect(target.folder, target.entry, target.node, replica)
-                .await
-            {
-                Err(error) => match error.downcast_ref() {
-                    Some(ConnectError::Dial(dial_error)) => (dial_error.disconnect_reason(), error),
-                    _ => return Err(error),
+            let connected = target.member.connect(target.entry, target.node, replica);
+            let (reason, error) = match connected.await {
+                Err(error) => match error.disconnect_reason() {
+                    Some(reason) => (reason, anyhow::Error::from(error)),
+                    None => return Err(error.into()),
                 },
                 Ok(mut connection) => {
                     backoff.reset();

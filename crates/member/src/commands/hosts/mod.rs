@@ -1,27 +1,16 @@
 //! `holdfast member host`: manages the account's subscriptions to hosts (08 §4).
 
-mod carry;
-mod keep_space;
-mod leave;
 mod payment;
 mod status;
 mod subscribe;
 
-pub(super) use carry::{update_hosts, uses_hosts};
-
-use anyhow::{Context, Result, anyhow};
+use anyhow::Result;
 use billing::Money;
 use clap::{Args, Subcommand};
-use hosting::device::{ParsedDescription, origin, peer_address};
-use minca_record::url::NodeUrl;
 
+use crate::Member;
 use crate::commands::args::SpaceSelector;
-use crate::commands::output::{Output, display_error};
-use crate::folder::MemberFolder;
-use crate::hosts::api::{CallError, HostClient};
-use crate::hosts::registry::RegisteredHost;
-
-const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
+use crate::commands::output::Output;
 
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]
@@ -117,102 +106,13 @@ pub(super) struct RemindArgs {
     email: String,
 }
 
-pub(super) async fn run(
-    folder: &mut MemberFolder,
-    command: &HostCommand,
-    out: Output<'_>,
-) -> Result<()> {
+pub(super) async fn run(mut member: Member, command: &HostCommand, out: Output<'_>) -> Result<()> {
     match command {
-        HostCommand::Use(args) => subscribe::use_host(folder, args, out).await,
-        HostCommand::Status(args) => status::status(folder, args, out).await,
-        HostCommand::Leave(args) => leave::leave(folder, args, out).await,
-        HostCommand::KeepSpace(args) => keep_space::keep_space(folder, args, out).await,
-        HostCommand::Pay(args) => payment::pay(folder, args, out).await,
-        HostCommand::Remind(args) => payment::remind(folder, args, out).await,
+        HostCommand::Use(args) => subscribe::use_host(member, args, out).await,
+        HostCommand::Status(args) => status::status(&mut member, args, out).await,
+        HostCommand::Leave(args) => subscribe::leave(member, args, out).await,
+        HostCommand::KeepSpace(args) => subscribe::keep_space(&mut member, args, out).await,
+        HostCommand::Pay(args) => payment::pay(&mut member, args, out).await,
+        HostCommand::Remind(args) => payment::remind(&mut member, args, out).await,
     }
-}
-
-/// Parses a host URL argument into its origin.
-fn parse_origin(url: &str) -> Result<String> {
-    let expected = "https://host.example, or http:// for localhost";
-    origin(url).with_context(|| format!("invalid host URL {url:?} (use {expected})"))
-}
-
-/// Fetches the host's description and resolves its sync endpoint.
-async fn describe(
-    client: &HostClient,
-    origin: &str,
-    folder: &MemberFolder,
-) -> Result<(ParsedDescription, NodeUrl)> {
-    let description = client.describe().await;
-    let description = description.map_err(|error| with_host_hint(error, folder, None))?;
-    let peer = description.peer.as_deref();
-    let peer = peer.and_then(|peer| peer_address(origin, peer));
-    let peer = peer.context(carry::NO_SYNC_ENDPOINT)?;
-    Ok((description, peer))
-}
-
-/// Adds a hint to a host API error. `host` is the registry entry, if one exists yet.
-fn with_host_hint(
-    error: CallError,
-    folder: &MemberFolder,
-    host: Option<&RegisteredHost>,
-) -> anyhow::Error {
-    let advice = advice(&error, folder, host);
-    let message = display_error(&error.into());
-    match advice {
-        Some(advice) => anyhow!("{message}. {advice}"),
-        None => anyhow!(message),
-    }
-}
-
-fn advice(
-    error: &CallError,
-    folder: &MemberFolder,
-    host: Option<&RegisteredHost>,
-) -> Option<String> {
-    let (status, retry_after) = match error {
-        CallError::Rejected {
-            status,
-            retry_after,
-            ..
-        } => (*status, *retry_after),
-        CallError::InvalidDescription(_) => {
-            return Some(CHECK_URL.to_owned());
-        }
-        _ => return None,
-    };
-    // The host's own message may already say what to do.
-    let text = error.to_string();
-    if status >= 500
-        && retry_after.is_none()
-        && (text.contains("try again") || text.contains("operator"))
-    {
-        return None;
-    }
-    let when = match retry_after {
-        Some(seconds) => format!("in {seconds} s"),
-        None => "later".to_owned(),
-    };
-    let advice = match status {
-        300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
-        401 => "Check this device's clock: it must be within 5 minutes of the host's".to_owned(),
-        402 => {
-            let subscription = host.map(|host| host.subscription_key().did().to_string());
-            format!(
-                "Pay for the subscription {} with `holdfast member host pay` or through the host's \
-                 operator, and run this command again",
-                subscription.unwrap_or_default()
-            )
-        }
-        403 => format!(
-            "Ask the operator to add the account {} to the allowlist, then run this command again",
-            folder.account().did()
-        ),
-        404 => CHECK_URL.to_owned(),
-        429 => format!("Rate limited: try again {when}"),
-        500.. => format!("The host has a server error: try again {when}"),
-        _ => return None,
-    };
-    Some(advice)
 }

@@ -2,23 +2,23 @@
 //! before it runs out (08 §20).
 
 use anyhow::{Context, Result, ensure};
-use hosting::device::ParsedDescription;
 use minca_record::content_id::ContentId;
 
-use super::carry::registry_entry;
-use super::subscribe::check_host_key;
-use super::{PayArgs, RemindArgs, SubscriptionArgs, describe, parse_origin, with_host_hint};
+use super::{PayArgs, RemindArgs, SubscriptionArgs};
+use crate::api::HostInfo;
 use crate::commands::args::SpaceSelector;
 use crate::commands::output::{Output, escape_control};
-use crate::folder::MemberFolder;
 use crate::hosts::api::{HostClient, SubscriptionClient};
-use crate::hosts::registry::find_host;
+use crate::{Member, MemberError};
 
-pub(super) async fn pay(folder: &MemberFolder, args: &PayArgs, out: Output<'_>) -> Result<()> {
-    let origin = parse_origin(&args.subscription.url)?;
-    let client = HostClient::new(&origin);
-    let (description, _) = describe(&client, &origin, folder).await?;
-    let fund = description.fund.as_ref().filter(|fund| fund.has_checkout);
+pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) -> Result<()> {
+    let info = HostInfo::fetch(&args.subscription.url).await?;
+    let client = HostClient::new(&info.origin);
+    let fund = info
+        .description
+        .fund
+        .as_ref()
+        .filter(|fund| fund.has_checkout);
     let fund = fund.context("this host takes no card payments: contact its operator")?;
     let min = fund.pricing.min_payment;
     ensure!(
@@ -29,15 +29,16 @@ pub(super) async fn pay(folder: &MemberFolder, args: &PayArgs, out: Output<'_>) 
         fund.is_recurring || !args.monthly,
         "this host takes no monthly payments: omit `--monthly`"
     );
-    let subscription = select(folder, &client, &origin, &description, &args.subscription)?;
+    let subscription = select(member, &client, &info, &args.subscription)?;
     let checkout = subscription.pay(args.dollars, args.monthly).await;
-    let checkout = checkout.map_err(|error| with_host_hint(error, folder, None))?;
+    let checkout = checkout.map_err(MemberError::from)?;
     let period = if args.monthly { " a month" } else { "" };
     writeln!(out, "Open this page to pay ${}{period}:", args.dollars)?;
     writeln!(out, "  {}", escape_control(&checkout))?;
     if let Some(manage) = fund.manage_url.as_ref().filter(|_| args.monthly) {
         writeln!(out, "You can cancel at {}", escape_control(manage))?;
     }
+    let origin = &info.origin;
     let next = match &args.subscription.space {
         Some(space) => format!("keep-space {origin} --space {space}"),
         None => format!("use {origin}"),
@@ -46,18 +47,16 @@ pub(super) async fn pay(folder: &MemberFolder, args: &PayArgs, out: Output<'_>) 
     Ok(())
 }
 
-pub(super) async fn remind(
-    folder: &MemberFolder,
-    args: &RemindArgs,
-    out: Output<'_>,
-) -> Result<()> {
-    let origin = parse_origin(&args.subscription.url)?;
-    let client = HostClient::new(&origin);
-    let (description, _) = describe(&client, &origin, folder).await?;
-    ensure!(description.sends_reminders, "this host sends no reminders");
-    let subscription = select(folder, &client, &origin, &description, &args.subscription)?;
+pub(super) async fn remind(member: &mut Member, args: &RemindArgs, out: Output<'_>) -> Result<()> {
+    let info = HostInfo::fetch(&args.subscription.url).await?;
+    let client = HostClient::new(&info.origin);
+    ensure!(
+        info.description.sends_reminders,
+        "this host sends no reminders"
+    );
+    let subscription = select(member, &client, &info, &args.subscription)?;
     let requested = subscription.remind(&args.email).await;
-    requested.map_err(|error| with_host_hint(error, folder, None))?;
+    requested.map_err(MemberError::from)?;
     writeln!(
         out,
         "The host will email a link. Open it to confirm the address."
@@ -67,29 +66,23 @@ pub(super) async fn remind(
 
 /// The subscription of the selected space, or else the account's.
 fn select<'a>(
-    folder: &MemberFolder,
+    member: &mut Member,
     client: &'a HostClient,
-    origin: &str,
-    description: &ParsedDescription,
+    info: &HostInfo,
     args: &SubscriptionArgs,
 ) -> Result<SubscriptionClient<'a>> {
     if let Some(space) = &args.space {
         // Anyone may pay for a space, so a whole id need not be in this folder.
         let space = match ContentId::parse(space) {
             Ok(id) => id,
-            Err(_) => SpaceSelector::with_prefix(space).find(folder)?.space.id(),
+            Err(_) => SpaceSelector::with_prefix(space)
+                .find(member.folder())?
+                .space
+                .id(),
         };
-        return Ok(client.space_subscription(description.did, space));
+        return Ok(client.space_subscription(info.description.did, space));
     }
-    let host = match registry_entry(folder)? {
-        Some(registry) => find_host(&folder.replica(&registry)?, origin),
-        None => None,
-    };
-    let host = host.with_context(|| {
-        format!(
-            "this account has no subscription there: run `holdfast member host use {origin}` first"
-        )
-    })?;
-    check_host_key(&host, description)?;
+    let host = member.host(&info.origin)?;
+    info.check_key(&host)?;
     Ok(client.subscription(host.host, host.subscription_key()))
 }

@@ -1,6 +1,6 @@
 //! `holdfast member host status`: prints the status of the account's subscriptions.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use billing::Money;
 use clock::UnixTime;
 use hosting::status::Status;
@@ -8,78 +8,47 @@ use hosting::subscription::State;
 use indicatif::HumanBytes;
 use minca_record::json::{Object, Value};
 
-use super::carry::registry_entry;
-use super::{StatusArgs, parse_origin, with_host_hint};
-use crate::commands::output::{Output, escape_control, print_json, with_hint};
-use crate::commands::space_sync::open_for_writing;
-use crate::folder::MemberFolder;
-use crate::hosts::api::HostClient;
-use crate::hosts::registry::{RegisteredHost, list_hosts, save_host};
+use super::StatusArgs;
+use crate::Member;
+use crate::commands::hints::explain;
+use crate::commands::output::{Output, escape_control, format_date, print_json};
+use crate::hosts::registry::RegisteredHost;
 
 /// The result of a status request.
 pub(super) enum StatusOutcome {
     /// The host returned this status.
     Fresh(Status),
-    /// The request failed. Contains the last known status, if any.
-    Stale(Option<Status>, anyhow::Error),
+    /// The request failed. Contains the last known status, if any, and the reason.
+    Stale(Option<Status>, String),
 }
 
-pub(super) async fn status(
-    folder: &mut MemberFolder,
-    args: &StatusArgs,
-    out: Output<'_>,
-) -> Result<()> {
-    let requested = args.url.as_deref().map(parse_origin).transpose()?;
-    let Some(registry) = registry_entry(folder)? else {
-        return report_no_hosts(requested.as_deref(), args.json, out);
+pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'_>) -> Result<()> {
+    let hosts = match &args.url {
+        Some(url) => vec![member.host(url)?],
+        None => member.hosts()?,
     };
-    let mut registry = open_for_writing(folder, &registry, out)?;
-    let mut hosts = list_hosts(&registry);
-    hosts.retain(|host| {
-        requested
-            .as_ref()
-            .is_none_or(|requested| *requested == host.url)
-    });
-    if hosts.is_empty() {
-        return report_no_hosts(requested.as_deref(), args.json, out);
-    }
-    let (total, mut failed) = (hosts.len(), 0);
-    for mut host in hosts {
-        let client = HostClient::new(&host.url);
-        let subscription = client.subscription(host.host, host.subscription_key());
-        let outcome = match subscription.status().await {
-            Ok(response) => {
-                host.update_receipt(&response.receipt, &response.status);
-                with_hint(save_host(&mut registry, &host, UnixTime::now()))?;
-                StatusOutcome::Fresh(response.status)
-            }
-            Err(error) => {
-                failed += 1;
-                StatusOutcome::Stale(
-                    host.last_status(),
-                    with_host_hint(error, folder, Some(&host)),
-                )
-            }
-        };
-        print_outcome(&host, &outcome, args.json, out)?;
-    }
-    ensure!(
-        failed == 0,
-        "the status request failed for {failed} of {total} hosts"
-    );
-    Ok(())
-}
-
-fn report_no_hosts(requested: Option<&str>, json: bool, out: Output<'_>) -> Result<()> {
-    if let Some(requested) = requested {
-        bail!("this account does not use the host at {requested}");
-    }
-    if !json {
+    if hosts.is_empty() && !args.json {
         writeln!(
             out,
             "This account has no host yet. Add one with `holdfast member host use <url>`."
         )?;
     }
+    let mut failed = 0;
+    for host in &hosts {
+        let outcome = match member.host_status(host).await {
+            Ok(status) => StatusOutcome::Fresh(status),
+            Err(error) => {
+                failed += 1;
+                StatusOutcome::Stale(host.last_status(), explain(&error))
+            }
+        };
+        print_outcome(host, &outcome, args.json, out)?;
+    }
+    ensure!(
+        failed == 0,
+        "the status request failed for {failed} of {} hosts",
+        hosts.len()
+    );
     Ok(())
 }
 
@@ -133,12 +102,6 @@ pub(super) fn print_status(
         )?;
     }
     Ok(())
-}
-
-/// Formats Unix seconds as `YYYY-MM-DD`.
-pub(super) fn format_date(seconds: u64) -> String {
-    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
-    timestamp.split('T').next().unwrap_or_default().to_owned()
 }
 
 /// Formats a status as one line per field.
@@ -201,7 +164,7 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
 fn to_json(
     host: &RegisteredHost,
     status: Option<&Status>,
-    error: Option<&anyhow::Error>,
+    error: Option<&String>,
     now: u64,
 ) -> Object {
     let mut json = Object::from([
@@ -215,7 +178,7 @@ fn to_json(
         ("fresh", error.is_none().into()),
     ]);
     if let Some(error) = error {
-        json.insert("error", error.to_string());
+        json.insert("error", error.as_str());
     }
     let Some(status) = status else { return json };
     json.insert("state", status.state.as_str());

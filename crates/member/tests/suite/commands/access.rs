@@ -194,7 +194,7 @@ async fn invite_admits_members_until_it_is_closed() {
     let output = group.run_err(0, &["invite", "close", &view_invite]).await;
     assert!(output.contains("cannot be closed"));
     let output = group.run_err(viewer, &["join", "not an invite"]).await;
-    assert!(output.contains("space card file or an invite"));
+    assert!(output.contains("Expected an invite or a link"));
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
         .run(remaining, &["join", str_field(&view, "invite")])
         .await;
     assert!(
-        output.contains("Already a member") && output.contains("keys: 2"),
+        output.contains("Already have") && output.contains("keys: 2"),
         "{output}"
     );
     group.sync(&[remaining]).await;
@@ -445,7 +445,6 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
 
     // The former founder could now be removed, but leaves voluntarily.
     group.run(0, &["leave"]).await;
-    group.sync(&[0]).await;
     group.run(steward, &[&["sync"], &in_old[..]].concat()).await;
     let access = group
         .run(steward, &[&["access", "--json"], &in_old[..]].concat())

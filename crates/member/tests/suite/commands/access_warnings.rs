@@ -162,7 +162,8 @@ async fn errors_identify_an_invalid_invite_file_or_relay() {
     let group = TestGroup::found(&["--public"]).await;
     let empty_folder = group.temp_dir.path().join("nobody");
     let output = run_err(&empty_folder, &["join", "card.jsn"]).await;
-    assert!(output.contains("file \"card.jsn\" not found"), "{output}");
+    assert!(output.contains("an existing file"), "{output}");
+    assert!(!empty_folder.exists());
     assert!(output.contains("`invite=`"), "{output}");
     let output = group.run_err(0, &["invite", "close", "nonsense"]).await;
     assert!(output.contains("did:key:zDn"), "{output}");

@@ -184,7 +184,7 @@ async fn later_sync_notifies_a_host_that_was_left_by_force() {
     run_ok(&folder, &["host", "use", &host.url]).await;
     host.inject_fault(Call::Detach, Fault::DropRequest);
     let output = run_ok(&folder, &["host", "leave", &host.url, "--force"]).await;
-    assert!(output.contains("Could not notify"), "{output}");
+    assert!(output.contains("could not notify"), "{output}");
     assert_eq!(host.attached().len(), 1);
 
     host.state().remaining_connections = Some(0);

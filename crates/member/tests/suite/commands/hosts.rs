@@ -19,7 +19,7 @@ use crate::support::cli::{
 use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Creates a second device of the same account, with the same space.
-async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
+pub(super) async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
     let (card, second) = (temp_dir.path().join("card"), temp_dir.path().join("second"));
     let card = card.to_str().unwrap();
     run_ok(first, &["card", card, "--with-account"]).await;
@@ -28,7 +28,7 @@ async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
 }
 
 /// Returns the id of the space with this name.
-fn space_id(folder: &Path, name: &str) -> ContentId {
+pub(super) fn space_id(folder: &Path, name: &str) -> ContentId {
     let spaces = MemberFolder::open(folder).unwrap().spaces().unwrap();
     let mut spaces = spaces.into_iter();
     let found = spaces.find(|entry| entry.space.constitution().name().as_str() == Some(name));
@@ -110,16 +110,24 @@ async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
     run(&first, in_club(&["sync"])).await;
 
     // The pass is removed only after the host has stored the change that leaves the space.
-    run(&first, in_club(&["leave"])).await;
-    run(&first, in_club(&["sync"])).await;
+    host.state().remaining_connections = Some(0);
+    let error = run_err(&first, &["leave", "--space", &club.to_string()]).await;
+    assert!(error.contains("--force"), "{error}");
+    host.state().remaining_connections = None;
+    run_ok(&first, &["sync", "--space", &notes]).await;
     assert_eq!(
         spaces_with_passes(&host),
         sorted([notes_id, registry, club])
     );
-    run_ok(&first, &["sync", "--space", &notes]).await;
+    run(&first, in_club(&["leave"])).await;
     assert_eq!(spaces_with_passes(&host), sorted([notes_id, registry]));
-    let entry = MemberFolder::open(&first).unwrap().space(club).unwrap();
-    assert!(entry.nodes.is_empty());
+    let stored = host.state().current_versions(&club.to_string());
+    assert!(
+        stored
+            .iter()
+            .any(|stored| stored.version.collection() == "sys.remove")
+    );
+    assert!(!run_ok(&first, &["spaces"]).await.contains("Club"));
 }
 
 #[tokio::test]
@@ -287,7 +295,7 @@ async fn use_retries_until_the_host_applies_the_passes() {
     let (output, result) =
         run_with_output(&first, &["host", "use", &host.url, "--timeout", "1"]).await;
     assert!(
-        output.contains("failed   \"Films\": the host does not store it"),
+        output.contains("failed   \"Films\": the host closed"),
         "{output}"
     );
     assert!(output.contains("synced   \"Notes\""), "{output}");

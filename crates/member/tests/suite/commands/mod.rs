@@ -6,3 +6,4 @@ mod basic;
 mod files;
 mod host_recovery;
 mod hosts;
+mod registry;

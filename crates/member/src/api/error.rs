@@ -1,0 +1,197 @@
+//! The errors of [`Member`](super::Member).
+
+use minca_access::{InviteError, OpenLinkError, SealInviteError};
+use minca_record::did::Did;
+use minca_record::url::{RelayUrl, UrlError};
+use minca_sync::close::Close;
+use thiserror::Error;
+
+use crate::client::mailbox::MailboxError;
+use crate::client::reconnect::DisconnectReason;
+use crate::client::{ConnectError, ConnectionError};
+use crate::folder::FolderError;
+use crate::hosts::api::CallError;
+use crate::identity::randomness::RandomnessError;
+use crate::replica::WriteError;
+use crate::space::SpaceError;
+use crate::storage::local_store::JournalError;
+
+/// An error of a [`Member`](super::Member) call.
+#[derive(Debug, Error)]
+pub enum MemberError {
+    /// The folder cannot be read or written, or lacks the space.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// A space's journal cannot be written.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// A version is invalid or not permitted.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// A constitution is invalid, or a key is missing.
+    #[error(transparent)]
+    Space(#[from] SpaceError),
+    /// The random number generator failed.
+    #[error(transparent)]
+    Randomness(#[from] RandomnessError),
+    /// The call applies only to user spaces.
+    #[error("this space is internal to the account and cannot be shared or left")]
+    AccountSpace,
+
+    /// A node URL is malformed.
+    #[error(
+        "invalid node URL {url:?} (use wss://host.example/peer#did:key:zDn…, or ws:// for \
+         localhost): {source}"
+    )]
+    InvalidNodeUrl {
+        /// The input.
+        url: String,
+        /// The defect.
+        source: UrlError,
+    },
+    /// The space has no node to sync with.
+    #[error("this space has no host")]
+    NoHost,
+    /// Connecting or the handshake failed.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The connection failed or timed out during a sync.
+    #[error("{}: {source}", describe_incomplete(*unacknowledged))]
+    Sync {
+        /// The number of versions that were sent but not acknowledged.
+        unacknowledged: usize,
+        /// The cause.
+        source: ConnectionError,
+    },
+
+    /// A host URL is malformed.
+    #[error(
+        "invalid host URL {url:?} (use https://host.example, or http:// for localhost): {source}"
+    )]
+    InvalidHostUrl {
+        /// The input.
+        url: String,
+        /// The defect.
+        source: UrlError,
+    },
+    /// A call to a host's API failed.
+    #[error("{source}")]
+    Call {
+        /// The caller, if the call was for the account's subscription.
+        subscriber: Option<Box<Subscriber>>,
+        /// The cause.
+        source: CallError,
+    },
+    /// The host's description has no usable sync endpoint.
+    #[error("the host does not advertise a sync endpoint")]
+    NoSyncEndpoint,
+    /// The account has no subscription at this origin.
+    #[error("this account does not use the host at {0}")]
+    UnknownHost(String),
+    /// The host at this origin has a new key, which makes it a different host (08 §2.3).
+    #[error("the host at {0} has a different key than the one this account knows")]
+    HostKeyChanged(String),
+    /// The host at this origin does not admit the carry space, or the carry space is closed.
+    #[error("another device of this account left the host at {0}, or the subscription has ended")]
+    SubscriptionEnded(String),
+    /// The host accepted several carry spaces without attaching any.
+    #[error("the host accepted the carry space but does not carry it: contact its operator")]
+    NotCarried,
+    /// Unsubscribing would forfeit the time until this Unix second.
+    #[error("the subscription has paid time left, which leaving forfeits")]
+    PaidTimeRemains(u64),
+    /// The host could not be told to end the subscription.
+    #[error("could not notify the host: {0}")]
+    DetachFailed(#[source] Box<MemberError>),
+    /// The host at this origin does not store the account's registry.
+    #[error(
+        "the host at {0} has no data for this account: check the recovery code and the host's \
+         address, and that the subscription has not ended"
+    )]
+    AccountNotFound(String),
+
+    /// The text is not a valid invite or link.
+    #[error("invalid invite: {0}")]
+    InvalidInvite(#[from] InviteError),
+    /// The invite belongs to another space.
+    #[error("the invite is for a different space")]
+    OtherSpace,
+    /// The invite cannot be closed because it has no role.
+    #[error("a view-only invite cannot be closed, only ended by a key change")]
+    ViewOnlyInvite,
+    /// The space's history has no such invite.
+    #[error("the space has no such invite")]
+    UnknownInvite,
+    /// The invite does not fit in a mailbox.
+    #[error("the invite is too large for a short link: {0}")]
+    LinkTooLarge(#[from] SealInviteError),
+    /// These relays failed, and no other stored or had the link's invite.
+    #[error("no mailbox is available for the link{}", describe_failures(.0))]
+    NoMailbox(Vec<(RelayUrl, MailboxError)>),
+    /// The link's invite is no longer stored, or is closed.
+    #[error("the link has expired, was closed or is mistyped: ask for a new one")]
+    LinkExpired,
+    /// The host does not accept the key in the link's invite.
+    #[error(
+        "the link has ended, because the space's key has changed or its host no longer stores it: \
+         ask for a new one"
+    )]
+    LinkOutdated,
+    /// The link's invite cannot be decrypted or parsed.
+    #[error("invalid link: {0}")]
+    InvalidLink(#[source] OpenLinkError),
+
+    /// Leaving would discard a space that no other account can read.
+    #[error("the space has no other members, so leaving it discards its records for good")]
+    SoleMember,
+    /// No host confirmed the change that removes the account.
+    #[error("could not tell the other members that this account leaves: {0}")]
+    DepartureUnconfirmed(#[source] Box<MemberError>),
+}
+
+/// The identifiers by which a host's operator knows an account's subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct Subscriber {
+    /// The account, which an allowlist names.
+    pub account: Did,
+    /// The subscription, which payments name.
+    pub subscription: Did,
+}
+
+impl MemberError {
+    /// Returns whether a host denied admission: it does not host the space, or does not accept this
+    /// device as a reader.
+    pub fn is_admission_denied(&self) -> bool {
+        self.disconnect_reason() == Some(DisconnectReason::Closed(Close::NotAReader.code()))
+    }
+
+    /// Classifies a failed connection for reconnecting. Returns `None` for other errors.
+    pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
+        match self {
+            MemberError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
+            MemberError::Sync { source, .. } => Some(source.disconnect_reason()),
+            _ => None,
+        }
+    }
+}
+
+impl From<CallError> for MemberError {
+    fn from(source: CallError) -> MemberError {
+        MemberError::Call {
+            subscriber: None,
+            source,
+        }
+    }
+}
+
+fn describe_incomplete(unacknowledged: usize) -> String {
+    match unacknowledged {
+        0 => "the sync with the host did not complete".to_owned(),
+        count => format!("the host did not acknowledge {count} versions from this device"),
+    }
+}
+
+fn describe_failures(failures: &[(RelayUrl, MailboxError)]) -> String {
+    let describe = |(relay, error): &(RelayUrl, MailboxError)| format!("; {relay}: {error}");
+    failures.iter().map(describe).collect()
+}

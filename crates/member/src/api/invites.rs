@@ -1,0 +1,316 @@
+//! Creates and closes invites and short links (03 §7), and ends links that expired (03 §13.2).
+
+use std::fmt;
+use std::time::Duration;
+
+use clock::UnixTime;
+use minca_access::{
+    AnyInvite, MAX_LINK_PLACES, ShortLink, encode_invite, parse_any_invite, seal_invite,
+};
+use minca_record::content_id::ContentId;
+use minca_record::derive::{SpaceKey, invite_key, invite_link_secret};
+use minca_record::did::Did;
+use minca_record::json::{MAX_SAFE_INTEGER, Object, Text};
+use minca_record::url::{MAX_URLS, NodeUrl, RelayUrl};
+use minca_record::version::Version;
+
+use super::{Member, MemberError, Notice, Result, nodes_to_dial};
+use crate::client::mailbox::{self, MailboxError};
+use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::hosts::links::{self, LinkRecord};
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::replica::{Replica, WriteError, access};
+use crate::space::SpaceError;
+
+/// The usual lifetime of a short link.
+pub const DEFAULT_LINK_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A new invite or short link.
+#[derive(Clone)]
+pub struct CreatedInvite {
+    /// The text to share. Anyone who has it can join or read the space.
+    pub text: String,
+    /// The public key that identifies a role invite in the space's history.
+    pub key: Option<Did>,
+}
+
+/// Omits the text so that it cannot reach a log.
+impl fmt::Debug for CreatedInvite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CreatedInvite(..)")
+    }
+}
+
+impl Member {
+    /// Creates a long, self-contained invite for `role`, or a view-only one. This needs no network,
+    /// but a role invite works only after the next sync. It stays open until it is closed.
+    ///
+    /// # Errors
+    /// [`MemberError::Write`] if the account may not assign the role or lacks the current key.
+    pub fn invite(&mut self, space: ContentId, role: Option<&str>) -> Result<CreatedInvite> {
+        let entry = self.user_space(space)?;
+        let mut replica = self.open(&entry)?;
+        let invitation = sign_invitation(&entry, &mut replica, role)?;
+        let secret = role
+            .map(|_| random_bytes(&mut SystemRandomness))
+            .transpose()?;
+        let key = secret.as_ref().map(|secret| invite_key(secret).did());
+        if let Some((role, key)) = role.zip(key) {
+            replica.write(
+                access::invite(&key.to_string(), role, true),
+                UnixTime::now(),
+            )?;
+        }
+        let text = encode_invite(&invitation, secret.as_ref());
+        Ok(CreatedInvite { text, key })
+    }
+
+    /// Creates a short link for `role`, or a view-only one, and syncs so that it works while this
+    /// device is offline. It ends after `lifetime` or at the next key change.
+    ///
+    /// # Errors
+    /// The errors of [`invite`](Member::invite), a sync error, or [`MemberError::NoMailbox`] if none
+    /// of the space's hosts and relays stores the link.
+    pub async fn invite_link(
+        &mut self,
+        space: ContentId,
+        role: Option<&str>,
+        lifetime: Duration,
+    ) -> Result<CreatedInvite> {
+        self.user_space(space)?;
+        // The link must have the current key.
+        self.sync_with_any_host(space).await?;
+        let entry = self.user_space(space)?;
+        let mut replica = self.open(&entry)?;
+        let now = UnixTime::now();
+        let secret: [u8; 16] = random_bytes(&mut SystemRandomness)?;
+        let key = role.map(|_| invite_key(&invite_link_secret(&secret)).did());
+        let opening = role.zip(key);
+        let opening = opening.map(|(role, key)| access::invite(&key.to_string(), role, true));
+        if let Some(opening) = &opening {
+            replica.prepare(opening.clone(), now)?;
+        }
+        let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+        let until = Some(
+            now.milliseconds()
+                .saturating_add(lifetime_ms)
+                .min(MAX_SAFE_INTEGER),
+        );
+        let invitation = sign_invitation(&entry, &mut replica, role)?;
+        let link = LinkRecord {
+            space,
+            sealed: seal_invite(
+                &secret,
+                &invitation,
+                until,
+                random_bytes(&mut SystemRandomness)?,
+            )?,
+            invite: key.map(|key| key.to_string()),
+            key_id: replica.space().current_key().map(SpaceKey::key_id),
+            until,
+        };
+        let places = self
+            .store_link(&link, relays(&entry, &replica), lifetime)
+            .await?;
+        // The record goes first, so that no invite is opened without an expiry.
+        link.save(&mut self.open_registry()?, now)?;
+        if let Some(opening) = opening {
+            replica.write(opening, now)?;
+        }
+        drop(replica);
+        self.sync_with_any_host(space).await?;
+        let text = ShortLink::new(secret, link.sealed.pin, &places).to_string();
+        Ok(CreatedInvite { text, key })
+    }
+
+    /// Closes an invite, given as its text, its short link or its key. Returns its key and whether
+    /// it was open. It takes effect with the next sync.
+    ///
+    /// # Errors
+    /// [`MemberError::Write`] if the account may not close it, or an error about `invite`.
+    pub fn close_invite(&mut self, space: ContentId, invite: &str) -> Result<(String, bool)> {
+        let key = match invite.trim() {
+            key if key.starts_with("did:key:") => key.to_owned(),
+            text => invite_key(&invite_secret(space, text)?).did().to_string(),
+        };
+        let mut replica = self.open(&self.user_space(space)?)?;
+        let was_open = close(&mut replica, &key)?.is_some();
+        if let Some(mut registry) = self.registry()? {
+            let mut links = links::list(&registry, space);
+            links.retain(|link| link.invite.as_ref() == Some(&key));
+            for link in links {
+                link.delete(&mut registry, UnixTime::now())?;
+            }
+        }
+        Ok((key, was_open))
+    }
+
+    /// Closes the invites of the links that expired or whose key was replaced, and deletes their
+    /// records. Returns the space's new versions.
+    pub(super) fn end_links(
+        &mut self,
+        entry: &SpaceEntry,
+        replica: &mut Replica,
+    ) -> Result<Vec<Version>> {
+        let mut written = Vec::new();
+        if entry.purpose != Purpose::Records {
+            return Ok(written);
+        }
+        let Some(mut registry) = self.registry()? else {
+            return Ok(written);
+        };
+        let now = UnixTime::now();
+        for link in links::list(&registry, entry.space.id()) {
+            if !link.has_ended(replica, now) {
+                continue;
+            }
+            match link
+                .invite
+                .as_ref()
+                .map(|key| close(replica, key))
+                .transpose()
+            {
+                Ok(closing) => written.extend(closing.flatten()),
+                // The invite has not reached this device yet.
+                Err(MemberError::UnknownInvite) => continue,
+                // The account has lost the permission, which a join also needs (03 §4.5).
+                Err(MemberError::Write(
+                    WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_),
+                )) => {}
+                Err(error) => return Err(error),
+            }
+            link.delete(&mut registry, now)?;
+            self.notices.push(Notice::LinkEnded);
+        }
+        Ok(written)
+    }
+
+    /// Stores the space's links again where a mailbox has lost them. This is unnecessary if a host
+    /// of the account serves them.
+    pub(super) async fn renew_links(
+        &mut self,
+        entry: &SpaceEntry,
+        replica: &mut Replica,
+    ) -> Result<()> {
+        if entry.purpose != Purpose::Records || !self.active_hosts()?.is_empty() {
+            return Ok(());
+        }
+        let links = self
+            .registry()?
+            .map(|registry| links::list(&registry, entry.space.id()));
+        for link in links.unwrap_or_default() {
+            let until = link.until.unwrap_or(MAX_SAFE_INTEGER);
+            let ttl = Duration::from_millis(until.saturating_sub(UnixTime::now().milliseconds()));
+            let (topic, blob) = (link.topic(), &link.sealed.blob);
+            for relay in relays(entry, replica) {
+                let stored = mailbox::fetch(&relay, &topic).await;
+                if !ttl.is_zero() && stored.is_ok_and(|blobs| !blobs.contains(blob)) {
+                    // The next sync retries.
+                    let _ = mailbox::store(&relay, &topic, blob, ttl).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a link's sealed invite, and returns the relays that serve it.
+    async fn store_link(
+        &mut self,
+        link: &LinkRecord,
+        relays: Vec<RelayUrl>,
+        ttl: Duration,
+    ) -> Result<Vec<RelayUrl>> {
+        let own_relays = self.own_relays()?;
+        let (mut places, mut failures) = (Vec::new(), Vec::new());
+        for relay in relays {
+            match mailbox::store(&relay, &link.topic(), &link.sealed.blob, ttl).await {
+                Ok(()) => places.push(relay),
+                // The account's hosts serve its links even if their mailboxes are full.
+                Err(MailboxError::Refused(_)) if own_relays.contains(&relay) => places.push(relay),
+                Err(error) => failures.push((relay, error)),
+            }
+            if places.len() == MAX_LINK_PLACES {
+                break;
+            }
+        }
+        match places.is_empty() {
+            true => Err(MemberError::NoMailbox(failures)),
+            false => Ok(places),
+        }
+    }
+
+    /// Returns the relays of the account's hosts.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`].
+    pub fn own_relays(&mut self) -> Result<Vec<RelayUrl>> {
+        let hosts = self.active_hosts()?;
+        let nodes = hosts.iter().filter_map(|host| self.endpoint(host).ok());
+        Ok(nodes.filter_map(|node| mailbox::relay_of(&node)).collect())
+    }
+
+    /// Syncs a space, and fails unless at least one host succeeds.
+    pub(super) async fn sync_with_any_host(&mut self, space: ContentId) -> Result<()> {
+        let outcomes = Box::pin(self.sync(space, &[])).await?;
+        let results = outcomes.into_iter().map(|outcome| outcome.result.map(drop));
+        results
+            .reduce(Result::or)
+            .unwrap_or(Err(MemberError::NoHost))
+    }
+}
+
+/// Closes an invite. Returns `None` if it is already closed.
+fn close(replica: &mut Replica, key: &str) -> Result<Option<Version>> {
+    let state = replica.gatekeeper().history().current();
+    let invite = state.invites.get(&Text::from(key));
+    let invite = invite.ok_or(MemberError::UnknownInvite)?;
+    if !invite.open {
+        return Ok(None);
+    }
+    let closing = access::invite(key, invite.role.as_str().unwrap_or_default(), false);
+    Ok(Some(replica.write(closing, UnixTime::now())?))
+}
+
+fn invite_secret(space: ContentId, text: &str) -> Result<[u8; 32]> {
+    match parse_any_invite(text)? {
+        AnyInvite::Short(link) => Ok(link.invite_secret()),
+        AnyInvite::Long(invite) if invite.space_id() != space.to_string() => {
+            Err(MemberError::OtherSpace)
+        }
+        AnyInvite::Long(invite) => invite.secret().copied().ok_or(MemberError::ViewOnlyInvite),
+    }
+}
+
+/// Signs an invitation with the space's current key, relays and nodes.
+fn sign_invitation(
+    entry: &SpaceEntry,
+    replica: &mut Replica,
+    role: Option<&str>,
+) -> Result<Object> {
+    let space = replica.space().clone();
+    if space.is_private() && space.current_key().is_none() {
+        return Err(WriteError::Space(SpaceError::CurrentKeyMissing).into());
+    }
+    let relays = replica.gatekeeper().history().current().relays;
+    let relays: Vec<&str> = relays.iter().filter_map(Text::as_str).collect();
+    // Invitations list only pinned nodes. An unpinned node has never been contacted.
+    let mut nodes = entry.nodes.clone();
+    nodes.retain(|node| NodeUrl::parse(node).is_ok());
+    nodes.truncate(MAX_URLS);
+    let (key, now) = (space.current_key(), UnixTime::now());
+    Ok(replica.sign_invitation(space.constitution(), key, role, &relays, &nodes, now)?)
+}
+
+/// Returns the relays of the space's hosts, then those that the space lists.
+fn relays(entry: &SpaceEntry, replica: &Replica) -> Vec<RelayUrl> {
+    let nodes = nodes_to_dial(entry, replica);
+    let mut relays: Vec<RelayUrl> = nodes
+        .iter()
+        .filter_map(|node| mailbox::relay_of(node))
+        .collect();
+    for listed in replica.gatekeeper().history().current().relays {
+        let listed = listed.as_str().and_then(|url| url.parse().ok());
+        relays.extend(listed.filter(|relay| !relays.contains(relay)));
+    }
+    relays
+}

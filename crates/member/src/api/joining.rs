@@ -1,0 +1,221 @@
+//! Joins spaces with invites and short links (03 §7.3, §7.6, §7.7).
+
+use std::collections::BTreeSet;
+
+use clock::UnixTime;
+use futures::future::join_all;
+use minca_access::{
+    AnyInvite, Invite, OpenLinkError, ShortLink, check_invitation, parse_any_invite,
+};
+use minca_record::content_id::ContentId;
+use minca_record::derive::invite_key;
+use minca_record::json::Text;
+use minca_record::url::RelayUrl;
+use minca_record::version::Version;
+use minca_sync::message::Holds;
+
+use super::sync::close_after_error;
+use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
+use crate::client::{Connection, Options, mailbox};
+use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::identity::Account;
+use crate::identity::randomness::SystemRandomness;
+use crate::replica::{Replica, WriteError, access};
+use crate::storage::local_store::LocalStore;
+
+/// Validates an invite or a short link, bare or inside a URL, and returns its space. This needs no
+/// account and writes nothing.
+///
+/// `nodes` are hosts to use in addition to the invite's. A link is fetched from the relays that it
+/// names, from those of `nodes` and from `relays`, and is then checked with the space's host.
+///
+/// # Errors
+/// [`MemberError::InvalidInvite`], [`MemberError::InvalidNodeUrl`], or an error about the link.
+pub async fn resolve_invite(
+    text: &str,
+    nodes: &[String],
+    relays: &[RelayUrl],
+) -> Result<SpaceEntry> {
+    for node in nodes {
+        parse_node_url(node)?;
+    }
+    let (invite, is_link) = match parse_any_invite(text.trim())? {
+        AnyInvite::Long(invite) => (invite, false),
+        AnyInvite::Short(link) => {
+            let mut places = link.places().to_vec();
+            let node_relays = nodes.iter().filter_map(|node| mailbox::relay_of(node));
+            for relay in node_relays.chain(relays.iter().cloned()) {
+                if !places.contains(&relay) {
+                    places.push(relay);
+                }
+            }
+            (fetch_link(&link, places).await?, true)
+        }
+    };
+    let mut entry =
+        SpaceEntry::from_invitation(check_invitation(invite, UnixTime::now().seconds())?);
+    entry.nodes = nodes.to_vec();
+    if is_link {
+        Box::pin(check_link(&entry)).await?;
+    }
+    Ok(entry)
+}
+
+async fn fetch_link(link: &ShortLink, places: Vec<RelayUrl>) -> Result<Invite> {
+    let topic = link.topic();
+    let fetched = join_all(places.iter().map(|relay| mailbox::fetch(relay, &topic))).await;
+    let (mut blobs, mut failures, mut is_answered) = (Vec::new(), Vec::new(), false);
+    for (relay, result) in places.into_iter().zip(fetched) {
+        // The account's own relays cannot tell whether another host's link has expired.
+        is_answered |=
+            result.is_ok() && (link.places().is_empty() || link.places().contains(&relay));
+        match result {
+            Ok(found) => blobs.extend(found),
+            Err(error) => failures.push((relay, error)),
+        }
+    }
+    link.open(blobs.iter().map(String::as_str))
+        .map_err(|error| match error {
+            OpenLinkError::NotFound if is_answered => MemberError::LinkExpired,
+            OpenLinkError::NotFound => MemberError::NoMailbox(failures),
+            error => MemberError::InvalidLink(error),
+        })
+}
+
+/// Fails if the space's hosts show that a link no longer works. A mailbox may outlast the link, and
+/// only the access history can tell. An unreachable host proves nothing.
+async fn check_link(entry: &SpaceEntry) -> Result<()> {
+    let device = Account::new(&mut SystemRandomness)?.new_device(&mut SystemRandomness)?;
+    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let holds = Holds::Only(BTreeSet::new());
+    let mut replica = Replica::with_holds(entry.space.clone(), device, store, randomness, holds);
+    let mut is_denied = false;
+    for node in entry.nodes.iter().chain(&entry.invited_nodes) {
+        let fetched = async {
+            let url = parse_node_url(node)?;
+            let mut connection = Connection::open(&url, &mut replica, Options::default()).await?;
+            if let Err(error) = connection
+                .sync_until_level(&mut replica, DEFAULT_TIMEOUT)
+                .await
+            {
+                return Err(close_after_error(connection, &mut replica, error).await);
+            }
+            connection.close(&mut replica).await;
+            Ok(())
+        };
+        match fetched.await {
+            Err(error) => is_denied |= error.is_admission_denied(),
+            Ok(()) => {
+                return match find_invite(entry, &replica) {
+                    Some((_, false)) => Err(MemberError::LinkExpired),
+                    _ => Ok(()),
+                };
+            }
+        }
+    }
+    match is_denied {
+        true => Err(MemberError::LinkOutdated),
+        false => Ok(()),
+    }
+}
+
+/// Returns the role of the entry's pending invite and whether it is open, once it has synced.
+fn find_invite(entry: &SpaceEntry, replica: &Replica) -> Option<(String, bool)> {
+    let key = Text::from(invite_key(entry.invite_secret.as_ref()?).did().to_string());
+    let state = replica.gatekeeper().history().current();
+    let invite = state.invites.get(&key)?;
+    Some((invite.role.as_str()?.to_owned(), invite.open))
+}
+
+impl Member {
+    /// Joins a space with an invite or a short link, and syncs it.
+    ///
+    /// # Errors
+    /// The errors of [`resolve_invite`], which change nothing, or a sync error. After a sync error,
+    /// a later sync completes the join.
+    pub async fn join(&mut self, invite: &str) -> Result<ContentId> {
+        let entry = resolve_invite(invite, &[], &self.own_relays()?).await?;
+        let space = entry.space.id();
+        self.add_space(entry)?;
+        self.sync_with_any_host(space).await?;
+        Ok(space)
+    }
+
+    /// Adds a space, such as the result of [`resolve_invite`], without using the network. If the
+    /// device has the space, its keys, hosts and invite secret are merged. Returns whether it is new.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`] or [`MemberError::Write`].
+    pub fn add_space(&mut self, entry: SpaceEntry) -> Result<bool> {
+        let id = entry.space.id();
+        let is_new = self.add_or_merge(entry)?;
+        let entry = self.folder.space(id)?;
+        // This supersedes the membership's deletion, if the account left the space earlier.
+        if entry.purpose == Purpose::Records
+            && let Some(mut registry) = self.registry()?
+        {
+            self.record_membership(&mut registry, &entry)?;
+        }
+        Ok(is_new)
+    }
+
+    pub(super) fn add_or_merge(&self, incoming: SpaceEntry) -> Result<bool> {
+        let Some(mut entry) = self.entry(incoming.space.id())? else {
+            self.folder.add_space(&incoming)?;
+            return Ok(true);
+        };
+        let mut is_changed = incoming.invite_secret.is_some();
+        entry.invite_secret = incoming.invite_secret.or(entry.invite_secret);
+        for key in incoming.space.space_keys() {
+            is_changed |= entry.space.add_key(key.clone());
+        }
+        for node in &incoming.nodes {
+            is_changed |= entry.add_node(node);
+        }
+        for node in incoming.invited_nodes {
+            if !entry.invited_nodes.contains(&node) {
+                entry.invited_nodes.push(node);
+                is_changed = true;
+            }
+        }
+        if is_changed {
+            self.folder.save_space(&entry)?;
+        }
+        Ok(false)
+    }
+
+    /// Joins with the saved invite secret once the invite has synced and is open, then discards the
+    /// secret (03 §7.3).
+    pub(super) fn complete_join(
+        &mut self,
+        entry: &mut SpaceEntry,
+        replica: &mut Replica,
+    ) -> Result<Option<Version>> {
+        let Some(secret) = entry.invite_secret else {
+            return Ok(None);
+        };
+        let Some((role, _)) = find_invite(entry, replica) else {
+            self.notices.push(Notice::InviteNotSynced);
+            return Ok(None);
+        };
+        let account = self.folder.account().did();
+        let state = replica.gatekeeper().history().current();
+        let roles = state.assigned.get(&Text::from(account.to_string()));
+        let mut written = None;
+        if !roles.is_some_and(|roles| roles.contains_key(&Text::from(&*role))) {
+            let write = access::join(entry.space.id(), &account, &role, &secret);
+            match replica.write(write, UnixTime::now()) {
+                Ok(version) => written = Some(version),
+                Err(WriteError::Journal(error)) => return Err(error.into()),
+                Err(error) => {
+                    self.notices.push(Notice::JoinFailed(error));
+                    return Ok(None);
+                }
+            }
+            self.notices.push(Notice::Joined(role));
+        }
+        entry.invite_secret = None;
+        self.folder.save_space(entry)?;
+        Ok(written)
+    }
+}

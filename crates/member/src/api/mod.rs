@@ -1,0 +1,167 @@
+//! [`Member`], the high-level API: one device of an account, with its spaces and hosts.
+//!
+//! | Task | Call |
+//! | --- | --- |
+//! | Create a space | [`Member::found`] |
+//! | Read and write records | [`Member::replica`] |
+//! | Use a host | [`Member::subscribe`], [`Member::unsubscribe`] |
+//! | Sync, including key changes and the account's list of spaces | [`Member::sync`], [`Member::sync_all`] |
+//! | Invite | [`Member::invite`], [`Member::invite_link`], [`Member::close_invite`] |
+//! | Join and leave | [`Member::join`], [`Member::leave`] |
+//! | Restore a lost account | [`Member::recover`] |
+//!
+//! `examples/share_notes.rs` shows them together. Every call can be repeated after a failure or a
+//! crash. Drop a space's [`Replica`] before the next call, since calls open their own.
+
+mod carry;
+mod error;
+mod invites;
+mod joining;
+mod leaving;
+mod notice;
+mod registry;
+mod subscription;
+mod sync;
+
+pub use error::{MemberError, Subscriber};
+pub use invites::{CreatedInvite, DEFAULT_LINK_LIFETIME};
+pub use joining::resolve_invite;
+pub use notice::Notice;
+pub use subscription::{HostInfo, Unsubscribe};
+pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
+
+use std::time::Duration;
+
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+use minca_record::url::NodeUrl;
+
+use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::folder::{FolderError, MemberFolder};
+use crate::identity::randomness::SystemRandomness;
+use crate::replica::Replica;
+use crate::space::{Space, Visibility};
+
+type Result<T, E = MemberError> = std::result::Result<T, E>;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One device of an account.
+#[derive(Debug)]
+pub struct Member {
+    folder: MemberFolder,
+    timeout: Duration,
+    notices: Vec<Notice>,
+}
+
+impl Member {
+    /// Creates a member on an open folder.
+    pub fn new(folder: MemberFolder) -> Member {
+        Member {
+            folder,
+            timeout: DEFAULT_TIMEOUT,
+            notices: Vec::new(),
+        }
+    }
+
+    /// Sets how long syncing one space with one host may take. The default is 60 s.
+    pub fn with_timeout(mut self, timeout: Duration) -> Member {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Returns the folder, which has the account and the list of spaces.
+    pub fn folder(&self) -> &MemberFolder {
+        &self.folder
+    }
+
+    /// Takes the side effects and non-fatal failures of the calls so far.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Founds a space with one role, `editor`. The next sync uploads it to the account's hosts.
+    ///
+    /// # Errors
+    /// [`MemberError::Space`] for a name over 100 code points, or [`MemberError::Folder`].
+    pub fn found(&mut self, name: &str, visibility: Visibility) -> Result<ContentId> {
+        let founder = self.folder.account().did().to_string();
+        let now = UnixTime::now();
+        let space = Space::found(name, visibility, &founder, now, &mut SystemRandomness)?;
+        let entry = SpaceEntry::new(space, Vec::new());
+        self.folder.add_space(&entry)?;
+        Ok(entry.space.id())
+    }
+
+    /// Opens a space for reading and writing.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`] if the space is unknown or cannot be read.
+    pub fn replica(&mut self, space: ContentId) -> Result<Replica> {
+        self.open(&self.folder.space(space)?)
+    }
+
+    fn open(&mut self, entry: &SpaceEntry) -> Result<Replica> {
+        let mut replica = self.folder.replica(entry)?;
+        self.replace_reused_key(&mut replica)?;
+        Ok(replica)
+    }
+
+    /// Switches to a new device key if a copy of this device, such as a restored backup, has signed
+    /// with the current one. The replica must not be connected.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`].
+    pub fn replace_reused_key(&mut self, replica: &mut Replica) -> Result<()> {
+        if replica.needs_key_rotation() {
+            self.folder.rotate_device_key(&mut SystemRandomness)?;
+            replica.set_device(self.folder.device());
+            self.notices.push(Notice::DeviceKeyReplaced);
+        }
+        Ok(())
+    }
+
+    fn entry(&self, space: ContentId) -> Result<Option<SpaceEntry>> {
+        match self.folder.space(space) {
+            Err(FolderError::NoSpace(_)) => Ok(None),
+            entry => Ok(Some(entry?)),
+        }
+    }
+
+    /// Returns the entry of an account space, adding it to the folder if necessary.
+    fn account_entry(&self, space: Space, purpose: Purpose) -> Result<SpaceEntry> {
+        if let Some(entry) = self.entry(space.id())? {
+            return Ok(entry);
+        }
+        let mut entry = SpaceEntry::new(space, Vec::new());
+        entry.purpose = purpose;
+        self.folder.add_space(&entry)?;
+        Ok(entry)
+    }
+
+    /// Returns the spaces other than the account's own.
+    fn user_spaces(&self) -> Result<Vec<SpaceEntry>> {
+        let mut entries = self.folder.spaces()?;
+        entries.retain(|entry| entry.purpose == Purpose::Records);
+        Ok(entries)
+    }
+
+    fn user_space(&self, space: ContentId) -> Result<SpaceEntry> {
+        let entry = self.folder.space(space)?;
+        match entry.purpose {
+            Purpose::Records => Ok(entry),
+            Purpose::Registry | Purpose::Carry => Err(MemberError::AccountSpace),
+        }
+    }
+}
+
+/// Parses a node URL entered by the user.
+///
+/// # Errors
+/// [`MemberError::InvalidNodeUrl`].
+pub fn parse_node_url(text: &str) -> Result<NodeUrl> {
+    NodeUrl::parse_user_input(text).map_err(|source| MemberError::InvalidNodeUrl {
+        url: text.to_owned(),
+        source,
+    })
+}

@@ -1,0 +1,315 @@
+//! Syncs spaces with their hosts and runs the maintenance that follows.
+
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+use clock::UnixTime;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::Text;
+use minca_record::url::NodeUrl;
+use minca_record::version::Version;
+use tokio::time::Instant;
+
+use super::{Member, MemberError, Notice, Result, parse_node_url};
+use crate::client::{Connection, ConnectionError, Options};
+use crate::folder::entry::{SpaceEntry, pinned_url};
+use crate::replica::Replica;
+
+/// First delay while waiting for a host to start hosting a space. It doubles after each attempt.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// How long a host may take to start hosting a space. A new pass normally reaches all of the host's
+/// processes within seconds.
+const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Whether a host is expected to know a space already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hosting {
+    /// A denied admission is final.
+    Established,
+    /// The space's pass is new, so a denied admission is retried for a while.
+    Starting,
+}
+
+/// The result of syncing one space with one host.
+#[derive(Debug)]
+pub struct SyncOutcome {
+    /// The space.
+    pub space: ContentId,
+    /// The host's node URL, or `None` if the space has no host or could not be opened.
+    pub url: Option<String>,
+    /// The counts, or the reason that the sync failed.
+    pub result: Result<SyncStats>,
+}
+
+/// The counts of a completed sync.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncStats {
+    /// The host's DID.
+    pub node: Did,
+    /// Versions that this device now has.
+    pub versions: usize,
+    /// Versions received.
+    pub received: usize,
+    /// Versions written by maintenance.
+    pub written: usize,
+    /// Versions of this device that too few hosts have confirmed.
+    pub unconfirmed: usize,
+}
+
+impl Member {
+    /// Syncs the account registry, then one space with each of its hosts and with `new_nodes`. Those
+    /// are remembered once they have been reached.
+    ///
+    /// A sync also completes a pending join, changes the space key when that is due, shares it with
+    /// new members, proves forks and closes expired links.
+    ///
+    /// # Errors
+    /// [`MemberError`] for an invalid URL or a local failure. Each host's result is in its outcome.
+    pub async fn sync(
+        &mut self,
+        space: ContentId,
+        new_nodes: &[String],
+    ) -> Result<Vec<SyncOutcome>> {
+        for node in new_nodes {
+            parse_node_url(node)?;
+        }
+        self.folder.space(space)?;
+        let hosting = self.sync_account().await?;
+        // The registry may have shown that the account left the space.
+        let mut entries = Vec::from_iter(self.entry(space)?);
+        for entry in &mut entries {
+            for node in new_nodes {
+                entry.remove_node(node);
+                entry.nodes.push(node.clone());
+            }
+        }
+        self.sync_spaces(entries, hosting).await
+    }
+
+    /// Like [`sync`](Member::sync), for every space of the account, including those that its other
+    /// devices added.
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure. Each space's results are in its outcomes.
+    pub async fn sync_all(&mut self) -> Result<Vec<SyncOutcome>> {
+        let hosting = self.sync_account().await?;
+        self.sync_spaces(self.user_spaces()?, hosting).await
+    }
+
+    pub(super) async fn sync_spaces(
+        &mut self,
+        entries: Vec<SpaceEntry>,
+        hosting: Hosting,
+    ) -> Result<Vec<SyncOutcome>> {
+        let registry_size = |member: &mut Member| -> Result<_> {
+            Ok(member.registry()?.map(|registry| registry.store().len()))
+        };
+        let registry_before = registry_size(self)?;
+        let (mut outcomes, mut has_new_keys) = (Vec::new(), false);
+        for mut entry in entries {
+            let synced = self.sync_space(&mut entry, hosting, &mut outcomes);
+            match Box::pin(synced).await {
+                Ok(has_new_key) => has_new_keys |= has_new_key,
+                Err(error) => outcomes.push(SyncOutcome {
+                    space: entry.space.id(),
+                    url: None,
+                    result: Err(error),
+                }),
+            }
+        }
+        // Publish new keys and ended links now, in case this device never syncs again.
+        if has_new_keys || registry_size(self)? != registry_before {
+            self.sync_account().await?;
+        }
+        Ok(outcomes)
+    }
+
+    /// Syncs a space with each of its hosts. Returns whether its current key changed.
+    async fn sync_space(
+        &mut self,
+        entry: &mut SpaceEntry,
+        hosting: Hosting,
+        outcomes: &mut Vec<SyncOutcome>,
+    ) -> Result<bool> {
+        let mut replica = self.open(entry)?;
+        let nodes = nodes_to_dial(entry, &replica);
+        if nodes.is_empty() {
+            return Err(MemberError::NoHost);
+        }
+        let key_before = replica.space().current_key().cloned();
+        // A key change must not reach a host ahead of the closing of its links.
+        self.end_links(entry, &mut replica)?;
+        for node in nodes {
+            let result = self.sync_with(entry, &node, &mut replica, hosting).await;
+            outcomes.push(SyncOutcome {
+                space: entry.space.id(),
+                url: Some(node),
+                result,
+            });
+            self.replace_reused_key(&mut replica)?;
+        }
+        self.renew_links(entry, &mut replica).await?;
+        Ok(replica.space().current_key() != key_before.as_ref())
+    }
+
+    async fn sync_with(
+        &mut self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+        hosting: Hosting,
+    ) -> Result<SyncStats> {
+        let before = replica.store().len();
+        let connection = self.pull(entry, node, replica, hosting).await?;
+        let (node, received) = (connection.node(), replica.store().len() - before);
+        let written = self.maintain(entry, replica)?;
+        self.push(connection, replica, &written).await?;
+        Ok(SyncStats {
+            node,
+            versions: replica.store().len(),
+            received,
+            written: written.len(),
+            unconfirmed: replica.store().unconfirmed(&replica.device().did()).len(),
+        })
+    }
+
+    /// Makes the writes that a replica's new versions call for, and returns them. [`sync`] does this
+    /// itself; call it when driving a [`Connection`] directly.
+    ///
+    /// # Errors
+    /// [`MemberError`] for a local failure. Refused writes become notices.
+    ///
+    /// [`sync`]: Member::sync
+    pub fn maintain(
+        &mut self,
+        entry: &mut SpaceEntry,
+        replica: &mut Replica,
+    ) -> Result<Vec<Version>> {
+        if replica.needs_key_rotation() {
+            return Ok(Vec::new());
+        }
+        let mut written = Vec::from_iter(self.complete_join(entry, replica)?);
+        let maintenance = replica.maintain(UnixTime::now())?;
+        written.extend(maintenance.written);
+        let events = maintenance.events.into_iter();
+        self.notices.extend(events.map(Notice::Maintenance));
+        written.extend(self.end_links(entry, replica)?);
+        Ok(written)
+    }
+
+    /// Connects to a node, pins its DID if the URL had no pin (trust on first use), and saves the
+    /// entry.
+    ///
+    /// # Errors
+    /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`] or [`MemberError::Folder`].
+    pub async fn connect(
+        &self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+    ) -> Result<Connection> {
+        let url = parse_node_url(node)?;
+        let connection = Box::pin(Connection::open(&url, replica, Options::default())).await?;
+        if url.pin().is_none() {
+            for known in entry.nodes.iter_mut().filter(|known| *known == node) {
+                *known = pinned_url(&url, connection.node());
+            }
+        }
+        self.folder.save_space(entry)?;
+        Ok(connection)
+    }
+
+    /// Connects and syncs until the replica is level with the host.
+    pub(super) async fn pull(
+        &self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+        hosting: Hosting,
+    ) -> Result<Connection> {
+        let patience = match hosting {
+            Hosting::Established => Duration::ZERO,
+            Hosting::Starting => HOSTING_TIMEOUT.min(self.timeout),
+        };
+        let deadline = Instant::now() + patience;
+        let backoff = ExponentialBuilder::new().with_min_delay(INITIAL_RETRY_DELAY);
+        let mut delays = backoff.without_max_times().build();
+        let mut connection = loop {
+            let delay = delays.next().unwrap_or(patience);
+            match self.connect(entry, node, replica).await {
+                Err(error) if error.is_admission_denied() && Instant::now() + delay < deadline => {
+                    tokio::time::sleep(delay).await;
+                }
+                other => break other?,
+            }
+        };
+        match connection.sync_until_level(replica, self.timeout).await {
+            Ok(()) => Ok(connection),
+            Err(error) => Err(close_after_error(connection, replica, error).await),
+        }
+    }
+
+    /// Uploads versions that were written after [`pull`](Member::pull), and disconnects.
+    pub(super) async fn push(
+        &self,
+        mut connection: Connection,
+        replica: &mut Replica,
+        written: &[Version],
+    ) -> Result<()> {
+        let pushed = async {
+            for version in written {
+                connection.push(replica, version).await?;
+            }
+            connection.sync_until_level(replica, self.timeout).await
+        };
+        if let Err(error) = pushed.await {
+            return Err(close_after_error(connection, replica, error).await);
+        }
+        connection.close(replica).await;
+        Ok(())
+    }
+
+    /// Syncs an account space with a host, without local writes.
+    pub(super) async fn exchange(
+        &mut self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        hosting: Hosting,
+    ) -> Result<()> {
+        let mut replica = self.open(entry)?;
+        let connection = Box::pin(self.pull(entry, node, &mut replica, hosting)).await?;
+        connection.close(&mut replica).await;
+        Ok(())
+    }
+}
+
+pub(super) async fn close_after_error(
+    connection: Connection,
+    replica: &mut Replica,
+    source: ConnectionError,
+) -> MemberError {
+    let unacknowledged = replica.sync().unacknowledged(&connection.node()).len();
+    connection.close(replica).await;
+    MemberError::Sync {
+        unacknowledged,
+        source,
+    }
+}
+
+/// Returns the space's own nodes, then those from an invite. Once the space lists keepers, an
+/// invite's node qualifies only if it is one of them (03 §7.4).
+pub fn nodes_to_dial(entry: &SpaceEntry, replica: &Replica) -> Vec<String> {
+    let keepers = replica.gatekeeper().history().current().keepers;
+    let is_allowed = |node: &&String| {
+        let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
+        let pin = pin.map(|pin| Text::from(pin.to_string()));
+        let is_keeper = keepers
+            .iter()
+            .any(|keeper| Some(&keeper.did) == pin.as_ref());
+        (keepers.is_empty() || is_keeper) && !entry.is_synced_with(node)
+    };
+    let invited = entry.invited_nodes.iter().filter(is_allowed);
+    entry.nodes.iter().chain(invited).cloned().collect()
+}

@@ -1,0 +1,139 @@
+//! The `sys.joined` records of the account registry, which list the account's spaces (03 §13.2).
+
+use clock::UnixTime;
+use minca_access::history::Verdict;
+use minca_access::{Invite, check_invitation, encode_invite};
+use minca_record::content_id::ContentId;
+use minca_record::json::{Object, Text, Value};
+use minca_record::url::{MAX_URLS, NodeUrl};
+
+use crate::folder::entry::SpaceEntry;
+use crate::replica::{Replica, WriteError};
+
+const MEMBERSHIPS: &str = "sys.joined";
+const KEY_PREFIX: &str = "space:";
+
+/// Our own field for the nodes of the invite that the account joined with. They may not go into the
+/// membership's invite (03 §7.4), but a new device needs them to reach the inviter's host.
+const INVITED_NODES: &str = "inviteNodes";
+
+/// Returns the account's spaces, each with the key and nodes of its membership.
+pub(crate) fn list(registry: &Replica, now: UnixTime) -> Vec<SpaceEntry> {
+    let records = registry.records(Some(MEMBERSHIPS)).into_iter();
+    let ids = records.filter_map(|record| space_of(&record.key));
+    ids.filter_map(|id| find(registry, id, now)).collect()
+}
+
+/// Returns the spaces that the account has left, each with the time at which it left.
+pub(crate) fn departures(registry: &Replica) -> Vec<(ContentId, Text)> {
+    let store = registry.store();
+    let deletes = store.current_versions().filter(|version| {
+        version.collection() == MEMBERSHIPS
+            && version.deleted()
+            && registry.gatekeeper().verdict(version, store) == Verdict::Stands
+    });
+    deletes
+        .filter_map(|version| Some((space_of(version.key())?, version.created_at().clone())))
+        .collect()
+}
+
+/// Writes a space's membership if it is missing, lacks a node or has an outdated key.
+///
+/// Nodes are only ever added, and a key is replaced only by one that the history shows to be newer,
+/// so devices in different states do not undo each other's writes.
+pub(crate) fn save(
+    registry: &mut Replica,
+    replica: &Replica,
+    (nodes, invited_nodes): (&[String], &[String]),
+    now: UnixTime,
+) -> Result<(), WriteError> {
+    let space = replica.space();
+    let existing = find(registry, space.id(), now);
+    let existing_key = existing
+        .as_ref()
+        .and_then(|entry| entry.space.space_keys().next());
+    let history_keys = replica.gatekeeper().history().current().keys;
+    let key = match existing_key {
+        None => space.space_keys().last(),
+        Some(key)
+            if history_keys
+                .iter()
+                .any(|listed| listed.key_id == &*key.key_id()) =>
+        {
+            space.current_key().or(existing_key)
+        }
+        Some(_) => existing_key,
+    };
+    let listed = existing
+        .as_ref()
+        .map(|entry| (&entry.nodes[..], &entry.invited_nodes[..]));
+    let (listed_nodes, listed_invited) = listed.unwrap_or_default();
+    let (nodes, invited_nodes) = (
+        union(listed_nodes, nodes),
+        union(listed_invited, invited_nodes),
+    );
+    if key == existing_key && listed == Some((&nodes, &invited_nodes)) {
+        return Ok(());
+    }
+    let invitation = registry.sign_invitation(space.constitution(), key, None, &[], &nodes, now)?;
+    let mut body = Object::from([
+        ("space", space.id().to_string()),
+        ("invite", encode_invite(&invitation, None)),
+    ]);
+    if !invited_nodes.is_empty() {
+        body.insert(INVITED_NODES, Value::array(invited_nodes));
+    }
+    let key = record_key(space.id());
+    registry.write_if_changed(MEMBERSHIPS, &key, Some(body.into()), now)?;
+    Ok(())
+}
+
+/// Deletes a space's membership, which tells the account's other devices to leave it.
+pub(crate) fn delete(
+    registry: &mut Replica,
+    space: ContentId,
+    now: UnixTime,
+) -> Result<(), WriteError> {
+    registry.write_if_changed(MEMBERSHIPS, &record_key(space), None, now)?;
+    Ok(())
+}
+
+fn find(registry: &Replica, space: ContentId, now: UnixTime) -> Option<SpaceEntry> {
+    let record = registry.record(&record_key(space))?;
+    let body = record.body.as_object()?;
+    let invite = Invite::parse(body.str_member("invite")?).ok()?;
+    let mut entry = SpaceEntry::from_invitation(check_invitation(invite, now.seconds()).ok()?);
+    let invited_nodes = body.get(INVITED_NODES).and_then(Value::as_array);
+    let invited_nodes = invited_nodes
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    // The account itself wrote this invite, so its nodes may be passed on.
+    entry.nodes = entry.invited_nodes;
+    entry.invited_nodes = invited_nodes.map(str::to_owned).collect();
+    entry.invite_secret = None;
+    let is_valid = entry.space.id() == space
+        && body.str_member("space") == Some(&space.to_string())
+        && space != registry.space().id();
+    is_valid.then_some(entry)
+}
+
+/// Appends the pinned nodes of `new` whose pins are not listed yet, up to an invite's limit.
+fn union(listed: &[String], new: &[String]) -> Vec<String> {
+    let pin = |node: &str| NodeUrl::parse(node).ok().and_then(|url| url.pin());
+    let mut nodes = listed.to_vec();
+    for node in new.iter().filter(|node| pin(node).is_some()) {
+        if nodes.len() < MAX_URLS && nodes.iter().all(|known| pin(known) != pin(node)) {
+            nodes.push(node.clone());
+        }
+    }
+    nodes
+}
+
+fn record_key(space: ContentId) -> String {
+    format!("{KEY_PREFIX}{space}")
+}
+
+fn space_of(key: &str) -> Option<ContentId> {
+    ContentId::parse(key.strip_prefix(KEY_PREFIX)?).ok()
+}
