@@ -100,6 +100,14 @@ CREATE TABLE constitutions (
     constitution bytea  NOT NULL
 );
 
+-- The read keys of a private space whose key has changed: the constitution's, and that of every
+-- stored key change, applied or not. Handshakes look up earlier keys here.
+CREATE TABLE read_keys (
+    space    bigint NOT NULL,
+    read_key text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, read_key)
+);
+
 -- Collections with at least one version, with the count and sum of their ids.
 CREATE TABLE collections (
     space      bigint  NOT NULL,

@@ -62,6 +62,12 @@ CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delet
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
     WHERE is_hosted AND files_to_fetch_since IS NOT NULL;
 
+CREATE TABLE read_keys (
+    space    INTEGER NOT NULL REFERENCES spaces,
+    read_key TEXT    NOT NULL,
+    PRIMARY KEY (space, read_key)
+) STRICT, WITHOUT ROWID;
+
 CREATE TABLE collections (
     space      INTEGER NOT NULL REFERENCES spaces,
     collection INTEGER NOT NULL,

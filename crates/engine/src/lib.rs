@@ -87,7 +87,7 @@ mod reconcile;
 pub mod rows;
 mod validator;
 
-pub use crate::access::{CorruptAccessError, Judge};
+pub use crate::access::{CorruptAccessError, Judge, PeerRank};
 pub use crate::config::EngineConfig;
 pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;

@@ -286,6 +286,10 @@ pub struct Batch {
     pub released: Vec<VersionFiles>,
     /// The new read key of a private space, if the batch's access changes replace it (04 §6.3).
     pub read_key: Option<Did>,
+    /// Read keys to add to the space's list, which lets a handshake recognize an earlier key
+    /// without opening the space. They accompany the inserts of key changes, and may be listed
+    /// already.
+    pub listed_read_keys: Vec<Did>,
 }
 
 impl Batch {

@@ -21,6 +21,9 @@ pub enum ToWorker {
         request: u64,
         /// The space. The lookup takes the same time whether or not the space exists.
         space: ContentId,
+        /// The read keys that a hello names. If they include an earlier key of the space but not
+        /// the current one, the policy names that earlier key.
+        read_keys: Vec<Did>,
     },
     /// A peer has authenticated (04 §5.3 steps 4–6). Answered with `Admitted`, `Refused`,
     /// `Limited` or `NotOwner`.
@@ -146,7 +149,7 @@ pub enum ReadPolicy {
     Public,
     /// The peer must also prove the space's read key.
     Private {
-        /// The current read key (04 §6.3).
+        /// The current read key, or an earlier one from the lookup (04 §6.3).
         read_key: Did,
     },
 }

@@ -24,8 +24,11 @@ impl From<Frame<ToWorker>> for pb::ToWorker {
         let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
         let digest = |space: ContentId| Bytes::copy_from_slice(space.digest());
         let kind = Some(match frame.message {
-            ToWorker::Lookup { space, .. } => Kind::Lookup(pb::Lookup {
+            ToWorker::Lookup {
+                space, read_keys, ..
+            } => Kind::Lookup(pb::Lookup {
                 space: digest(space),
+                read_keys: read_keys.iter().map(Did::to_string).collect(),
             }),
             ToWorker::Admit {
                 space,
@@ -61,6 +64,11 @@ impl pb::ToWorker {
             Kind::Lookup(lookup) => ToWorker::Lookup {
                 request: self.id,
                 space: space(&lookup.space)?,
+                read_keys: lookup
+                    .read_keys
+                    .iter()
+                    .map(|key| Did::parse(key).ok())
+                    .collect::<Option<_>>()?,
             },
             Kind::Admit(admit) => ToWorker::Admit {
                 connection,
@@ -218,7 +226,9 @@ mod tests {
         let (peer, did, hi) = (Did::parse(DID).unwrap(), DID.as_bytes(), || Bytes::from("hi"));
         let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address };
         let read = pb::ToWorker::into_frame;
-        check(ToWorker::Lookup { request, space }, 0, &[b"\x12\x22\x0a\x20", DIGEST], read);
+        let lookup = |read_keys| ToWorker::Lookup { request, space, read_keys };
+        check(lookup(vec![]), 0, &[b"\x12\x22\x0a\x20", DIGEST], read);
+        check(lookup(vec![peer]), 0, &[b"\x12\x5d\x0a\x20", DIGEST, b"\x12\x39", did], read);
         check(admit(None, 1), 0, &[b"\x1a\x66\x0a\x20", DIGEST, b"\x12\x39", did, b"\x21\x01", &[0; 7]], read);
         check(admit(Some(peer), 0), 0, &[b"\x1a\x98\x01\x0a\x20", DIGEST, b"\x12\x39", did, b"\x1a\x39", did], read);
         check(ToWorker::Message { connection, bytes: hi() }, 5, &[b"\x22\x06\x0a\x02hi\x10\x05"], read);

@@ -232,6 +232,13 @@ impl VersionSigner {
         self.change("sys.remove", &key, Object::from([("did", did)]), seen)
     }
 
+    /// Revokes a device key of the signer's account.
+    pub fn revoke(&mut self, device: &Did, seen: &[ContentId]) -> Object {
+        let device = device.to_string();
+        let key = record_keys::revoke(&device.as_str().into(), &self.did);
+        self.change("sys.revoke", &key, Object::from([("key", device)]), seen)
+    }
+
     /// Steps down as a founder. This strikes concurrent access changes by the same account.
     pub fn step_down(&mut self, seen: &[ContentId]) -> Object {
         let did = self.did.to_string();

@@ -149,7 +149,14 @@ impl Device {
         );
     }
 
+    /// Asserts that the host serves nothing. An owner that has not seen the device before welcomes
+    /// it, and closes the connection after its `who`.
     pub async fn assert_rejected(&mut self) {
-        assert!(self.dial().await.is_err(), "a removed member was admitted");
+        let versions = self.versions();
+        if let Ok(connection) = self.dial().await {
+            self.connection = Some(connection);
+            self.assert_disconnected().await;
+        }
+        assert_eq!(self.versions(), versions, "a removed member was served");
     }
 }

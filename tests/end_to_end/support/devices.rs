@@ -1,6 +1,7 @@
 //! Accounts, spaces and in-memory devices.
 
 use clock::UnixTime;
+use member::client::{Connection, ConnectionError, Options};
 use member::identity::randomness::SystemRandomness;
 use member::identity::{Account, Device};
 use member::replica::Replica;
@@ -8,6 +9,9 @@ use member::space::Space;
 use member::storage::local_store::LocalStore;
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
+use minca_record::url::NodeUrl;
+
+use super::WAIT;
 
 /// Creates an account and a space founded by it.
 pub fn new_account_with_space(visibility: Visibility) -> (Account, Space) {
@@ -67,6 +71,27 @@ pub fn now() -> UnixTime {
 /// Creates a new device of `account` with an empty replica.
 pub fn new_device(account: &Account, space: &Space) -> Replica {
     replica(space, account.new_device(&mut SystemRandomness).unwrap())
+}
+
+/// Asserts that the host closes a device's connection with 4003, before or after the welcome, and
+/// sends it no version.
+pub async fn assert_not_a_reader(url: &NodeUrl, device: &mut Replica) {
+    let versions = device.store().len();
+    match Connection::open(url, device, Options::default()).await {
+        Err(error) => assert!(error.is_admission_denied(), "{error}"),
+        Ok(mut connection) => {
+            let ended = connection.drive(device, WAIT, |_| false).await;
+            let is_refused = matches!(
+                ended,
+                Err(ConnectionError::Closed {
+                    code: Some(4003),
+                    ..
+                })
+            );
+            assert!(is_refused, "{ended:?}");
+        }
+    }
+    assert_eq!(device.store().len(), versions);
 }
 
 /// The side that starts reconciliation, which is the one whose DID sorts first (05 §6.2).

@@ -1,6 +1,7 @@
 //! The host enforces access changes as members join and are removed.
 
 use holdfast::roles::LinkKind;
+use holdfast::storage::recovery;
 use member::client::{Connection, Options};
 use member::identity::Account;
 use member::identity::randomness::{SystemRandomness, random_bytes};
@@ -10,7 +11,10 @@ use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::version::Version;
 
-use crate::support::{Initiator, Kit, WAIT, body, new_account_with_space, now, texts};
+use crate::support::{
+    Initiator, Kit, WAIT, assert_not_a_reader, body, delete_database, new_account_with_space,
+    new_device, now, texts,
+};
 
 async fn push_all(connection: &mut Connection, replica: &mut Replica, versions: &[Version]) {
     for version in versions {
@@ -142,6 +146,108 @@ async fn a_host_many_key_changes_behind_admits_a_member() {
         let mut connection = kit.connect(&mut founder).await;
         push_all(&mut connection, &mut founder, &[]).await;
         connection.close(&mut founder).await;
+    }
+    kit.finish().await;
+}
+
+/// Assigns a new account to the founder's space, and returns its synced device.
+async fn add_member(kit: &mut Kit, founder: &mut Replica) -> Replica {
+    let account = Account::new(&mut SystemRandomness).unwrap();
+    let assignment = access::assign(&account.did().to_string(), "editor");
+    founder.write(assignment, now()).unwrap();
+    kit.sync(founder).await;
+    let mut member = kit.device(&account, founder.space(), Initiator::Device);
+    kit.sync(&mut member).await;
+    member.publish_member_key(now()).unwrap();
+    kit.sync(&mut member).await;
+    kit.sync(founder).await;
+    member
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_missed_two_key_changes_syncs_and_a_removed_one_gets_nothing() {
+    for hides_key in [false, true] {
+        let flag = format!("--challenge-read-key={}", !hides_key);
+        let mut kit = Kit::start_with(&[&flag]).await;
+        let (account, space) = new_account_with_space(Visibility::Private);
+        kit.host_space(&space).await;
+        let mut founder = kit.device(&account, &space, Initiator::Device);
+        let mut offline = add_member(&mut kit, &mut founder).await;
+        let mut removed = add_member(&mut kit, &mut founder).await;
+
+        let did = removed.device().account().did();
+        let removal = access::remove(&did.to_string(), cutoff::for_account(&founder, &did));
+        founder.write(removal, now()).unwrap();
+        for text in ["first", "second"] {
+            founder.change_key(now()).unwrap();
+            founder.create("app.note", body(text), now()).unwrap();
+        }
+        kit.sync(&mut founder).await;
+        kit.restart().await;
+
+        // A key that the space never had does not open it.
+        let (_, other) = new_account_with_space(Visibility::Private);
+        let options = Options {
+            read_keys: Some(vec![other.read_key().unwrap().clone()]),
+            ..Options::default()
+        };
+        let stranger = Connection::open(&kit.url(), &mut offline, options).await;
+        assert!(stranger.is_err_and(|error| error.is_admission_denied()));
+        let no_opens = "minca_host_space_opens_total{result=\"ok\"} 0\n";
+        assert!(kit.metrics().await.contains(no_opens));
+
+        let late = removed.create("app.note", body("late"), now()).unwrap();
+        let mut connection = kit.connect(&mut removed).await;
+        let versions = removed.store().len();
+        // The close may interrupt the push.
+        let ended = match connection.push(&mut removed, &late).await {
+            Ok(()) => connection.drive(&mut removed, WAIT, |_| false).await,
+            closed => closed,
+        };
+        let ended = ended.unwrap_err().to_string();
+        assert!(ended.contains("4003"), "{ended}");
+        assert_eq!(removed.store().len(), versions);
+        let again = Connection::open(&kit.url(), &mut removed, Options::default()).await;
+        assert!(again.is_err_and(|error| error.is_admission_denied()));
+        let viewer = Account::new(&mut SystemRandomness).unwrap();
+        assert_not_a_reader(&kit.url(), &mut new_device(&viewer, &space)).await;
+
+        kit.sync(&mut offline).await;
+        assert_eq!(texts(&offline), ["first", "second"]);
+        offline.create("app.note", body("third"), now()).unwrap();
+        kit.sync(&mut offline).await;
+        kit.sync(&mut founder).await;
+        assert_eq!(texts(&founder), ["first", "second", "third"]);
+        assert!(!founder.store().contains(&late.id()));
+        kit.finish().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_of_fifty_earlier_keys_is_admitted_after_a_restore() {
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Private);
+    kit.host_space(&space).await;
+    let mut founder = kit.device(&account, &space, Initiator::Device);
+    let mut devices = Vec::new();
+    for change in 0..50 {
+        if change % 25 == 0 {
+            devices.push(kit.device(&account, founder.space(), Initiator::Host));
+        }
+        founder.change_key(now()).unwrap();
+    }
+    // This device's newest key is unknown to the host.
+    devices[0].change_key(now()).unwrap();
+    founder.create("app.note", body("latest"), now()).unwrap();
+    kit.sync(&mut founder).await;
+    kit.stop().await;
+    delete_database(&kit);
+    recovery::restore(&kit.config(), false).await.unwrap();
+    kit.restart().await;
+    kit.until_restored(1).await;
+    for device in devices.iter_mut().rev() {
+        kit.sync(device).await;
+        assert_eq!(texts(device), ["latest"]);
     }
     kit.finish().await;
 }

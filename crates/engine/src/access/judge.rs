@@ -91,8 +91,8 @@ pub struct Judge {
     /// Collections that any definition gave `fixed` fields. A stale entry only costs a needless
     /// read.
     fixed: HashSet<Box<str>>,
-    /// The read keys of all key changes in the history, applied or not.
-    known_read_keys: HashSet<Text>,
+    /// The read keys of all key changes in the history, applied or not, each with its first change.
+    known_read_keys: HashMap<Text, ContentId>,
     /// The ids of all fork proofs in the history, applied or not.
     forks: HashSet<ContentId>,
     /// Total size of the committed access versions.
@@ -126,7 +126,7 @@ impl Judge {
             committed: BTreeMap::new(),
             definitions: HashMap::new(),
             fixed: HashSet::new(),
-            known_read_keys: HashSet::new(),
+            known_read_keys: HashMap::new(),
             forks: HashSet::new(),
             stored_bytes: 0,
         };
@@ -153,7 +153,9 @@ impl Judge {
         self.history.add(Arc::clone(event));
         match &event.kind {
             Kind::Key { read_key, .. } => {
-                self.known_read_keys.insert(read_key.clone());
+                self.known_read_keys
+                    .entry(read_key.clone())
+                    .or_insert(event.id);
             }
             Kind::Fork { .. } => {
                 self.forks.insert(event.id);
@@ -189,6 +191,11 @@ impl Judge {
     /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).
     pub(crate) fn is_former_member(&mut self, account: &Did) -> bool {
         self.history.is_former_member(account)
+    }
+
+    /// Whether an account has revoked one of its device keys.
+    pub(crate) fn is_revoked(&mut self, key: &Did, account: &Did) -> bool {
+        !self.history.revoked(key, account).is_empty()
     }
 
     /// Whether the space's key must be changed because a former reader has it.
@@ -289,11 +296,29 @@ impl Judge {
     }
 
     /// Whether a read key is a current or former key of the space.
-    fn is_known_read_key(&self, read_key: &Did) -> bool {
+    pub(crate) fn is_known_read_key(&self, read_key: &Did) -> bool {
         self.constitution.read_key() == Some(read_key)
             || self
                 .known_read_keys
-                .contains(&Text::from(read_key.to_string()))
+                .contains_key(&Text::from(read_key.to_string()))
+    }
+
+    /// The read keys of the uncommitted key changes and, if there are any, the constitution's.
+    pub(crate) fn uncommitted_read_keys(&self) -> Vec<Did> {
+        if !self.has_uncommitted() {
+            return Vec::new();
+        }
+        let mut keys: Vec<Did> = self
+            .known_read_keys
+            .iter()
+            .filter(|(_, change)| !self.committed.contains_key(change))
+            .filter_map(|(key, _)| Did::parse(key.as_str()?).ok())
+            .collect();
+        if !keys.is_empty() {
+            keys.extend(self.constitution.read_key());
+        }
+        keys.sort_unstable();
+        keys
     }
 
     /// The read key that peers must prove, given the key `known` that is currently required.

@@ -9,6 +9,8 @@
 //!   after that commit's acknowledgements, so no message is sent under outdated access.
 //! - A new read key is written in the same batch as the access changes that cause it, so the
 //!   handshake and the history never disagree.
+//! - A peer that proves only an earlier read key is on *probation* until it is first open: none of
+//!   its sync messages is handled (decision 0023).
 //!
 //! In a private space each peer is open, held, silent or gone (04 §6.3). The rule itself is
 //! [`minca_sync::peer_state`]; this module evaluates it again whenever an input changes.
@@ -20,7 +22,7 @@ use std::collections::BTreeSet;
 
 use limits::Cache;
 use minca_record::did::Did;
-use minca_sync::peer_state::{Membership, PeerState, peer_state};
+use minca_sync::peer_state::{Membership, Peer, PeerState, peer_state};
 
 pub use judge::{CorruptAccessError, Judge};
 pub(crate) use judge::{JudgeInput, Standing, decode_stored};
@@ -30,9 +32,31 @@ use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId};
 use crate::outbox::Outbox;
 
-/// Capacity of the cache of former members' sessions. An evicted session can reconnect, and is
-/// disconnected again after its `who`.
+/// Capacity of the cache of barred sessions. An evicted session can reconnect, and is disconnected
+/// again after its `who`.
 const MAX_BARRED_SESSIONS: usize = 256;
+
+/// How long a session that proved no account stays barred. It may belong to a member whose `who`
+/// was late or had an expired note.
+const ANONYMOUS_BAR: Millis = 60_000;
+
+/// A session that was disconnected for lack of read access.
+#[derive(Clone, Copy, Debug)]
+struct Bar {
+    account: Did,
+    expires_at: Millis,
+}
+
+/// A peer's claim to a slot in a full space, from weakest to strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PeerRank {
+    /// It proved only an earlier read key, and has not been identified as a member.
+    Probation,
+    /// It may read, but the space's history does not name its account or key.
+    Reader,
+    /// The space's history names its account or key (03 §3.4).
+    Named,
+}
 
 /// Whether the stored read key matches the one derived from the access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +75,7 @@ pub(crate) struct ReadAccess {
     /// The committed read key; `None` in a public space.
     read_key: Option<Did>,
     key_state: KeyState,
-    /// Sessions that were identified as belonging to former members, with their accounts.
-    barred: Cache<Did, Did>,
+    barred: Cache<Did, Bar>,
     /// Peers whose read access must be re-evaluated.
     pending_checks: BTreeSet<PeerId>,
 }
@@ -71,16 +94,43 @@ impl ReadAccess {
         self.read_key.is_some()
     }
 
-    /// Creates the presence of a new peer. In a private space it is held until its first check.
+    /// The rank with which a session that proved `read_key` may join, or `None` if it is refused.
+    pub(crate) fn joining_rank(
+        &mut self,
+        session: &Did,
+        read_key: Option<Did>,
+        judge: &mut Judge,
+        now: Millis,
+    ) -> Option<PeerRank> {
+        // During a replay, a barred session is admitted and then disconnected again.
+        if read_key == self.read_key {
+            let is_barred = judge.is_settled() && self.barred_account(session, judge).is_some();
+            return (!is_barred).then_some(PeerRank::Reader);
+        }
+        let (proved, current) = read_key.zip(self.read_key)?;
+        let is_listed = judge.is_known_read_key(&proved) && judge.is_known_read_key(&current);
+        let is_barred = self.barred.get(session).is_some_and(|bar| {
+            now < bar.expires_at
+                && judge.is_settled()
+                && !may_use_earlier_key(judge, &current, session, &bar.account)
+        });
+        (is_listed && !is_barred).then_some(PeerRank::Probation)
+    }
+
+    /// Creates the presence of a new peer that proved `read_key`. In a private space it is held
+    /// until its first check.
     pub(crate) fn admit(
         &mut self,
         id: PeerId,
         session: Did,
+        read_key: Option<Did>,
         config: &EngineConfig,
         now: Millis,
     ) -> Presence {
         self.invalidate([id]);
-        Presence::new(id, session, self.read_key, config.whos_per_minute, now)
+        let is_on_probation = read_key != self.read_key;
+        let whos_per_minute = config.whos_per_minute;
+        Presence::new(id, session, read_key, is_on_probation, whos_per_minute, now)
     }
 
     /// Schedules access checks for these peers.
@@ -107,20 +157,34 @@ impl ReadAccess {
         }
         // A former member cannot escape by sending another `who`.
         let peer = presence.describe(self.barred_account(&presence.session(), judge))?;
-        let state = peer_state(&mut Members { judge, read_key }, &peer, now);
+        let mut members = Members {
+            judge,
+            read_key,
+            peer,
+        };
+        let state = peer_state(&mut members, &peer, now);
         if state == presence.state() {
             return None;
         }
-        if state == PeerState::Silent {
-            self.barred.insert(peer.session, peer.account(), 1);
+        if matches!(state, PeerState::Silent | PeerState::Gone) {
+            let account = peer.account();
+            let expires_at = match account == peer.session && !judge.names(&account) {
+                true => now + ANONYMOUS_BAR,
+                false => Millis::MAX,
+            };
+            let bar = Bar {
+                account,
+                expires_at,
+            };
+            self.barred.insert(peer.session, bar, 1);
         }
         presence.set_state(state, now);
         Some(state)
     }
 
     /// A barred session's account, while it is still a former member and the key change is due.
-    pub(crate) fn barred_account(&mut self, session: &Did, judge: &mut Judge) -> Option<Did> {
-        let account = self.barred.get(session)?;
+    fn barred_account(&mut self, session: &Did, judge: &mut Judge) -> Option<Did> {
+        let account = self.barred.get(session)?.account;
         (judge.key_is_due() && judge.is_former_member(&account)).then_some(account)
     }
 
@@ -156,10 +220,19 @@ impl ReadAccess {
     }
 }
 
-/// Adapts the judge to [`Membership`].
+/// Whether a session of `account` may read without the `current` read key. A history that lacks that
+/// key is behind, and may also lack the account's removal.
+fn may_use_earlier_key(judge: &mut Judge, current: &Did, session: &Did, account: &Did) -> bool {
+    judge.is_known_read_key(current)
+        && judge.is_member(account)
+        && !judge.is_revoked(session, account)
+}
+
+/// Adapts the judge to [`Membership`], for the check of one peer.
 struct Members<'a> {
     judge: &'a mut Judge,
     read_key: Did,
+    peer: Peer,
 }
 
 impl Membership for Members<'_> {
@@ -172,7 +245,10 @@ impl Membership for Members<'_> {
     }
 
     fn is_reader(&mut self, account: &Did) -> bool {
-        self.judge.is_member(account)
+        match self.peer.read_key == self.read_key {
+            true => self.judge.is_member(account),
+            false => may_use_earlier_key(self.judge, &self.read_key, &self.peer.session, account),
+        }
     }
 
     fn is_former_member(&mut self, account: &Did) -> bool {
@@ -195,8 +271,9 @@ mod tests {
 
     #[test]
     fn a_new_peer_is_held_until_it_is_checked() {
-        let (mut access, mut judge, _) = private();
-        let mut presence = access.admit(PEER, key(1).did(), &EngineConfig::default(), 0);
+        let (mut access, mut judge, read_key) = private();
+        let config = EngineConfig::default();
+        let mut presence = access.admit(PEER, key(1).did(), Some(read_key), &config, 0);
         assert!(!presence.is_open());
         assert_eq!(access.take_pending_checks(), [PEER].into());
         let state = access.check(&mut presence, &mut judge, 0);

@@ -49,6 +49,8 @@ pub(crate) struct Presence {
     session: Did,
     /// The read key that the peer proved in the handshake; `None` in a public space.
     read_key: Option<Did>,
+    /// The peer proved only an earlier read key, and has never been open.
+    is_on_probation: bool,
     admitted_at: Millis,
     who: Who,
     who_rate: RateLimiter,
@@ -61,6 +63,7 @@ impl Presence {
         id: PeerId,
         session: Did,
         read_key: Option<Did>,
+        is_on_probation: bool,
         whos_per_minute: u64,
         now: Millis,
     ) -> Presence {
@@ -68,6 +71,7 @@ impl Presence {
             id,
             session,
             read_key,
+            is_on_probation,
             admitted_at: now,
             who: Who::Awaited,
             who_rate: RateLimiter::per_minute(whos_per_minute),
@@ -85,9 +89,20 @@ impl Presence {
         self.state == State::Open
     }
 
-    /// While a `who` is being checked, the peer's next message must wait for the result.
-    pub(crate) fn is_checking_who(&self) -> bool {
-        self.is_checking_who
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.is_on_probation
+    }
+
+    /// Whether the peer's next message must wait for the result of a `who`. On probation, that
+    /// includes the access check that follows.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_checking_who || (self.is_on_probation && self.who != Who::Awaited)
+    }
+
+    /// Whether sync messages are dropped, because they would be queued ahead of the `who` that
+    /// must end the peer's probation. The hello that follows the probation finds what they carried.
+    pub(crate) fn drops_messages(&self) -> bool {
+        self.is_on_probation && !self.is_blocked()
     }
 
     /// The peer's account or, failing that, its session key, if the access history names it
@@ -172,6 +187,7 @@ impl Presence {
     }
 
     pub(super) fn set_state(&mut self, state: PeerState, now: Millis) {
+        self.is_on_probation &= state != PeerState::Open;
         self.state = match state {
             PeerState::Open => State::Open,
             PeerState::Held => State::Held,

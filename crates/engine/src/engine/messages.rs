@@ -14,8 +14,15 @@ use crate::peers::has_versions;
 use crate::reconcile::PeerSync;
 
 impl Engine {
-    pub(super) fn on_joined(&mut self, id: PeerId, did: Did, address: u64, now: Millis) {
-        let presence = self.access.admit(id, did, &self.config, now);
+    pub(super) fn on_joined(
+        &mut self,
+        id: PeerId,
+        did: Did,
+        read_key: Option<Did>,
+        address: u64,
+        now: Millis,
+    ) {
+        let presence = self.access.admit(id, did, read_key, &self.config, now);
         let mut connection = Connection::new(id, self.host, address, presence);
         let mut sync = PeerSync::new(Arc::clone(&self.config), &self.sizes, now);
         connection.introduce(&mut self.out);
@@ -46,6 +53,7 @@ impl Engine {
     /// kept once it is sent, and may then exit (05 §9). Only members may exceed the CPU limit.
     fn drain_inbox(&mut self, id: PeerId, now: Millis) {
         while let Some(peer) = self.peers.get_mut(id)
+            && !peer.connection.presence().is_on_probation()
             && let requester = peer.connection.requester(&self.judge)
             && (matches!(requester.principal, Principal::Account(_))
                 || self.cpu.free_at(&requester) <= now)
@@ -84,6 +92,9 @@ impl Engine {
             }
             PeerMessage::Live => out.record_limit("live"),
             PeerMessage::Ignored => out.record_limit("ignored"),
+            PeerMessage::Sync(_) if peer.connection.presence().drops_messages() => {
+                out.record_limit("ignored")
+            }
             PeerMessage::Sync(Message::WantFile(want)) => {
                 let io = &mut peer.connection.io(&self.judge, &mut self.cpu, out, now);
                 peer.downloads.on_request(want, io, &self.config);

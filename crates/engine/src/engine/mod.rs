@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::shallow::Sums;
 
-use crate::access::{Judge, ReadAccess};
+use crate::access::{Judge, PeerRank, ReadAccess};
 use crate::config::EngineConfig;
 use crate::event::{Effect, Event, Millis, PeerId, Principal};
 use crate::files::Fetcher;
@@ -117,7 +117,12 @@ impl Engine {
 
     fn dispatch(&mut self, event: Event, now: Millis) {
         match event {
-            Event::PeerJoined { peer, did, address } => self.on_joined(peer, did, address, now),
+            Event::PeerJoined {
+                peer,
+                did,
+                read_key,
+                address,
+            } => self.on_joined(peer, did, read_key, address, now),
             Event::PeerLeft { peer } => self.on_left(peer, now),
             Event::Message {
                 peer,
@@ -279,19 +284,26 @@ impl Engine {
         self.judge.names(account)
     }
 
-    /// Whether the space's history names the peer's account or key (03 §3.4).
-    pub fn is_named(&self, peer: PeerId) -> bool {
-        matches!(self.principal(peer), Principal::Account(_))
+    /// A connected peer's claim to its slot.
+    pub fn rank(&self, peer: PeerId) -> PeerRank {
+        match self.peers.get(peer).map(|peer| peer.connection.presence()) {
+            Some(presence) if presence.is_on_probation() => PeerRank::Probation,
+            Some(presence) if presence.named_account(&self.judge).is_some() => PeerRank::Named,
+            _ => PeerRank::Reader,
+        }
     }
 
-    /// Whether a session must be refused: it was identified as belonging to a former member, and
-    /// the key that it holds has not been changed yet (04 §6.3).
-    pub fn is_session_barred(&mut self, session: &Did) -> bool {
-        self.judge.is_settled()
-            && self
-                .access
-                .barred_account(session, &mut self.judge)
-                .is_some()
+    /// The rank with which a session that proved `read_key` may join (04 §6.3). `None` if it must
+    /// be refused: the key is not one of the space's, or the session was disconnected for lack of
+    /// read access and has not regained it.
+    pub fn joining_rank(
+        &mut self,
+        session: &Did,
+        read_key: Option<Did>,
+        now: Millis,
+    ) -> Option<PeerRank> {
+        self.access
+            .joining_rank(session, read_key, &mut self.judge, now)
     }
 
     /// The judge, for membership queries. `None` while access changes are uncommitted or still

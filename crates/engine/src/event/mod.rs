@@ -64,6 +64,8 @@ pub enum Event {
     PeerJoined {
         peer: PeerId,
         did: Did,
+        /// The read key that the peer proved; `None` in a public space.
+        read_key: Option<Did>,
         address: u64,
     },
     /// A peer disconnected. Its state is dropped (05 §6.1).

@@ -22,6 +22,7 @@ pub(super) struct BatchBuilder {
     withheld: BTreeSet<ContentId>,
     released: HashMap<ContentId, Vec<FileRef>>,
     read_key: Option<Did>,
+    listed_read_keys: Vec<Did>,
 }
 
 impl BatchBuilder {
@@ -39,6 +40,10 @@ impl BatchBuilder {
 
     pub(super) fn set_read_key(&mut self, read_key: Did) {
         self.read_key = Some(read_key);
+    }
+
+    pub(super) fn list_read_keys(&mut self, read_keys: Vec<Did>) {
+        self.listed_read_keys = read_keys;
     }
 
     pub(super) fn insert(&mut self, row: VersionRow) {
@@ -115,6 +120,7 @@ impl BatchBuilder {
             withheld: builder.withheld.into_iter().collect(),
             released: by_version(builder.released),
             read_key: builder.read_key,
+            listed_read_keys: builder.listed_read_keys,
         }
     }
 }

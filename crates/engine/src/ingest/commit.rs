@@ -108,6 +108,8 @@ impl Ingest {
         if !self.pipeline.has_open_group() {
             return None;
         }
+        let read_keys = judge.uncommitted_read_keys();
+        self.pipeline.batch().list_read_keys(read_keys);
         let job = out.next_job();
         let batch = self.pipeline.start_commit(job);
         for change in batch.inserts.iter().filter(|row| row.is_access_change()) {

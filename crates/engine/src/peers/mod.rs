@@ -53,7 +53,7 @@ pub(crate) struct Peer {
 impl Peer {
     /// Whether the peer's next message must wait for a response or a `who` check.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.sync.is_responding() || self.connection.presence().is_checking_who()
+        self.sync.is_responding() || self.connection.presence().is_blocked()
     }
 
     fn next_wake(&self) -> Option<Millis> {

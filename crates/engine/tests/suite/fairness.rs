@@ -2,7 +2,7 @@
 
 use crate::support::host::Host;
 use crate::support::host_and_signer;
-use engine::{EngineConfig, Event, Lane, PeerId, PeerMessage};
+use engine::{EngineConfig, Event, Lane, PeerId, PeerMessage, PeerRank};
 use minca_record::json::Object;
 use testkit::signer::{Draft, VersionSigner, key, note, space};
 
@@ -147,7 +147,7 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
     );
     for peer in 10..60 {
         host.join(peer, key(peer).did());
-        assert!(!host.engine.is_named(PeerId(peer)));
+        assert_eq!(host.engine.rank(PeerId(peer)), PeerRank::Reader);
         let note = note(&founder, &key(peer).did(), "/record");
         let who = PeerMessage::Who(Object::from([("note", note)]).into());
         host.event(Event::Message {
@@ -156,7 +156,11 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
             bytes: 1,
         });
         while host.step() {}
-        assert!(host.engine.is_named(PeerId(peer)), "identified by its note");
+        assert_eq!(
+            host.engine.rank(PeerId(peer)),
+            PeerRank::Named,
+            "identified by its note"
+        );
     }
     let mut signer = VersionSigner::new(founder, &space);
     for peer in 10..60 {

@@ -1,7 +1,7 @@
 //! Read access of connected peers as access changes (04 §6.3): open, held, silent and gone.
 
 use crate::support::host::Host;
-use engine::{EngineConfig, Event, PeerId, PeerMessage};
+use engine::{Effect, EngineConfig, Event, PeerId, PeerMessage, PeerRank};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
@@ -102,6 +102,11 @@ impl Fixture {
         while self.host.step() {}
     }
 
+    /// Connects `session` with the space's first read key. Returns false if it is refused.
+    fn join_with_first_key(&mut self, peer: u64, session: &SigningKey) -> bool {
+        self.host.join_with_key(peer, session.did(), key(50).did())
+    }
+
     fn advance(&mut self, milliseconds: u64) {
         self.host.now += milliseconds;
         self.host.event(Event::Tick);
@@ -150,11 +155,11 @@ fn a_removed_member_is_sent_nothing_more_and_disconnected() {
     assert!(fixture.host.engine.next_wake().unwrap() <= fixture.host.now + 1);
     fixture.advance(1);
     assert_eq!(fixture.host.closed, [(PeerId(CAROL), NORMAL)]);
-    assert!(fixture.host.engine.is_session_barred(&key(CAROL).did()));
-    assert!(!fixture.host.engine.is_session_barred(&key(BOB).did()));
+    assert!(fixture.host.is_barred(&key(CAROL).did()));
+    assert!(!fixture.host.is_barred(&key(BOB).did()));
 
     let change = version_id(&fixture.change_key());
-    assert!(!fixture.host.engine.is_session_barred(&key(CAROL).did()));
+    assert!(!fixture.host.is_barred(&key(CAROL).did()));
     assert!(fixture.host.take_sent(CAROL).is_empty());
     // Bob is still a reader and learns the new key.
     assert_eq!(pushed(&fixture.host.take_sent(BOB)), [change]);
@@ -257,7 +262,7 @@ fn a_readmitted_member_gets_a_new_hello() {
     assert_eq!(pushed(&sent), [version_id(&assignment)]);
     fixture.advance(10_000);
     assert!(fixture.host.closed.is_empty());
-    assert!(!fixture.host.engine.is_session_barred(&key(CAROL).did()));
+    assert!(!fixture.host.is_barred(&key(CAROL).did()));
 }
 
 #[test]
@@ -397,4 +402,124 @@ fn a_change_whose_commit_failed_silences_nobody() {
     fixture.host.take_sent(CAROL);
     fixture.write();
     assert!(fixture.host.take_sent(CAROL).is_empty());
+}
+
+#[test]
+fn a_member_with_an_earlier_key_is_served_once_it_is_identified() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    let device = key(70);
+    assert!(!fixture.host.join_with_key(7, device.did(), key(59).did()));
+    assert!(fixture.join_with_first_key(7, &device));
+    assert_eq!(fixture.host.engine.rank(PeerId(7)), PeerRank::Probation);
+    fixture.write();
+    let sent = fixture.host.take_sent(7);
+    assert!(matches!(sent[..], [PeerMessage::Who(_)]), "{sent:?}");
+
+    // A write that follows the `who` waits for it, even while an access change delays the check.
+    let assignment = fixture
+        .founder
+        .assign(&key(4).did(), "guest", true, &fixture.changes);
+    fixture.host.receive_versions(1, &[assignment]);
+    let is_commit = |effect: &Effect| matches!(effect, Effect::Commit { .. });
+    fixture.host.run_except(is_commit);
+    let who = write_who(&device.did(), Some(&note(&key(BOB), &device.did(), "/")));
+    fixture.host.receive(7, &who);
+    let version = VersionSigner::new(key(BOB), &fixture.space).write(&Draft::first("his", "x"));
+    fixture
+        .host
+        .receive_versions(7, std::slice::from_ref(&version));
+    fixture.host.run_except(is_commit);
+    assert!(fixture.host.take_sent(7).is_empty());
+    while fixture.host.step() {}
+    assert_eq!(fixture.host.acknowledged(7), [version_id(&version)]);
+    assert_eq!(fixture.host.engine.rank(PeerId(7)), PeerRank::Named);
+}
+
+#[test]
+fn a_removed_member_with_an_earlier_key_can_neither_read_nor_write() {
+    let mut fixture = Fixture::new();
+    let mut carol = VersionSigner::new(key(CAROL), &fixture.space);
+    fixture.remove_carol();
+    fixture.change_key();
+    let secret = fixture.write();
+    let (device, stored) = (key(70), fixture.host.rows.versions.len());
+    assert!(fixture.join_with_first_key(7, &device));
+    // The host would store these versions, because they do not cite her removal.
+    let mut attack = |fixture: &mut Fixture, name| {
+        let version = carol.write(&Draft::first(name, "x"));
+        fixture.host.receive_versions(7, &[version]);
+        let (id, ids) = (1.into(), vec![secret]);
+        fixture
+            .host
+            .receive_sync(7, Message::Want(Want { id, ids }));
+        fixture.hello(7);
+    };
+    attack(&mut fixture, "before");
+    fixture.send_note(7, &key(CAROL), &device, "/");
+    assert!(fixture.host.closed.contains(&(PeerId(7), NOT_A_READER)));
+    attack(&mut fixture, "after");
+    assert_eq!(fixture.host.engine.rank(PeerId(7)), PeerRank::Probation);
+    let sent = fixture.host.take_sent(7);
+    assert!(matches!(sent[..], [PeerMessage::Who(_)]), "{sent:?}");
+    fixture.host.event(Event::PeerLeft { peer: PeerId(7) });
+    fixture.advance(3_600_000);
+    assert_eq!(fixture.host.rows.versions.len(), stored);
+
+    assert!(!fixture.join_with_first_key(8, &device));
+    assert!(
+        !fixture.host.is_barred(&device.did()),
+        "with the current key"
+    );
+    fixture.change(|signer, seen| signer.assign(&key(CAROL).did(), "guest", true, seen));
+    assert!(fixture.join_with_first_key(8, &device));
+    fixture.send_note(8, &key(CAROL), &device, "/");
+    assert!(is_greeted(&fixture.host.take_sent(8)));
+}
+
+#[test]
+fn an_anonymous_peer_with_an_earlier_key_is_barred_for_a_minute() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    let device = key(70);
+    assert!(fixture.join_with_first_key(7, &device));
+    fixture.advance(10_000);
+    assert_eq!(fixture.host.closed, [(PeerId(7), NOT_A_READER)]);
+    assert_eq!(fixture.host.take_sent(7).len(), 1);
+    fixture.advance(59_999);
+    assert!(!fixture.join_with_first_key(8, &device));
+    fixture.advance(1);
+    assert!(fixture.join_with_first_key(8, &device));
+}
+
+#[test]
+fn a_revoked_device_needs_the_current_key() {
+    let mut fixture = Fixture::new();
+    let (connected, offline) = (key(70), key(71));
+    fixture.host.join(7, connected.did());
+    fixture.send_note(7, &key(1), &connected, "/");
+    for device in [&connected, &offline] {
+        fixture.change(|signer, seen| signer.revoke(&device.did(), seen));
+    }
+    fixture.change_key();
+    assert!(fixture.join_with_first_key(8, &offline));
+    fixture.send_note(8, &key(1), &offline, "/");
+    assert_eq!(
+        fixture.host.closed,
+        [7, 8].map(|peer| (PeerId(peer), NOT_A_READER))
+    );
+    assert_eq!(fixture.host.take_sent(8).len(), 1);
+    assert!(!fixture.join_with_first_key(9, &offline));
+}
+
+#[test]
+fn no_earlier_key_is_admitted_while_the_history_lacks_the_current_key() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    // The missing changes may remove Bob.
+    fixture.host.rows.read_key = Some(key(52).did());
+    fixture
+        .host
+        .restart(key(900).did(), EngineConfig::default());
+    assert!(!fixture.join_with_first_key(BOB, &key(BOB)));
 }

@@ -110,7 +110,7 @@ where
     let space = lookup_id(&requested);
     let policy = match shared.hide_read_key {
         true => None,
-        false => Some(hold(peer, progress, deadline, router.lookup(space)).await?),
+        false => Some(hold(peer, progress, deadline, router.lookup(space, &[])).await?),
     };
     let read_key = match policy {
         Some(ReadPolicy::Private { read_key }) => Some(read_key),
@@ -127,14 +127,17 @@ where
     };
     progress.started += challenge_sent_at.elapsed();
 
-    // Steps 5 and 6. If the key has changed since the lookup, the worker refuses the peer.
+    // Steps 5 and 6. A hello without the challenge's key may prove an earlier one.
+    let hello = hello.map_err(Disconnect::close)?;
+    let claimed = hello.read_keys();
+    let is_behind = read_key.is_some_and(|key| !claimed.is_empty() && !claimed.contains(&key));
     let claim = Claim {
-        hello: hello.map_err(Disconnect::close)?,
+        hello,
         space: requested,
         nonce,
         policy: match policy {
-            Some(policy) => policy,
-            None => hold(peer, progress, deadline, router.lookup(space)).await?,
+            Some(policy) if !is_behind => policy,
+            _ => hold(peer, progress, deadline, router.lookup(space, &claimed)).await?,
         },
     };
     // Otherwise all held handshakes would queue for verification at once.

@@ -8,6 +8,7 @@ use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use instrumentation::{GaugeGuard, child_span};
 use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -89,8 +90,17 @@ impl Router {
     }
 
     /// The space's read policy, never [`ReadPolicy::Unavailable`]. Retries until dropped.
-    pub(crate) async fn lookup(self: &Arc<Self>, space: ContentId) -> ReadPolicy {
-        let message = |ConnectionId(request)| ToWorker::Lookup { request, space };
+    /// `read_keys` are the keys that the peer claims, if its hello has arrived.
+    pub(crate) async fn lookup(
+        self: &Arc<Self>,
+        space: ContentId,
+        read_keys: &[Did],
+    ) -> ReadPolicy {
+        let message = |ConnectionId(request)| ToWorker::Lookup {
+            request,
+            space,
+            read_keys: read_keys.to_vec(),
+        };
         self.request("lookup", space, None, message, |reply, _| match reply {
             ToFront::ReadPolicy { policy, .. } if policy != ReadPolicy::Unavailable => Some(policy),
             _ => None,

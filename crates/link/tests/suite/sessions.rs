@@ -180,6 +180,7 @@ async fn front_ends_may_use_the_same_ids_and_fail_independently() {
             [ToWorker::Lookup {
                 request: A.0,
                 space: SPACE,
+                read_keys: Vec::new(),
             }],
         );
         let Some(ToWorker::Lookup { request, .. }) = worker.end.recv().await else {

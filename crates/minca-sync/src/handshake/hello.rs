@@ -1,5 +1,6 @@
 //! Host-side parsing of the client's hello (04 §5.3 step 4, §6.1).
 
+use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
 use super::{MAX_EARLIER_READ_KEYS, Nonce, parse_object};
@@ -24,6 +25,18 @@ pub struct Hello {
     /// `(readKey, read)` pairs from the first four entries of `earlier`. Entries without a string
     /// `readKey` are skipped.
     pub(super) earlier: Vec<(Box<str>, Option<Box<str>>)>,
+}
+
+impl Hello {
+    /// The read keys that the hello claims to prove, at most five. Empty if its `read` names no
+    /// key, which implies the host's current one.
+    pub fn read_keys(&self) -> Vec<Did> {
+        let ReadKey::Named(newest) = &self.read_key else {
+            return Vec::new();
+        };
+        let keys = std::iter::once(newest).chain(self.earlier.iter().map(|(key, _)| key));
+        keys.filter_map(|key| Did::parse(key).ok()).collect()
+    }
 }
 
 /// The read key a hello claims to prove.

@@ -30,7 +30,8 @@ pub enum SpaceAccess {
     Public,
     /// A private space. The client must also prove the read key.
     Private {
-        /// The space's current read key (03 §4.1).
+        /// The space's current read key (03 §4.1), or the earlier one on which the host admits the
+        /// client.
         current_read_key: Did,
     },
 }

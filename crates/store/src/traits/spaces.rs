@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use engine::rows::{OpenedSpace, RowQuery, RowSet, StoredVersion};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
@@ -37,6 +38,9 @@ pub trait SpaceStore: Send + Sync {
 
     /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
     async fn read_policy(&self, space: &ContentId) -> StoreResult<Option<ReadPolicy>>;
+
+    /// One of `keys` that a commit has listed for the space, if any is.
+    async fn listed_read_key(&self, space: &ContentId, keys: &[Did]) -> StoreResult<Option<Did>>;
 
     /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. False
     /// if it is still hosted.

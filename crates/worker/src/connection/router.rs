@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use instrumentation::gauge_value;
 use link::{ConnectionId, LinkReceiver, LinkSender, ReadPolicy, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_sync::close::Close;
 use prometheus::IntGauge;
-use store::Store;
+use store::{Store, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
@@ -142,12 +143,18 @@ impl Router {
 
     fn handle_message(&mut self, message: ToWorker) {
         match message {
-            ToWorker::Lookup { request, space } => {
+            ToWorker::Lookup {
+                request,
+                space,
+                read_keys,
+            } => {
                 let (store, to_front) = (Arc::clone(&self.store), self.to_front.clone());
                 let permit = Arc::clone(&self.lookups).acquire_owned();
                 tokio::spawn(async move {
                     let policy = match timeout(LOOKUP_QUEUE_TIMEOUT, permit).await {
-                        Ok(_permit) => read_policy(&*store, &space).await,
+                        Ok(_permit) => read_policy(&*store, &space, &read_keys)
+                            .await
+                            .unwrap_or(ReadPolicy::Unavailable),
                         Err(_) => ReadPolicy::Unavailable,
                     };
                     let _ = to_front.send(ToFront::ReadPolicy { request, policy }).await;
@@ -267,15 +274,25 @@ impl Router {
     }
 }
 
-/// Needs no lease, and costs the same whether or not the space exists.
-async fn read_policy(store: &dyn Store, space: &ContentId) -> ReadPolicy {
-    match store.read_policy(space).await {
-        Ok(Some(row)) => row
-            .read_key
-            .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {
-                read_key,
-            }),
-        Ok(None) => ReadPolicy::NotHosted,
-        Err(_) => ReadPolicy::Unavailable,
-    }
+/// The policy for a peer that claims `read_keys`. Needs no lease, and costs the same whether or not
+/// the space exists.
+async fn read_policy(
+    store: &dyn Store,
+    space: &ContentId,
+    read_keys: &[Did],
+) -> Result<ReadPolicy, StoreError> {
+    let policy = store.read_policy(space).await?;
+    let listed = match read_keys {
+        [] => None,
+        _ => store.listed_read_key(space, read_keys).await?,
+    };
+    Ok(match policy.map(|policy| policy.read_key) {
+        None => ReadPolicy::NotHosted,
+        Some(None) => ReadPolicy::Public,
+        Some(Some(current)) => ReadPolicy::Private {
+            read_key: listed
+                .filter(|_| !read_keys.contains(&current))
+                .unwrap_or(current),
+        },
+    })
 }

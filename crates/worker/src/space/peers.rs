@@ -1,6 +1,6 @@
 //! The connections of one open space, and the hosting state under which they were admitted.
 
-use engine::{Engine, PeerId};
+use engine::{Engine, Millis, PeerId};
 use link::{ConnectionId, LinkSender, ToFront};
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -74,15 +74,19 @@ impl Peers {
         &mut self,
         peer: &AuthenticatedPeer,
         engine: &mut Engine,
+        now: Millis,
     ) -> Option<Admission> {
-        if peer.read_key != self.state.read_key || engine.is_session_barred(&peer.did) {
-            return None;
-        }
-        let is_member = |connection| engine.is_named(to_peer_id(connection));
+        let rank = engine.joining_rank(&peer.did, peer.read_key, now)?;
+        let rank_of = |connection| engine.rank(to_peer_id(connection));
         Some(
             self.sockets
-                .admit(peer.did, peer.connection, Instant::now(), is_member),
+                .admit(peer.did, peer.connection, rank, Instant::now(), rank_of),
         )
+    }
+
+    /// Whether the peer proved the current read key, or the space is public.
+    pub(super) fn has_current_key(&self, peer: &AuthenticatedPeer) -> bool {
+        peer.read_key == self.state.read_key
     }
 
     /// Forgets a socket that has closed.

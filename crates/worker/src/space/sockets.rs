@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use engine::PeerRank;
 use link::ConnectionId;
 use minca_record::did::Did;
 use tokio::time::{Duration, Instant};
@@ -34,7 +35,7 @@ pub(super) enum Admission {
     Replaces(ConnectionId),
     /// Admitted; this non-member's socket must close.
     Evicts(ConnectionId),
-    /// Refused: the space is full of members.
+    /// Refused: the space is full of peers with a higher rank.
     Full,
     /// Refused: the DID replaced its socket too often. The older socket stays.
     RateLimited,
@@ -61,13 +62,15 @@ impl Sockets {
         }
     }
 
-    /// Decides on a joining peer. A full space evicts its longest-connected non-member.
+    /// Decides on a joining peer. A full space evicts the longest-connected peer of the lowest
+    /// rank, unless that is above `rank`.
     pub(super) fn admit(
         &mut self,
         did: Did,
         connection: ConnectionId,
+        rank: PeerRank,
         now: Instant,
-        is_member: impl Fn(ConnectionId) -> bool,
+        rank_of: impl Fn(ConnectionId) -> PeerRank,
     ) -> Admission {
         if let Some(socket) = self.by_did.get_mut(&did) {
             let is_old = |at: &mut Instant| now.duration_since(*at) >= MINUTE;
@@ -84,17 +87,15 @@ impl Sockets {
         }
         let mut admission = Admission::Admitted;
         if self.by_did.len() >= self.max_peers {
-            let non_member = self
-                .by_did
-                .values()
-                .filter(|socket| !is_member(socket.connection))
-                .min_by_key(|socket| (socket.since, socket.connection))
-                .map(|socket| socket.connection);
-            let Some(non_member) = non_member else {
+            let sockets = self.by_did.values();
+            let weakest = sockets
+                .map(|it| (rank_of(it.connection), it.since, it.connection))
+                .min();
+            let Some((.., evicted)) = weakest.filter(|(lowest, ..)| *lowest <= rank) else {
                 return Admission::Full;
             };
-            self.remove(non_member);
-            admission = Admission::Evicts(non_member);
+            self.remove(evicted);
+            admission = Admission::Evicts(evicted);
         }
         self.dids.insert(connection, did);
         let socket = Socket {
@@ -126,6 +127,7 @@ impl Sockets {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use PeerRank::{Named, Probation, Reader};
     use minca_record::hash::sha256;
     use minca_record::signing::SigningKey;
 
@@ -135,15 +137,15 @@ mod tests {
         SigningKey::from_uniform(&uniform).did()
     }
 
-    fn no_members(_: ConnectionId) -> bool {
-        false
+    fn no_members(_: ConnectionId) -> PeerRank {
+        Reader
     }
 
     #[test]
     fn removing_a_replaced_socket_keeps_its_replacement() {
         let (mut sockets, now) = (Sockets::new(9, 10), Instant::now());
         let admit = |sockets: &mut Sockets, number| {
-            sockets.admit(did(1), ConnectionId(number), now, no_members)
+            sockets.admit(did(1), ConnectionId(number), Reader, now, no_members)
         };
         assert_eq!(admit(&mut sockets, 1), Admission::Admitted);
         assert_eq!(admit(&mut sockets, 2), Admission::Replaces(ConnectionId(1)));
@@ -158,12 +160,12 @@ mod tests {
         let (mut sockets, start) = (Sockets::new(9, 10), Instant::now());
         for number in 0..=10 {
             let now = start + Duration::from_secs(number);
-            let admission = sockets.admit(did(1), ConnectionId(number), now, no_members);
+            let admission = sockets.admit(did(1), ConnectionId(number), Reader, now, no_members);
             assert_ne!(admission, Admission::RateLimited);
         }
         let reconnect = |sockets: &mut Sockets, second| {
             let now = start + Duration::from_secs(second);
-            sockets.admit(did(1), ConnectionId(second), now, no_members)
+            sockets.admit(did(1), ConnectionId(second), Reader, now, no_members)
         };
         assert_eq!(reconnect(&mut sockets, 60), Admission::RateLimited);
         assert_eq!(
@@ -175,14 +177,41 @@ mod tests {
     #[test]
     fn a_full_space_evicts_the_oldest_non_member_and_never_a_member() {
         let (mut sockets, now) = (Sockets::new(3, 10), Instant::now());
-        let is_member = |connection: ConnectionId| [1, 4, 5].contains(&connection.0);
-        let mut admit =
-            |number: u8| sockets.admit(did(number), ConnectionId(number.into()), now, is_member);
+        let rank_of = |connection: ConnectionId| match connection.0 {
+            1 | 4 | 5 => Named,
+            _ => Reader,
+        };
+        let mut admit = |number: u8| {
+            sockets.admit(
+                did(number),
+                ConnectionId(number.into()),
+                Reader,
+                now,
+                rank_of,
+            )
+        };
         for number in 1..=3 {
             assert_eq!(admit(number), Admission::Admitted);
         }
         assert_eq!(admit(4), Admission::Evicts(ConnectionId(2)));
         assert_eq!(admit(5), Admission::Evicts(ConnectionId(3)));
         assert_eq!(admit(6), Admission::Full);
+    }
+
+    #[test]
+    fn peers_on_probation_are_evicted_first_and_evict_only_each_other() {
+        let (mut sockets, now) = (Sockets::new(2, 10), Instant::now());
+        let rank_of = |connection: ConnectionId| match connection.0 {
+            1 | 4 => Reader,
+            _ => Probation,
+        };
+        let mut admit = |number: u8| {
+            let connection = ConnectionId(number.into());
+            sockets.admit(did(number), connection, rank_of(connection), now, rank_of)
+        };
+        assert_eq!([admit(1), admit(2)], [Admission::Admitted; 2]);
+        assert_eq!(admit(3), Admission::Evicts(ConnectionId(2)));
+        assert_eq!(admit(4), Admission::Evicts(ConnectionId(3)));
+        assert_eq!(admit(5), Admission::Full);
     }
 }

@@ -284,7 +284,8 @@ impl SpaceTask {
             self.peers.send(ToFront::NotOwner { connection }).await;
             return None;
         }
-        let Some(admission) = self.peers.admit(&authenticated, &mut self.engine) else {
+        let now = self.activity.clock().now();
+        let Some(admission) = self.peers.admit(&authenticated, &mut self.engine, now) else {
             self.peers.refuse(connection, Close::NotAReader).await;
             return None;
         };
@@ -306,12 +307,15 @@ impl SpaceTask {
             self.handle(Event::PeerLeft { peer }).await;
         }
         self.peers.send(ToFront::Admitted { connection }).await;
-        if let Some(users) = &self.users {
+        if let Some(users) = &self.users
+            && self.peers.has_current_key(&authenticated)
+        {
             users.on_admitted(&authenticated.did, authenticated.read_key.is_none());
         }
         Some(Event::PeerJoined {
             peer: to_peer_id(connection),
             did: authenticated.did,
+            read_key: authenticated.read_key,
             address: authenticated.address,
         })
     }

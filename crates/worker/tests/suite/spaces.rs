@@ -560,7 +560,13 @@ async fn mass_reconnects_do_not_flood_the_database() {
     for number in 0..100 {
         let space = ContentId::of(&[number]);
         let request = u64::from(number);
-        host.front.send(ToWorker::Lookup { request, space }).await;
+        host.front
+            .send(ToWorker::Lookup {
+                request,
+                space,
+                read_keys: Vec::new(),
+            })
+            .await;
         host.front.admit(100 + request, space, peer).await;
     }
     for id in 0..200 {

@@ -6,6 +6,8 @@ use member::client::{Connection, Options};
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::passes::{KnownSpace, update_passes};
+use member::identity::Account;
+use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
@@ -16,7 +18,8 @@ use testkit::cluster::{Cluster, Node, Role};
 use crate::cluster::device::Device;
 use crate::cluster::until;
 use crate::support::{
-    BINARY, WAIT, body, content, new_account_with_space, new_device, new_space_for, now, replica,
+    BINARY, WAIT, assert_not_a_reader, body, content, new_account_with_space, new_device,
+    new_space_for, now, replica,
 };
 
 /// A device that dials once, so that every refusal and close code is visible.
@@ -125,7 +128,9 @@ async fn scenario() {
     assert!(reader.download(&file).await == Some(bytes));
     let key_change = writer.replica.change_key(now()).unwrap();
     writer.sync(&key_change, &[].into()).await;
-    assert_refused(&shared, "4003").await;
+    let stranger = Account::new(&mut SystemRandomness).unwrap();
+    assert_not_a_reader(&cluster[b].url(), &mut new_device(&stranger, &shared)).await;
+    join(&shared).await;
     let shared = writer.replica.space().clone();
 
     // Suspension of a space, an account and an address.

@@ -2,7 +2,6 @@
 
 use holdfast::roles::{Host, HostError, LinkKind};
 use holdfast::storage::{StorageError, recovery};
-use member::client::{Connection, Options};
 use member::identity::Account;
 use member::identity::randomness::SystemRandomness;
 use member::replica::{access, cutoff};
@@ -13,8 +12,8 @@ use testkit::eventually;
 
 use super::ROLLBACKS;
 use crate::support::{
-    FileFixture, Initiator, Kit, body, content, delete_database, member, new_account_with_space,
-    now, sweep, verify,
+    FileFixture, Initiator, Kit, assert_not_a_reader, body, content, delete_database, member,
+    new_account_with_space, now, sweep, verify,
 };
 
 async fn execute(kit: &Kit, statement: String) {
@@ -211,8 +210,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     roll_back(&mut kit).await;
 
     kit.restart().await;
-    let refused = Connection::open(&kit.url(), &mut device, Options::default()).await;
-    assert!(refused.is_err_and(|error| error.is_admission_denied()));
+    assert_not_a_reader(&kit.url(), &mut device).await;
     kit.until_restored(1).await;
     kit.sync(&mut founder).await;
     assert_consistent(&mut kit, (1, founder.store().len() as u64, 0)).await;

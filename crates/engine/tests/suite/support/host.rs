@@ -463,8 +463,36 @@ impl Host {
         self.event(Event::PeerJoined {
             peer: PeerId(peer),
             did,
+            read_key: self.current_read_key(),
             address,
         });
+    }
+
+    fn current_read_key(&self) -> Option<Did> {
+        self.read_key.or(self.rows.first_read_key)
+    }
+
+    /// Whether a session that proves the current read key would be refused.
+    pub fn is_barred(&mut self, session: &Did) -> bool {
+        let read_key = self.current_read_key();
+        self.engine
+            .joining_rank(session, read_key, self.now)
+            .is_none()
+    }
+
+    /// Connects a peer that proved `read_key`, and returns false if the engine refuses it.
+    pub fn join_with_key(&mut self, peer: u64, did: Did, read_key: Did) -> bool {
+        let read_key = Some(read_key);
+        let is_admitted = self.engine.joining_rank(&did, read_key, self.now).is_some();
+        if is_admitted {
+            self.event(Event::PeerJoined {
+                peer: PeerId(peer),
+                did,
+                read_key,
+                address: peer,
+            });
+        }
+        is_admitted
     }
 
     /// Delivers a raw wire message from a peer.

@@ -107,7 +107,7 @@ impl Worker {
             while let Some(message) = receiver.recv().await {
                 drop(task_gate.lock().await);
                 let response = match &message {
-                    ToWorker::Lookup { request, space } if behavior.answers_lookups => {
+                    ToWorker::Lookup { request, space, .. } if behavior.answers_lookups => {
                         Some(ToFront::ReadPolicy {
                             request: *request,
                             policy: policies

@@ -45,7 +45,10 @@ async fn call(
     let space = vec![0; 32].into();
     let kinds = [
         None,
-        Some(pb::to_worker::Kind::Lookup(pb::Lookup { space })),
+        Some(pb::to_worker::Kind::Lookup(pb::Lookup {
+            space,
+            read_keys: Vec::new(),
+        })),
     ];
     let messages = stream::iter(kinds.map(|kind| pb::ToWorker { id: 1, kind }));
     let mut request = tonic::Request::new(messages.chain(stream::pending()));

@@ -39,6 +39,7 @@ pub(super) struct Writes<'a> {
     pub(super) heads: Vec<HeadWrite<'a>>,
     pub(super) withheld: Vec<(i64, i64)>,
     pub(super) released: Vec<(i64, i64)>,
+    pub(super) read_keys: Vec<(i64, Did)>,
     pub(super) files: FileWrites,
     pub(super) put_waiting: Vec<(i64, &'a WaitingRow, Option<&'a [u8]>)>,
     pub(super) deleted_waiting: Vec<(i64, ContentId)>,
@@ -126,6 +127,7 @@ pub(super) fn add<'a>(
     (writes.bodies).extend(drops.iter().map(|(_, no)| (number, *no, None)));
     writes.drops.extend(drops);
     writes.heads.extend(heads);
+    (writes.read_keys).extend(batch.listed_read_keys.iter().map(|key| (number, *key)));
     writes.spaces.push(SpaceWrite {
         space: space.clone(),
         changes,

@@ -32,6 +32,9 @@ const SET_HEADS: &str = "INSERT INTO records (space, key, current, first)
     SELECT * FROM $rows WHERE true
     ON CONFLICT (space, key) DO UPDATE SET current = excluded.current, first = excluded.first";
 
+const LIST_READ_KEYS: &str = "INSERT INTO read_keys (space, read_key)
+    SELECT * FROM $rows WHERE true ON CONFLICT (space, read_key) DO NOTHING";
+
 const PUT_WAITING: &str = "INSERT INTO waiting (space, id, metadata, version)
     SELECT * FROM $rows WHERE true
     ON CONFLICT (space, id) DO UPDATE
@@ -127,7 +130,7 @@ impl Writes<'_> {
         ]
     }
 
-    fn version_statements(&self) -> [ListStatement<'_>; 9] {
+    fn version_statements(&self) -> [ListStatement<'_>; 10] {
         [
             List::of(&self.versions)
                 .with("space", |version| version.space)
@@ -167,6 +170,10 @@ impl Writes<'_> {
                 .with("current", |head| head.current)
                 .with("first", |head| head.first)
                 .statement(SET_HEADS),
+            List::of(&self.read_keys)
+                .with("space", |(space, _)| *space)
+                .with("read_key", |(_, key)| key)
+                .statement(LIST_READ_KEYS),
         ]
     }
 

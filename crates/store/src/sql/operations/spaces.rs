@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use async_trait::async_trait;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 
 use super::{hosting_state, outbox};
 use crate::codec;
@@ -28,7 +29,7 @@ const ROWS_PER_DELETE: u64 = 5_000;
 
 /// The tables with rows of a space, each with a column for selecting a batch of them. A table comes
 /// before those that it refers to.
-const SPACE_TABLES: [(&str, &str); 17] = [
+const SPACE_TABLES: [(&str, &str); 18] = [
     ("flush_queue", "version"),
     ("dropped_bodies", "version"),
     ("file_refs", "version"),
@@ -42,6 +43,7 @@ const SPACE_TABLES: [(&str, &str); 17] = [
     ("runs", "first"),
     ("notes", "note"),
     ("accounts", "account"),
+    ("read_keys", "read_key"),
     ("collections", "collection"),
     ("segments", "counter"),
     ("replaced_segments", "counter"),
@@ -84,6 +86,19 @@ const UPSERT: Sql = Sql::PerDatabase {
                 THEN read_key ELSE excluded.read_key END
         WHERE deleting_since IS NULL
             AND (NOT by_operator OR read_key IS DISTINCT FROM excluded.read_key)",
+};
+
+/// One of the keys `$2` that is listed for the space `$1`.
+const LISTED_READ_KEY: Sql = Sql::PerDatabase {
+    postgres: "SELECT listed.read_key FROM spaces s, unnest($2::text[]) AS offered (read_key),
+        LATERAL (
+            SELECT read_key FROM read_keys
+            WHERE space = s.space AND read_key = offered.read_key LIMIT 1
+        ) listed
+        WHERE s.id = $1 LIMIT 1",
+    sqlite: "SELECT listed.read_key FROM spaces s CROSS JOIN json_each($2) AS offered
+        CROSS JOIN read_keys listed ON listed.space = s.space AND listed.read_key = offered.value
+        WHERE s.id = $1 LIMIT 1",
 };
 
 /// Clears the retention period: the data stays until another reference ends and sets a new one.
@@ -184,6 +199,12 @@ impl SpaceStore for SqlStore {
             Ok(row.map(|_| ReadPolicy { read_key }))
         })
         .await
+    }
+
+    async fn listed_read_key(&self, space: &ContentId, keys: &[Did]) -> StoreResult<Option<Did>> {
+        let op = Operation::new("listed_read_key", "lookup").with_kind(Read);
+        self.run(op, self.read_optional(LISTED_READ_KEY, &[space, &keys]))
+            .await
     }
 
     async fn begin_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {

@@ -392,8 +392,10 @@ pub(crate) async fn a_shared_note_is_returned_with_each_version(store: &dyn Stor
 pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &dyn Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let before = store.hosted_spaces(None, 10).await.unwrap();
+    let first_key = testkit::signer::key(50).did();
     let keyed = |rows, number| Batch {
         read_key: Some(did(number)),
+        listed_read_keys: vec![first_key, did(number)],
         ..insert_batch(rows)
     };
     let good = batch_for(space_id, keyed(vec![version(1)], 1));
@@ -404,6 +406,16 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &dyn Store) {
     assert_eq!(policy.read_key, Some(did(1)));
     let after = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(after[0].revision, before[0].revision + 1);
+    for (space_id, keys, listed) in [
+        (space_id, &[did(8), first_key][..], Some(first_key)),
+        (space_id, &[did(8)], None),
+        (space(2), &[first_key], None),
+    ] {
+        assert_eq!(
+            store.listed_read_key(&space_id, keys).await.unwrap(),
+            listed
+        );
+    }
     // Writing the same key again does not raise the revision.
     commit(store, &lease, space_id, keyed(vec![version(2)], 1)).await;
     let last = store.hosted_spaces(None, 10).await.unwrap();

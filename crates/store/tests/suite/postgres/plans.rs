@@ -31,7 +31,7 @@ use crate::conformance::hosting_helpers::{
     remove_pass,
 };
 use crate::conformance::ledger::pay;
-use crate::conformance::model::{commit, insert_batch, stub, version, waiting_writes};
+use crate::conformance::model::{commit, did, insert_batch, stub, version, waiting_writes};
 use crate::conformance::recipients;
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
@@ -66,12 +66,14 @@ async fn exercise_spaces(
     let changes = Batch {
         add_bodies: vec![(stub_row.id, b"body".to_vec())],
         drop_bodies: vec![dropped],
+        listed_read_keys: vec![did(1)],
         ..insert_batch(vec![version(from + count + 1)])
     };
     commit(store, lease, space_id, changes).await;
     store.host_space(lease, &new_space(1)).await.unwrap();
     store.hosted_spaces(Some(space_id), 10).await.unwrap();
     store.read_policy(&space_id).await.unwrap();
+    store.listed_read_key(&space_id, &[did(1)]).await.unwrap();
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
     let at = |timestamp| Item {
@@ -564,7 +566,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 41);
+    assert_eq!(searched.len(), 42);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));

@@ -265,7 +265,12 @@ impl Front {
 
     /// Looks up a space's read policy.
     pub async fn read_policy(&mut self, request: u64, space: ContentId) -> ReadPolicy {
-        self.send(ToWorker::Lookup { request, space }).await;
+        self.send(ToWorker::Lookup {
+            request,
+            space,
+            read_keys: Vec::new(),
+        })
+        .await;
         match self.next(request).await {
             ToFront::ReadPolicy { policy, .. } => policy,
             other => panic!("expected a read policy, got {other:?}"),
